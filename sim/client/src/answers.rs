@@ -1,4 +1,4 @@
-//! Reads a server's messages and statuses, whichever protocol has carried them.
+//! Decodes a server's messages and status codes, for gRPC and for the JSON gateway alike.
 
 use bytes::Bytes;
 use detcd::api::{ApiError, CallError, Code, Response};
@@ -12,26 +12,26 @@ use thiserror::Error;
 
 use super::ServerFrame;
 
-/// A server has sent what no client can read.
+/// The reason why a client cannot decode what a server has sent.
 #[derive(Debug, Error)]
 pub enum Unreadable {
-    /// It is not HTTP/2, or not gRPC.
+    /// The data is not valid HTTP/2 or gRPC.
     #[error("a client cannot decode the server's HTTP/2 or gRPC data: {0}")]
     Protocol(detcd_wire::h2::Broken),
-    /// It is not HTTP/1.1, or not the gateway's JSON.
+    /// The data is not valid HTTP/1.1, or not the gateway's JSON.
     #[error("a client cannot decode the server's HTTP/1.1 or JSON data: {0}")]
     Gateway(#[from] Opaque),
-    /// A message is not of its method's type.
+    /// A message does not have the type of its method.
     #[error("a client cannot decode a response as the protobuf message of its method: {0}")]
     Message(#[from] DecodeError),
-    /// It is a wrong answer to something that only a dialect sends.
+    /// The server has responded wrongly to something that only a [`crate::Dialect`] sends.
     #[error("the server mishandled a protocol feature of `option dialects`: {0}")]
     Dialect(String),
 }
 
 type Read = fn(Bytes) -> Result<Response, DecodeError>;
 
-/// What a call does with the server's messages.
+/// What an open call expects from the server: one response, or a stream of messages.
 #[derive(Debug)]
 pub(super) enum Awaited {
     Reply { read: Read, message: Bytes },
@@ -43,7 +43,8 @@ impl Awaited {
         Awaited::Reply { read, message: Bytes::new() }
     }
 
-    /// Takes a message, which has used so many bytes of its stream's window.
+    /// Handles a message that has used `bytes` of its stream's flow-control window. Returns a frame
+    /// for a streamed message. A unary response is kept until its call ends.
     pub fn message(
         &mut self,
         name: OpId,
@@ -78,7 +79,8 @@ impl Awaited {
     }
 }
 
-/// Parses a gRPC status. Only the codes of definite refusals are the same in all releases.
+/// Converts a gRPC status to an error. The code is checked only for definite refusals, because only
+/// their codes are the same in all etcd releases.
 pub(super) fn error(code: Code, text: String) -> CallError {
     if text == NOT_PRIMARY && code == Code::Unknown {
         return CallError::Disk(with_code("Unknown", &text));
@@ -91,7 +93,8 @@ pub(super) fn error(code: Code, text: String) -> CallError {
     }
 }
 
-/// What the history says of a refusal that has another status code than etcd gives it.
+/// The error text for the history if a refusal has a different status code than etcd gives it.
+/// `None` if the code is right.
 pub(super) fn miscoded(code: Code, text: &str) -> Option<String> {
     Refusal::from_text(text)?.miscoded(&format!("{code:?}"))
 }

@@ -15,7 +15,8 @@ enum Inner {
 }
 
 impl Codec {
-    /// A new connection. With gRPC, its streams have flow-control windows of this size.
+    /// The codec of a new connection. With gRPC, each stream has a flow-control window of
+    /// `window_bytes`.
     pub fn new((protocol, dialect): Speech, window_bytes: u32) -> Codec {
         Codec(match protocol {
             Protocol::Grpc => Inner::Grpc(Box::new(grpc::Codec::new(window_bytes, dialect))),
@@ -23,7 +24,7 @@ impl Codec {
         })
     }
 
-    /// Takes the bytes to send. There are some from the beginning, and after any call.
+    /// Takes the bytes to send. There can be some right after `new`, and after any other method.
     pub fn take_output(&mut self) -> Vec<u8> {
         match &mut self.0 {
             Inner::Grpc(codec) => codec.take_output(),
@@ -31,8 +32,9 @@ impl Codec {
         }
     }
 
-    /// Encodes a frame; one of a call that has ended is dropped. If it begins a call that may be
-    /// proposed, returns that with its HTTP/2 stream, which is 0 in HTTP/1.1.
+    /// Encodes a frame. Frames of calls that have ended are dropped. If the frame begins a call
+    /// that may become a Raft proposal, returns the call's ID and its HTTP/2 stream, which is 0
+    /// with HTTP/1.1.
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match &mut self.0 {
             Inner::Grpc(codec) => codec.encode(frame),
@@ -45,11 +47,11 @@ impl Codec {
         }
     }
 
-    /// Decodes received bytes, which need not end with a frame.
+    /// Decodes received bytes, which may end in the middle of a frame.
     ///
     /// # Errors
     ///
-    /// If the server breaks the protocol. The connection is of no use afterwards.
+    /// If the server violates the protocol. The connection is unusable afterwards.
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
         match &mut self.0 {
             Inner::Grpc(codec) => codec.decode(bytes),

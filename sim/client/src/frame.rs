@@ -16,7 +16,8 @@ const OVERHEAD_BYTES: usize = 120;
 /// A frame from a client.
 #[derive(Debug)]
 pub enum ClientFrame {
-    /// A unary request, or a stream with its first message; and the time until its deadline.
+    /// Begins a call with a unary request, or with the first message of a stream. The last field is
+    /// the time until the call's deadline.
     Begin(OpId, Shape, CallOptions, Option<Duration>),
     /// A further message of a stream.
     Message(OpId, Box<StreamMessage>),
@@ -29,24 +30,24 @@ pub enum ClientFrame {
 /// A frame from a member.
 #[derive(Debug)]
 pub enum ServerFrame {
-    /// The connection takes calls.
+    /// The connection is ready for calls.
     Ready,
-    /// The connection takes no more calls.
+    /// The connection accepts no more calls.
     GoAway,
-    /// The answer to a unary request, and its status code.
+    /// The response to a unary request, and its status code.
     Reply(OpId, Box<Result<Response, CallError>>, Code),
-    /// A message of a stream, and what it takes of the stream's window in bytes.
+    /// A message of a stream, and the bytes of the stream's flow-control window that it uses.
     Item(OpId, Box<StreamItem>, u64),
     /// The end of a stream, and its status code.
     End(OpId, Result<(), CallError>, Code),
-    /// The status and the body of a page.
+    /// The status and the body of the response to an HTTP GET.
     Page(OpId, u16, Bytes),
     /// The call was refused before the member saw it.
     Unprocessed(OpId),
 }
 
 impl ClientFrame {
-    /// Roughly its size when encoded.
+    /// The approximate size of the encoded frame.
     pub fn size_bytes(&self) -> u32 {
         let content = if let ClientFrame::Begin(_, Shape::Unary(request), ..) = self
             && let Request::Put(put) = &**request
@@ -60,7 +61,7 @@ impl ClientFrame {
 }
 
 impl ServerFrame {
-    /// Roughly its size when encoded.
+    /// The approximate size of the encoded frame.
     pub fn size_bytes(&self) -> u32 {
         let content = match self {
             ServerFrame::Reply(_, result, _) => match &**result {

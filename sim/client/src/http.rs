@@ -1,5 +1,5 @@
-//! Encodes and decodes a client's frames as HTTP/1.1, for the JSON gateway and for pages such as
-//! `/metrics`. A connection carries one call at a time. Closing the connection cancels the call.
+//! Encodes and decodes a client's frames as HTTP/1.1, for the JSON gateway and for endpoints such
+//! as `/metrics`. A connection carries one call at a time. Closing the connection cancels the call.
 
 use detcd::member::io::StreamKind;
 use detcd_wire::capture::{Capture, Captured, Events};
@@ -12,18 +12,19 @@ use super::grpc::metadata;
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
 
-/// The path and the JSON body with which a request is sent to etcd's gateway; `None` if that has no
-/// route for it.
+/// The path and the JSON body with which a request is sent to etcd's gateway. `None` if the gateway
+/// has no route for the request.
 pub fn gateway_request(shape: &Shape) -> Option<(String, String)> {
     let (method, message) = shape.encode()?;
     detcd_wire::gateway_request(method, message.slice(grpc::PREFIX_BYTES..))
 }
 
-/// The `Host` of every request, which any `--host-whitelist` for loopback has.
+/// The `Host` of every request. Any `--host-whitelist` that allows loopback includes it.
 const HOST: &str = "localhost";
 
-/// HTTP/1.1 has no handshake. So a connection is ready once the member has answered this request,
-/// with which clients of the gateway find out its path.
+/// The path of each connection's first request. HTTP/1.1 has no handshake, so a connection counts
+/// as ready once the member has responded to it. Real clients of the gateway send it too, to find
+/// out the API's prefix.
 const FIRST_PATH: &str = "/version";
 
 /// Encodes and decodes the frames of one connection.
@@ -31,13 +32,14 @@ const FIRST_PATH: &str = "/version";
 pub struct Codec {
     output: Vec<u8>,
     habits: Option<Habits>,
-    /// Reads the responses, as it does those of applications.
+    /// Decodes the responses. The same decoder records applications' connections.
     capture: Capture,
-    /// How many requests were sent, which is the capture's number for the last.
+    /// The number of requests sent so far. The capture identifies the last request by this number.
     requests: u32,
-    /// The last request's call until it ends, and what it awaits unless that is a page.
+    /// The call in flight, and the response that it expects. That is `None` for an HTTP GET.
     call: Option<(OpId, Option<Awaited>)>,
-    /// The member closes the connection after its response, which may have no other end.
+    /// Whether the member closes the connection after its response. Nothing else may mark the
+    /// response's end then.
     is_last: bool,
 }
 
@@ -116,7 +118,8 @@ impl Codec {
     fn read(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
         let mut events = Events::new();
         self.capture.received(bytes, &mut events)?;
-        // The end of a response may follow the error that has ended its call.
+        // Ignore events of earlier requests. The end of a response can arrive after an error has
+        // already ended its call.
         events.retain(|(number, _)| *number == self.requests);
         events.into_iter().filter_map(|(_, event)| self.frame(event).transpose()).collect()
     }

@@ -1,5 +1,5 @@
-//! Keeps responses as their members sent them, for the expectations of a script. The protobuf
-//! definitions of etcd's API name their fields.
+//! Keeps responses exactly as members sent them, so that a scenario can have expectations on any
+//! field. The field names come from the protobuf definitions of etcd's API.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,25 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Val
 use crate::convert;
 use crate::requests::DESCRIPTORS;
 
-/// The responses of the operations for which they are kept.
+/// The raw responses of the operations that have asked for them.
 #[derive(Debug, Default)]
 pub struct KeptResponses(BTreeMap<OpId, Kept>);
 
 #[derive(Debug)]
 struct Kept {
     detail: Detail,
-    /// The path of its gRPC method; `None` for a page, or if only the code is kept.
+    /// The path of the gRPC method. `None` for an HTTP GET, or if only the status code is kept.
     method: Option<&'static str>,
     code: Option<Code>,
-    /// The page, or the encoded messages one after another, which decode as their merger.
+    /// The body of an HTTP response, or the concatenated protobuf messages. Protobuf decodes a
+    /// concatenation as the merge of its messages.
     content: Vec<u8>,
 }
 
 impl KeptResponses {
     pub fn keep(&mut self, op: OpId, call: &Call, detail: Detail) {
-        // To find the method, the request is encoded again.
+        // Finding the method means encoding the request again, so it is done only if the content is
+        // needed.
         let encoded = if detail == Detail::Content { convert::shape(call).encode() } else { None };
         let method = encoded.map(|(path, _)| path);
         self.0.insert(op, Kept { detail, method, code: None, content: Vec::new() });
@@ -40,7 +42,8 @@ impl KeptResponses {
         self.0.entry(op).and_modify(|kept| kept.code = Some(code));
     }
 
-    /// Adds a page or an encoded message, which is made only if it is kept.
+    /// Adds an HTTP body or an encoded message. `content` is called only if the operation's content
+    /// is kept.
     pub fn add(&mut self, op: OpId, content: impl FnOnce() -> Vec<u8>) {
         if let Some(kept) = self.0.get_mut(&op).filter(|it| it.detail == Detail::Content) {
             kept.content.extend(content());

@@ -5,7 +5,8 @@
 //! [`tap`] and [`app`] read the calls and the output of a user's application.
 //!
 //! A client talks only to the member that it was given, and never retries. An operation has failed
-//! if the member refused it or it was never sent. A write without an answer has an unknown outcome.
+//! if the member refused it or it was never sent. A write without a response has an unknown
+//! outcome.
 
 mod answers;
 pub mod app;
@@ -54,23 +55,25 @@ use crate::convert::Shape;
 pub struct Settings {
     /// How many calls share a gRPC connection at a time.
     pub calls_per_connection: usize,
-    /// How many bytes of a stream a client consumes before it reports them.
+    /// How many bytes of a stream a client consumes before it sends a window update.
     pub window_update_bytes: u64,
 }
 
 /// What has happened to an operation.
 #[derive(Debug)]
 pub enum ClientEvent {
-    /// It is over.
+    /// The operation has completed.
     Completed(OpId, Outcome),
-    /// It is a watch, and has received a message.
+    /// The operation is a watch, and has received a message.
     Watched(OpId, WatchMessage),
-    /// It is over, and has received these chunks of a snapshot, to be saved under this name.
+    /// The operation has received a whole snapshot in these chunks, which must be saved under this
+    /// name.
     Saved(OpId, String, Vec<pb::SnapshotResponse>),
 }
 
 impl ClientEvent {
-    /// The event as a world reports it. `save` stores a snapshot, and gives the outcome.
+    /// Converts the event to the one that a world reports. `save` stores a snapshot, and returns
+    /// the operation's outcome.
     pub fn into_world(
         self,
         save: impl FnOnce(&str, Vec<pb::SnapshotResponse>) -> Outcome,
@@ -91,37 +94,41 @@ enum Awaited {
     Reply,
     /// The first message of a keep-alive stream.
     KeepAlive,
-    /// The end of a snapshot, whose chunks so far are to be saved under a name.
+    /// The end of a snapshot. The fields are the name to save it under, and the chunks so far.
     Snapshot(String, Vec<pb::SnapshotResponse>),
-    /// The end of a streamed range, whose chunks so far are merged.
+    /// The end of a streamed range. The field holds the merged chunks so far.
     Range(Option<Box<pb::RangeResponse>>),
     Watch(Box<WatchState>),
-    /// Its timeout, until which it observes an election: the last header, and all responses.
+    /// The operation's timeout, until which it observes an election. The fields are the last header
+    /// and all responses so far.
     Timeout(Header, Vec<Observation>),
 }
 
 #[derive(Debug)]
 struct Pending {
-    /// Its call: its own name, unless it is a watch that shares a stream.
+    /// The RPC that carries the operation. This is the operation's own ID, unless it is a watch on
+    /// a shared stream.
     call: OpId,
-    /// It is read-only, so every failure is definite.
+    /// Whether the operation is read-only, so that every failure is definite.
     is_read: bool,
-    /// It calls the lock or the election service, whose errors have lost their codes.
+    /// Whether the operation calls the lock or the election service, which pass errors on without
+    /// their status codes.
     is_relayed: bool,
-    /// Its request, until its connection is ready.
+    /// The request, for as long as the connection is not ready.
     unsent: Option<Shape>,
     awaited: Awaited,
-    /// When the client gives it up.
+    /// When the operation times out.
     deadline: Time,
-    /// The credentials at its invocation. The judge assumes these, even if it is sent later.
+    /// The credentials at the time of the invocation. The checkers assume these, even if the
+    /// request is sent later.
     credentials: Credentials,
 }
 
-/// An RPC, named after the operation that began it.
+/// An RPC, identified by the operation that began it.
 #[derive(Debug)]
 struct OpenCall {
     connection: ConnectionId,
-    /// The member has been sent its beginning.
+    /// Whether the call's first frame has been sent.
     is_begun: bool,
     /// Bytes consumed since the last window update.
     unacknowledged_bytes: u64,
@@ -131,22 +138,22 @@ struct OpenCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     Timeout,
-    /// A slow client takes the next message of a watch stream.
+    /// A slow client consumes the next message of a watch stream.
     Drain,
     /// A progress request may be due on an idle watch.
     Progress,
 }
 
-/// All clients.
+/// All clients of a run, with their connections and their operations in flight.
 #[derive(Debug)]
 pub struct Clients {
-    /// What all clients present from now on.
+    /// The credentials that all clients present from now on.
     pub credentials: Credentials,
-    /// They call the JSON gateway where it can stand in for gRPC.
+    /// Whether clients use the JSON gateway for the calls that it supports.
     pub use_gateway: bool,
-    /// What the next operation presents instead.
+    /// The credentials that only the next operation presents, instead of the shared ones.
     own_credentials: Option<Credentials>,
-    /// What has happened, for the host to take.
+    /// The events that the world has not taken yet.
     pub events: VecDeque<ClientEvent>,
     settings: Settings,
     pool: Pool,
@@ -188,7 +195,7 @@ fn refused(has_no_effect: bool, error: &CallError) -> Outcome {
     unanswered(has_no_effect || error.api().is_some_and(is_definite), error.text())
 }
 
-/// Adds a chunk to a streamed range. The last one has the header, `more` and `count`.
+/// Adds a chunk to a streamed range. Only the last chunk has the header, `more` and `count`.
 fn merge_chunk(all: &mut Option<Box<pb::RangeResponse>>, chunk: pb::RangeStreamResponse) {
     if let Some(chunk) = chunk.range_response {
         let all = all.get_or_insert_default();
@@ -235,7 +242,7 @@ impl Clients {
         }
     }
 
-    /// Follows a run's options in a world of real servers.
+    /// Applies a run's options for clients, in a world of real servers.
     pub fn follow(&mut self, options: &Options, seed: u64) {
         self.use_gateway = options.gateway();
         self.use_connections(options.connections());
@@ -244,17 +251,17 @@ impl Clients {
         }
     }
 
-    /// Spreads gRPC calls over so many connections to each endpoint, in turn.
+    /// Spreads gRPC calls round-robin over `count` connections to each endpoint.
     pub fn use_connections(&mut self, count: usize) {
         self.pool.width = count;
     }
 
-    /// Has each new connection speak a dialect of its own, which is drawn from this one.
+    /// Gives each new connection its own random dialect, which is split from `dialects`.
     pub fn use_dialects(&mut self, dialects: Dialect) {
         self.pool.dialects = Some(dialects);
     }
 
-    /// Presents a token from now on.
+    /// Presents a token in all later operations, or only in the next one, according to `scope`.
     pub fn log_in(&mut self, token: &str, scope: LoginScope) {
         let credentials = Credentials::Token(token.to_owned().into());
         match scope {
@@ -312,13 +319,13 @@ impl Clients {
         let has_route = match request {
             Call::Http { .. } => return Protocol::Http,
             Call::Range(range) => !range.streamed,
-            // These go on talking, or need flow control.
+            // Over the gateway, a watch can neither send further requests nor use flow control.
             Call::Watch(it) => {
                 (it.stream, it.request_progress_ms, it.drain_bytes_per_s) == (0, 0, 0)
             }
             _ => true,
         };
-        // The gateway takes no user from a certificate.
+        // The gateway does not authenticate a user by a client certificate.
         let is_certified = matches!(self.credentials, Credentials::Certificate(_));
         if self.use_gateway && has_route && !is_certified { Protocol::Http } else { Protocol::Grpc }
     }
@@ -411,7 +418,7 @@ impl Clients {
         }
     }
 
-    /// When `tick` is due.
+    /// When [`Self::tick`] must be called next.
     pub fn next_deadline(&mut self) -> Time {
         while let Some(Reverse((at, op, timer))) = self.timers.peek() {
             if *timer != Timer::Timeout || self.pending.contains_key(op) {
@@ -448,7 +455,7 @@ impl Clients {
         self.complete(sockets, op, outcome);
     }
 
-    /// Tells the member that an operation is given up.
+    /// Tells the member that the client has canceled an operation.
     fn cancel(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let pending = &self.pending[&op];
         let call = &self.calls[&pending.call];
@@ -494,7 +501,8 @@ impl Clients {
         }
     }
 
-    /// Returns bytes to a stream's flow-control window, once there are enough.
+    /// Returns consumed bytes to a stream's flow-control window, once they are worth a window
+    /// update.
     fn consumed(&mut self, sockets: &mut impl Sockets, name: OpId, bytes: u64) {
         let call = self.calls.get_mut(&name).expect("a call that has received bytes is open");
         call.unacknowledged_bytes += bytes;
@@ -513,7 +521,8 @@ impl Clients {
             }
             (Ok(()), Awaited::Range(Some(all))) => pending.answered(Response::Range(*all)),
             (Ok(()), _) => pending.unanswered(errors::STREAM_ENDED),
-            // The error describes the state after the first chunk was sent.
+            // After the first chunk, an error is about a later state than the read's revision, so
+            // it must not count as a refusal.
             (Err(error), Awaited::Range(Some(_))) => {
                 pending.unanswered(&format!("{}{}", errors::STREAM_BROKE, error.text()))
             }
@@ -527,7 +536,7 @@ impl Clients {
         self.events.push_back(ClientEvent::Completed(op, outcome));
     }
 
-    /// Removes an operation, and its call unless other watches share that.
+    /// Removes an operation. Its RPC is removed too, unless other watches share it.
     fn remove(&mut self, sockets: &mut impl Sockets, op: OpId) -> Pending {
         let pending = self.pending.remove(&op).expect("an operation ends once");
         let mut call = self.calls.remove(&pending.call).expect("an operation has a call");

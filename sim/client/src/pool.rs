@@ -4,36 +4,37 @@ use detsim_record::{OpId, Time};
 
 use super::{ClientFrame, Dialect};
 
-/// A small number, which is used again after `Sockets::close`.
+/// A small number that identifies a connection. It is reused after `Sockets::close`.
 pub type ConnectionId = usize;
 
-/// What a connection speaks.
+/// The protocol of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// gRPC over HTTP/2.
     #[default]
     Grpc,
-    /// HTTP/1.1: the JSON gateway, and pages.
+    /// HTTP/1.1, for the JSON gateway and for endpoints such as `/metrics`.
     Http,
 }
 
-/// A connection's protocol, and its dialect unless it is the plain one.
+/// A connection's protocol, and its dialect if it has one.
 pub type Speech = (Protocol, Option<Dialect>);
 
-/// An endpoint, and how to talk to it.
+/// An endpoint and a protocol.
 pub(super) type Route = (usize, Protocol);
 
-/// What clients need from their host. It reports back with `Clients::receive` and
-/// `Clients::closed`, but never from within these calls, or for a connection that they have closed.
+/// The network and the clock, which the world provides to the clients. The world reports back
+/// through `Clients::receive` and `Clients::closed`. It must not do so from within these methods,
+/// or for a connection that the clients have closed.
 pub trait Sockets {
     /// The current time.
     fn now(&self) -> Time;
 
-    /// Opens a connection to an endpoint, which the world numbers: a member may have several.
-    /// `ServerFrame::Ready` follows once the member serves.
+    /// Opens a connection to an endpoint. The world numbers the endpoints, and a member may have
+    /// several. `ServerFrame::Ready` follows once the member serves.
     fn connect(&mut self, connection: ConnectionId, endpoint: usize, speech: Speech);
 
-    /// Whether a connection is known to work, or at least not known to be broken or stalled.
+    /// Whether a connection may get a new call, because it is not known to be broken or stalled.
     fn is_healthy(&mut self, connection: ConnectionId) -> bool;
 
     /// Sends a frame.
@@ -47,7 +48,7 @@ pub trait Sockets {
 struct Connection {
     route: Route,
     is_ready: bool,
-    /// It takes no more calls, and is closed after its last.
+    /// Whether the connection gets no more calls, and is closed after its last one.
     is_retired: bool,
     calls: Vec<OpId>,
 }
@@ -55,12 +56,12 @@ struct Connection {
 #[derive(Debug)]
 pub(super) struct Pool {
     calls_max: usize,
-    /// So many connections to an endpoint take turns, if calls share connections.
+    /// The number of connections to an endpoint that take turns, if calls share connections.
     pub width: usize,
     pub dialects: Option<Dialect>,
     connections: Vec<Connection>,
     free: Vec<ConnectionId>,
-    /// By endpoint and protocol, the connections that are neither retired nor full.
+    /// The connections that are neither retired nor full, by endpoint and protocol.
     available: Vec<[Vec<ConnectionId>; 2]>,
 }
 
@@ -131,12 +132,12 @@ impl Pool {
             self.available(self.connections[id].route).push(id);
         }
         let calls = &mut self.connections[id].calls;
-        // It is usually among the oldest.
+        // A linear search is fast here, because the call is usually among the oldest.
         calls.iter().position(|it| *it == call).map(|at| calls.remove(at));
         self.close_if_over(sockets, id);
     }
 
-    /// Gives a connection no more calls.
+    /// Stops giving calls to a connection, and closes it once it has none.
     pub fn retire(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
         if !std::mem::replace(&mut self.connections[id].is_retired, true) {
             self.available(self.connections[id].route).retain(|it| *it != id);

@@ -30,13 +30,14 @@ pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 
 static API: LazyLock<Api> = LazyLock::new(Api::read);
 
-/// The rows: `KV.Range`, `KV.Range limit`, `KV.Range sort_order=ASCEND`, and for the fields of a
-/// nested message `KV.Txn PutRequest.lease`.
+/// The rows of the coverage table, such as `KV.Range`, `KV.Range limit` and `KV.Range
+/// sort_order=ASCEND`. A field of a nested message is written like `KV.Txn PutRequest.lease`.
 pub fn kinds() -> Vec<&'static str> {
     API.rows.iter().map(String::as_str).collect()
 }
 
-/// The cells that a run reached, `KV.Put lease: is refused`, in the table's order.
+/// The cells of the coverage table that a run has reached, such as `KV.Put lease: is refused`, in
+/// the table's order.
 pub fn reached(run: &RunRecord) -> Vec<String> {
     let mut by_ending = ENDINGS.map(|_| vec![false; API.rows.len()]);
     for operation in &run.history.operations {
@@ -52,7 +53,8 @@ pub fn reached(run: &RunRecord) -> Vec<String> {
     cells
 }
 
-/// An outcome's index in `ENDINGS`. An unanswered read is a definite failure, but counts as lost.
+/// An outcome's index in `ENDINGS`. A read without a response is a definite failure, but counts as
+/// lost here.
 fn ending(operation: &Operation) -> usize {
     match &operation.outcome {
         Some(Outcome::Ok(_)) => 0,
@@ -62,7 +64,8 @@ fn ending(operation: &Operation) -> usize {
     }
 }
 
-/// A call's request, and for a watch also those that its client adds on the stream.
+/// The request of a call. For a watch, this includes the requests that its client later sends on
+/// the stream.
 fn requests(call: &Call) -> impl Iterator<Item = Shape> {
     let mut more = Vec::new();
     if let Call::Watch(watch) = call {
@@ -83,22 +86,23 @@ fn requests(call: &Call) -> impl Iterator<Item = Shape> {
     is_sent.then(|| convert::shape(call)).into_iter().chain(more)
 }
 
-/// The rows of a field.
+/// The rows of the coverage table that belong to one field.
 enum Field {
     Scalar(usize),
-    /// One for each value but the default.
+    /// One row for each value of the enum other than the default.
     Enum(BTreeMap<u64, usize>),
-    /// Its own, and the index of its message.
+    /// The field's own row, and the index of its message in `Api::messages`.
     Message(usize, usize),
 }
 
-/// The API's definitions, as rows.
+/// The coverage table, built from the API's protobuf definitions.
 #[derive(Default)]
 struct Api {
     rows: Vec<String>,
-    /// By path, the row of each method and the index of its request message.
+    /// The row of each method and the index of its request message, by the method's path.
     methods: BTreeMap<String, (usize, usize)>,
-    /// The fields of each message by number, once for each method that can hold the message.
+    /// The fields of each message, by field number. A message has one entry for each method that
+    /// can contain it.
     messages: Vec<BTreeMap<u32, Field>>,
 }
 
@@ -122,7 +126,8 @@ impl Api {
         self.rows.len() - 1
     }
 
-    /// Adds the rows of a message, unless it is among those that the method is `known` to hold.
+    /// Adds the rows of a message for one method, and returns the message's index. `known` has the
+    /// messages that this method already contains, which ends the recursion.
     fn message(
         &mut self,
         method: &str,
@@ -163,7 +168,8 @@ impl Api {
         self.mark_fields(message, &bytes[grpc::PREFIX_BYTES..], rows);
     }
 
-    /// Decoding into a `DynamicMessage` would cost more than to simulate the request.
+    /// Marks the rows of the fields in an encoded message. It walks the encoding by hand, because
+    /// decoding into a `DynamicMessage` would cost more than simulating the request.
     fn mark_fields(&self, message: usize, mut bytes: &[u8], rows: &mut [bool]) {
         const VALID: &str = "the client has just encoded this request";
         while !bytes.is_empty() {

@@ -19,11 +19,11 @@ pub(super) const TO_ALL: i64 = -1;
 
 #[derive(Debug)]
 pub(super) struct WatchState {
-    /// The member has confirmed the watch's creation.
+    /// Whether the member has confirmed the watch's creation.
     pub is_created: bool,
-    /// The idle time after which the client requests progress; zero for never.
+    /// The idle time after which the client requests progress, or zero if it never does.
     progress_after: Duration,
-    /// The client's read rate; 0 for unlimited.
+    /// The client's read rate, or 0 if it is unlimited.
     drain_bytes_per_s: u64,
     /// When the last message was consumed, and its header.
     last: (Time, Header),
@@ -34,15 +34,17 @@ pub(super) struct WatchState {
 pub(super) struct WatchStream {
     pub watches: BTreeSet<OpId>,
     is_shared: bool,
-    /// If the member chooses the IDs, as for etcd's own client: those that it has told.
+    /// The watch IDs that the member has assigned, as it does for etcd's own client. `None` if the
+    /// client chooses the IDs.
     assigned_ids: Option<BTreeMap<OpId, i64>>,
-    /// The watches that have left it, by ID. Later responses to them are still recorded.
+    /// The watches that have left the stream, by watch ID. Later responses to them are still
+    /// recorded.
     left: BTreeMap<i64, OpId>,
-    /// The member closes the stream when it has been leaderless for too long.
+    /// Whether the member closes the stream when it has had no leader for too long.
     requires_leader: bool,
-    /// Watches whose create request is unanswered, in order; some may have ended since.
+    /// The watches whose create request has no response yet, in order. Some may have ended since.
     unanswered: VecDeque<OpId>,
-    /// Some of its watches have a limited read rate.
+    /// Whether any watch of the stream has a limited read rate.
     is_slow: bool,
     /// When the client will have consumed everything received so far.
     free_at: Time,
@@ -77,14 +79,14 @@ impl WatchStream {
         self.assigned_ids.as_ref().map_or(Some(own_id(op)), |ids| ids.get(&op).copied())
     }
 
-    /// The request that cancels one watch on a shared stream. One that has no ID yet is cancelled
-    /// when it gets one.
+    /// The request that cancels one watch on a shared stream. `None` if the watch has no ID yet; it
+    /// is then canceled when it gets one.
     pub fn cancel(&self, name: OpId, op: OpId) -> Option<ClientFrame> {
         self.id(op).map(|watch_id| cancel(name, watch_id))
     }
 
-    /// Notes that a response answers a create request. Returns whether it has created a watch
-    /// that was given up, and not cancelled.
+    /// Notes the response to a create request. Returns true if it has created a watch that the
+    /// client has abandoned, and must now cancel.
     fn answered(&mut self, response: &pb::WatchResponse) -> bool {
         let is_answered = |op: &OpId| {
             self.assigned_ids.is_some() || [TO_ALL, own_id(*op)].contains(&response.watch_id)
@@ -114,8 +116,9 @@ fn cancel(stream: OpId, watch_id: i64) -> ClientFrame {
 }
 
 impl Clients {
-    /// Adds a watch to the member's stream with the same number, or to a new stream, whose name it
-    /// returns. It joins a half-open stream too, as a real client would.
+    /// Adds a watch to the member's stream with the same number, or to a new stream. Returns the
+    /// stream's ID and the operation's state. The watch also joins a stream whose connection is
+    /// half open, as it would in a real client.
     pub(super) fn add_watch(
         &mut self,
         sockets: &mut impl Sockets,
@@ -180,7 +183,7 @@ impl Clients {
         let watches = stream.watches.iter().copied();
         match response.watch_id {
             _ if !stream.is_shared => watches.collect(),
-            // A rejected watch gets no ID, but the member responds in order.
+            // A rejected watch gets no ID, but the member responds to create requests in order.
             id if response.created && (id == TO_ALL || stream.assigned_ids.is_some()) => {
                 watches.filter(|op| stream.unanswered.front() == Some(op)).collect()
             }
@@ -191,7 +194,8 @@ impl Clients {
         }
     }
 
-    /// Takes a response, at the pace of the slowest watch that it is for.
+    /// Handles a response. On a stream with slow watches, it is consumed at the rate of its slowest
+    /// recipient.
     pub(super) fn watch_response(
         &mut self,
         sockets: &mut impl Sockets,
@@ -213,7 +217,7 @@ impl Clients {
         self.timers.push(Reverse((at, name, Timer::Drain)));
     }
 
-    /// A slow client takes the next response.
+    /// Lets a slow client consume the next response.
     pub(super) fn drain(&mut self, sockets: &mut impl Sockets, name: OpId) {
         if let Some((response, bytes)) = self.stream(name).and_then(|it| it.unread.pop_front()) {
             self.consume(sockets, name, response, bytes);

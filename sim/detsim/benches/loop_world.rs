@@ -1,5 +1,5 @@
-//! Prints what the loop world costs: `cargo bench -p detsim`, with words to measure only what they
-//! name. At test size when run as a test.
+//! Measures the CPU cost of the loop world. Run it with `cargo bench -p detsim`; further words
+//! select the measurements by name. When run as a test, it uses small sizes.
 
 use detsim::bench;
 

@@ -24,8 +24,8 @@ const CHANGES: [(&str, Change); 7] = [
 /// An ID that no fault of a run has.
 const FAULT: u32 = u32::MAX;
 
-/// The changes, in words, after which a judged record has lost its primary finding. Empty if the
-/// judge is right, or the record has no finding.
+/// The names of the changes after which the checkers no longer report a record's primary finding.
+/// Empty if the checkers are right, or if the record has no finding.
 pub fn hidden_by(run: &RunRecord) -> Vec<&'static str> {
     let hides = |change: &Change| {
         let mut changed = run.clone();
@@ -84,8 +84,9 @@ fn restart(run: &mut RunRecord) {
     history.processes.insert(0, first);
 }
 
-/// Grants and revokes each lease once before the run. These calls are in no log, which would take
-/// the order of effects from other checkers, so this is only done for a finding about leases.
+/// Grants and revokes each lease once before the run. This is done only for a finding about leases,
+/// because the added calls are in no Raft log, which would stop other checkers from using the log's
+/// order.
 fn reuse_lease_ids(run: &mut RunRecord) {
     if !run.primary().is_some_and(|it| it.is_named(Checker::Leases.name())) {
         return;
@@ -107,8 +108,8 @@ fn reuse_lease_ids(run: &mut RunRecord) {
     }
 }
 
-/// Moves each answer about keys to the time of the next invocation, unless another event that
-/// could change their order lies between.
+/// Moves the completion of each key-value operation to the time of the next invocation, unless a
+/// fault between the two could change their order.
 fn close_gaps(run: &mut RunRecord) {
     let History { operations, nemesis_events, .. } = &mut run.history;
     let invocations: Vec<Time> = operations.iter().map(|it| it.invoked).collect();

@@ -1,5 +1,5 @@
-//! Runs a script and judges its record. The runner and the judge do not know each other, so that
-//! they cannot be wrong together. They meet only here.
+//! Runs a scenario and checks its record. The runner and the checkers do not depend on each other,
+//! so that they cannot share a mistake. This module is the only place that uses both.
 
 pub use detsim_harness::run::*;
 use detsim_judge::check::attribute_entries;
@@ -8,17 +8,18 @@ use detsim_world::World;
 
 use crate::situations::note_situations;
 
-/// Runs a script of built-in words in a fresh world that was made for the same seed.
+/// Runs and checks a scenario that uses only built-in workloads, nemeses and checkers. The world
+/// must be fresh, and made for the same seed.
 pub fn run(setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
     run_with(&Registry::BUILT_IN, setup, world)
 }
 
-/// Like [`run`], for a script that a registry has parsed.
+/// Like [`run`], for a scenario that may use what `registry` adds.
 pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
     judge(registry, record(registry, setup, world, &mut |world, until| world.advance(until)))
 }
 
-/// Carries a script out, and returns a record that has yet to be judged.
+/// Executes a scenario, and returns a record that the checkers have not examined yet.
 pub fn record(
     registry: &Registry,
     setup: &Setup<'_>,
@@ -31,7 +32,7 @@ pub fn record(
     record
 }
 
-/// Judges a record, also with a registry's own checkers.
+/// Runs the built-in checkers and those of `registry` on a record, and sets its verdict.
 #[must_use]
 pub fn judge(registry: &Registry, record: RunRecord) -> RunRecord {
     detsim_judge::judge(record, registry.own_checks())

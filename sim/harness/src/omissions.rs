@@ -7,14 +7,15 @@ use detsim_language::ast::Action;
 use detsim_language::fault::FaultEffect;
 use detsim_record::MemberIndex;
 
-/// The omissions so far.
+/// The statements that have had no effect so far.
 #[derive(Debug, Default)]
 pub struct Omissions {
     /// The crash points that have not fired, each with its member and its statement.
     awaited: Vec<(MemberIndex, String)>,
-    /// Faults that may never take effect, each with the effect that shows that it did.
+    /// Faults that may never take effect, each with the counter that would show its effect.
     pub uncertain: Vec<(MemberIndex, FaultEffect, Action)>,
-    /// The kinds of workloads whose clients pause after each answer, and keep no rate.
+    /// The kinds of the workloads that have no rate, and whose clients only pause after each
+    /// response.
     pub unpaced: Vec<String>,
     left_out: Vec<String>,
 }
@@ -28,7 +29,8 @@ impl Omissions {
         }
     }
 
-    /// Records that percentiles are reported, which the workloads without a rate distort.
+    /// Notes that the run reports percentiles. Adds a remark for each workload without a rate,
+    /// because those distort percentiles.
     pub fn reports_percentiles(&mut self) {
         let why = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its percentiles \
              are therefore too low; only `max` and `outage` are reliable";

@@ -2,10 +2,10 @@
 
 use detsim_world::WorldError;
 
-/// Why a script is not executed any further.
+/// Why the runner stops executing a scenario.
 #[derive(Debug)]
 pub enum Stop {
-    /// A deviation invalidates the rest of the script.
+    /// A deviation was recorded, and the rest of the scenario depends on what failed.
     Failed,
     /// The run reached its `until=` time, or the user has ended it.
     Ended,
@@ -17,7 +17,7 @@ pub enum Stop {
     Impossible(String),
     /// An error in the harness.
     Harness(String),
-    /// An error in an application, with the line that declares it.
+    /// An error in an application. The text includes the line that declares the application.
     App(String),
 }
 

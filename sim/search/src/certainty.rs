@@ -11,17 +11,18 @@ use detsim_kernel::seed::RandomSource;
 use detsim_language::ast::Branch;
 use detsim_record::{BranchOutcomes, Certainty, Time};
 
-/// Intervals between the initial sample times, evenly spaced from the run's start to its failure.
+/// The number of equal intervals between the run's start and its failure. Their bounds are the
+/// initial sample times.
 const MOMENTS: u64 = 10;
 /// Branches per sample time and round, and the number of rounds.
 const BRANCHES: u32 = 2;
 const ROUNDS: usize = 4;
-/// If time remains, the initial sample times get more rounds until each estimate is as precise as
-/// one of 50 % from this many branches. Estimates near 0 and 100 % need far fewer.
+/// If time remains, the initial sample times get more rounds. The aim is the precision that this
+/// many branches give for a probability of 50 %. Estimates near 0 or 100 % need far fewer.
 const PRECISE_RUNS: u32 = 16;
 /// Resolution of the search, in nanoseconds.
 const NEAR_NS: u64 = 10_000_000;
-/// The smallest rise that counts, in thousandths.
+/// The smallest rise of the probability that counts, in thousandths.
 const RISE_PER_MILLE: u32 = 300;
 /// Critical value of the chi-squared distribution for one degree of freedom and p = 0.01, rounded
 /// up.
@@ -32,7 +33,7 @@ const BRANCHES_OF_KIND: u32 = 12;
 /// Returns whether each branch fails the same way, or `None` if there is no time to run them all.
 pub type Judge<'a> = dyn FnMut(&[Branch]) -> Option<Vec<bool>> + 'a;
 
-/// Finds when the failure observed at `at` became certain. The result is partial if the judge runs
+/// Finds when the failure observed at `at` became certain. The result is partial if `judge` runs
 /// out of time. `kinds` are the sources of randomness that the run uses.
 pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge<'_>) -> Certainty {
     let mut search = Search { judge, next: 1 };
@@ -48,7 +49,7 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
         let inside: Vec<BranchOutcomes> = inside.copied().collect();
         match steepest(&inside) {
             Some(nearer) => decided = Some(nearer),
-            // The probability rises evenly over the interval.
+            // The probability rises evenly over the interval, so it cannot be narrowed further.
             None => break,
         }
     }
@@ -92,7 +93,7 @@ fn steepest(moments: &[BranchOutcomes]) -> Option<(u64, u64)> {
         let rise = pair[1].per_mille().saturating_sub(pair[0].per_mille());
         is_significant(before, after).then_some((rise, (pair[0].at, pair[1].at)))
     });
-    // On a tie, take the last: before it, the failure could still be averted.
+    // On a tie, take the latest rise, because the failure could still be averted before it.
     let (rise, between) = rises.max_by_key(|(rise, _)| *rise)?;
     (rise >= RISE_PER_MILLE).then_some(between)
 }
@@ -193,7 +194,7 @@ mod tests {
 
     #[test]
     fn finds_the_deciding_time_and_source_of_randomness() {
-        // One message decided it, 7.3 s into the run.
+        // One message, 7.3 s into the run, decides whether the run fails.
         let decided = Duration::from_millis(7_300);
         let fails = |branch: &Branch| {
             branch.at >= decided || !branch.kinds().contains(&RandomSource::Network)

@@ -8,18 +8,18 @@ use detsim_record::{RunRecord, Time};
 /// One statement of a run.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The statement. That of an `at` line has no time of its own.
+    /// The statement. For an `at` line, this is only the action, without the time.
     pub statement: Statement,
-    /// When it began; `Time::NEVER` if the run ended first.
+    /// When the statement began, or `Time::NEVER` if the run ended first.
     pub at: Time,
-    /// When the script went on.
+    /// When the scenario continued with its next statement.
     pub until: Time,
-    /// Whether it was an `at` line, for which the script does not wait.
+    /// Whether the step was an `at` line, for which the scenario does not wait.
     pub is_scheduled: bool,
 }
 
 impl Step {
-    /// A step that takes no time.
+    /// A step of an `at` line, which takes no time.
     pub fn scheduled(at: Time, statement: Statement) -> Step {
         Step { statement, at, until: at, is_scheduled: true }
     }

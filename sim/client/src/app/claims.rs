@@ -9,14 +9,14 @@ use thiserror::Error;
 
 use super::json::{self, Members};
 
-/// The Go SDK fails this assertion of its own in a program without cgo, which only its own platform
-/// needs.
+/// The message of an assertion that the Go SDK itself fails in a program built without cgo. It is
+/// ignored, because only Antithesis' platform needs cgo.
 const ABOUT_THE_BUILD: &str = "Go application under test compiled with CGO enabled";
 
 const ASSERT: &str = "antithesis_assert";
 const ACQUIRE: &str = "detsim_acquire";
 const RELEASE: &str = "detsim_release";
-/// A hint for the SDKs' own platform, which claims nothing.
+/// A hint that the SDKs write for Antithesis' platform. It is ignored.
 const GUIDANCE: &str = "antithesis_guidance";
 
 /// Why something that is meant to be a claim cannot be read.
@@ -28,7 +28,7 @@ pub enum Flaw {
     Malformed(String),
 }
 
-/// The claims of a line in order, and its other text.
+/// Splits a line into its claims, in order, and the remaining text.
 pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
     let mut claims = Vec::new();
     let mut other = String::new();
@@ -53,7 +53,8 @@ pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
     (claims, other + line)
 }
 
-/// The text before the first claim's name, that name, and the text from its content on.
+/// Finds the first claim of a line. Returns the text before the claim's name, the name, and the
+/// text from the claim's content on.
 fn find(line: &str) -> Option<(&str, &str, &str)> {
     line.match_indices('"').find_map(|(at, _)| {
         let before = &line[..at];
@@ -78,13 +79,13 @@ fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
     }
     let kind = field(members, "display_type")?;
     let holds = match members.get("condition") {
-        // The line only declares it.
+        // This line only declares the assertion, which has not been evaluated yet.
         _ if members.contains_key("hit") && !field::<bool>(members, "hit")? => None,
         Some(it) => Some(truth(it).ok_or("`condition` is neither true nor false")?),
         None if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) => Some(true),
         None => return Err("missing field `condition`".to_owned()),
     };
-    // The directories of the machine that built the program say nothing.
+    // Keep only the file name. The directories are those of the machine that built the program.
     let location: Value = field(members, "location").unwrap_or_default();
     let file = location["file"].as_str().and_then(|it| it.rsplit('/').next());
     let location =
@@ -98,13 +99,15 @@ fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
     Ok(Some(Claim::Assertion(Box::new(Assertion { kind, message, holds, location, details }))))
 }
 
-/// Whether a condition holds. Python's SDK writes any value as it is, and judges it as Python does.
+/// Whether a condition holds. The Python SDK writes any value unchanged, so Python's rules of truth
+/// apply.
 fn truth(text: &str) -> Option<bool> {
     let inside = |open, close| text.strip_prefix::<char>(open)?.strip_suffix::<char>(close);
     match text {
         "true" => Some(true),
         "false" | "null" => Some(false),
-        // It is true to Python, but more likely a violation that was quoted by mistake.
+        // Python treats this string as true, but it is more likely a violation that was quoted by
+        // mistake.
         _ if text.eq_ignore_ascii_case("\"false\"") => None,
         _ => {
             let items = inside('[', ']').or(inside('{', '}')).map(str::trim).or(inside('"', '"'));

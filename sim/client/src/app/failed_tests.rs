@@ -8,20 +8,20 @@ pub fn summary(lines: &[&str]) -> Option<String> {
     Some(format!("{} failed{message}{}", names[0], others.unwrap_or_default()))
 }
 
-/// At least one name, and the message of the first.
+/// The names of the failed tests, of which there is at least one, and the message of the first.
 type Failed<'a> = (Vec<&'a str>, Option<String>);
 
 fn of_go<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     let failed = |line: &'a str| line.trim_start().strip_prefix("--- FAIL: ")?.split(' ').next();
     let all = Vec::from_iter(lines.iter().filter_map(|it| failed(it)));
-    // A test fails with each of its subtests.
+    // A test fails whenever one of its subtests does, so only the subtests are listed.
     let is_parent = |name: &str| {
         all.iter().any(|it| it.strip_prefix(name).is_some_and(|it| it.starts_with('/')))
     };
     let names = Vec::from_iter(all.iter().copied().filter(|it| !is_parent(it)));
     let first = *names.first()?;
-    // A test's log follows its result, or with `-test.v` a line that names it. Errors look like any
-    // other entry, and usually come last.
+    // A test's log follows its result line or, with `-test.v`, a line that names the test. Errors
+    // look like any other log entry but usually come last, so the last entry is used.
     let mut is_own = false;
     let mut message = None::<String>;
     for line in lines {
@@ -47,7 +47,7 @@ fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
         Some(entry.split_once(" - ").unwrap_or((entry, "")))
     };
     let (names, messages): (Vec<_>, Vec<_>) = summary.iter().filter_map(failed).unzip();
-    // The summary cuts each message to the width of a terminal.
+    // pytest's summary truncates each message to the terminal's width, so look for the full one.
     let short = messages.first()?.trim_end_matches("...");
     let mut errors = details.iter().filter_map(|it| Some(it.strip_prefix("E  ")?.trim_start()));
     let message = errors.find(|it| it.starts_with(short)).unwrap_or(messages[0]);
@@ -56,7 +56,7 @@ fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
 
 #[cfg(test)]
 mod tests {
-    /// The files are from Go 1.26 and pytest 9.2.
+    /// The fixtures are real output of Go 1.26 and pytest 9.2.
     #[test]
     fn the_first_failed_test_is_named_with_its_whole_message() {
         let of = |name: &str| {

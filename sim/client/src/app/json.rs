@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-/// The text of each member's value, by its name.
+/// The unparsed value of each field of a JSON object, by the field's name.
 pub type Members<'a> = BTreeMap<&'a str, &'a str>;
 
-/// The members of the object with which a text begins, and its length. `None` if it has no end.
+/// Splits the JSON object at the start of `text`. Returns its fields and its length in bytes, or
+/// `None` if the object is incomplete.
 pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
     let mut members = Members::new();
     let mut name = None;

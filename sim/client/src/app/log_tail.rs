@@ -29,7 +29,7 @@ impl<L> LogTail<L> {
         self.lines.push_back((time, line));
     }
 
-    /// A server or a tool starts.
+    /// Notes that a new process starts on the host.
     pub fn begin_process(&mut self) {
         self.earlier = self.dropped + self.lines.len() as u64;
     }

@@ -17,11 +17,11 @@ pub use self::output::{Output, Stream};
 /// The environment variable that names the file to which Antithesis' SDKs write.
 pub const SDK_OUTPUT: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
 
-/// The file of a program, found as a shell would find it.
+/// Finds the executable of a program as a shell would.
 ///
 /// # Errors
 ///
-/// If there is no such program, or one of the files that it reads is missing.
+/// If there is no such executable, or one of the program's `files=` is missing.
 pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
     use std::os::unix::fs::PermissionsExt;
     let name = &program.name;

@@ -11,14 +11,15 @@ use detsim_world::AppEvent;
 use super::LogTail;
 use super::claims::{self, Flaw};
 
-/// An application that writes more than this in a second floods its output. What is discarded does
-/// not count: an SDK may write a line each time that an assertion holds.
+/// An application that writes more than this in a second fails. Discarded output does not count,
+/// because an SDK may write a line each time that an assertion holds.
 const BYTES_PER_SECOND_MAX: usize = 8 << 20;
-/// What a write or a line counts beyond its bytes, so that many small ones are a flood too.
+/// The bytes that each write or line counts in addition to its content, so that many small writes
+/// also reach the limit.
 const OVERHEAD_BYTES: usize = 64;
 /// The log keeps this many characters of a line.
 const LINE_CHARS_MAX: usize = 2_000;
-/// The log breaks a line that has no end after this many bytes.
+/// A line that is still incomplete after this many bytes is broken there.
 const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Where a process writes.
@@ -36,24 +37,26 @@ pub enum Stream {
 #[derive(Debug, Default)]
 pub struct Output {
     log: LogTail<(LogLevel, String)>,
-    /// The beginning of each stream's next line.
+    /// The incomplete last line of each stream.
     partial: [Vec<u8>; 3],
-    /// When the current second began, and what was written in it.
+    /// When the current second began, and how many bytes were written in it.
     second: (Time, usize),
     has_failed: bool,
-    /// The assertions that were reported, with their conditions. A repetition tells nothing.
+    /// The assertions that were reported, each with its condition. Repetitions are not reported
+    /// again.
     asserted: BTreeSet<(AssertionKind, String, Option<bool>)>,
-    /// What the current process holds.
+    /// The resources that the current process has acquired and not released.
     held: BTreeSet<Holding>,
 }
 
 impl Output {
-    /// A process starts.
+    /// Notes that a new process starts.
     pub fn begin_process(&mut self) {
         self.log.begin_process();
     }
 
-    /// Takes bytes that were written between two times, the second of which is now.
+    /// Handles output, and returns the events that it contains. The bytes were written between the
+    /// two times of `when`, of which the second is now.
     pub fn write(&mut self, stream: Stream, bytes: &[u8], when: (Time, Time)) -> Vec<AppEvent> {
         if when.1 >= self.second.0.after(Duration::from_secs(1)) {
             self.second = (when.1, 0);
@@ -82,8 +85,8 @@ impl Output {
         events
     }
 
-    /// The process has ended between two times, and holds nothing any more. If it has succeeded,
-    /// it has written all that it meant to.
+    /// Handles the end of a process between the two times of `when`, which releases all its
+    /// resources. An incomplete claim is an error only if the process `has_succeeded`.
     pub fn end_process(&mut self, when: (Time, Time), has_succeeded: bool) -> Vec<AppEvent> {
         let streams = [Stream::Out, Stream::Error, Stream::Sdk].into_iter();
         let mut events: Vec<_> =
@@ -118,7 +121,7 @@ impl Output {
                     self.log.write(now, (level, cut(&format!("{OURS}{text}"), LINE_CHARS_MAX)));
                     events.push(AppEvent::Claimed(earliest, claim));
                 }
-                // A claim that a kill has cut off was never made.
+                // A claim that a kill has truncated was never made.
                 Err(Flaw::CutOff) if !is_whole => {}
                 Err(flaw) => {
                     // The reason comes first, because reports shorten the message.
@@ -133,7 +136,7 @@ impl Output {
         events
     }
 
-    /// Notes a claim, and words it for the log; `None` if it tells nothing new.
+    /// Remembers a claim, and returns its log line. Returns `None` if the claim is a repetition.
     fn note(&mut self, claim: &Claim) -> Option<(LogLevel, String)> {
         let of = |verb, Holding { name, holder }: &Holding| {
             (LogLevel::Info, format!("{holder} {verb} \"{name}\"").trim_start().to_owned())
@@ -162,7 +165,7 @@ impl Output {
         self.log.of_last_process().any(|(_, line)| line.contains(text))
     }
 
-    /// Why the last process has ended, as far as it has said: its failed tests, its panic or
+    /// The reason that the last process gave for its exit: its failed tests, its panic or
     /// exception, or else its last line.
     pub fn last_words(&self) -> String {
         let lines = self.log.of_last_process().map(|(_, line)| line.as_str());
@@ -194,7 +197,7 @@ impl Output {
     }
 }
 
-/// What the lines begin with that stand for claims.
+/// The prefix of the log lines that detsim writes for claims.
 const OURS: &str = "detsim: ";
 
 #[cfg(test)]

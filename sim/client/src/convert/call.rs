@@ -10,16 +10,16 @@ use detsim_record::{
 
 use super::reply::{alarm, permission};
 
-/// A request may change the cluster's state, and no [`Call`] stands for it.
+/// The error for a request that may change the cluster's state, but that no [`Call`] can represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it {0}")]
 pub struct Inexpressible(&'static str);
 
-/// The call that a unary request makes; `None` for a read that no checker knows.
+/// Converts a unary request to a call. Returns `None` for a read that no checker examines.
 ///
 /// # Errors
 ///
-/// If it is a write that a history cannot hold.
+/// If the request is a write that a history cannot represent.
 pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
     let concurrency = |call| Call::Concurrency(Box::new(call));
     Ok(Some(match request {
@@ -76,7 +76,7 @@ fn contender(name: bytes::Bytes, lease: i64) -> Result<Contender, Inexpressible>
     contender.ok_or(Inexpressible("calls the lock or the election service without a lease"))
 }
 
-/// The contender whose key this is.
+/// Parses the key of a lock or an election, which has the form `NAME/LEASE`.
 fn owner_of(key: bytes::Bytes) -> Result<Contender, Inexpressible> {
     let owner = key.iter().rposition(|byte| *byte == b'/').and_then(|slash| {
         let lease = i64::from_str_radix(str::from_utf8(&key[slash + 1..]).ok()?, 16).ok()?;
@@ -227,7 +227,7 @@ fn compare(compare: pb::Compare) -> Compare {
         CompareResult::Less => Operator::Less,
         CompareResult::NotEqual => Operator::NotEqual,
     };
-    // etcd compares with zero where the operand is missing, or is of another target.
+    // etcd compares with zero if the operand is missing, or does not match the target.
     let target = match (compare.target(), compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(it))) => Target::Version(it),
         (CompareTarget::Create, Some(TargetUnion::CreateRevision(it))) => Target::Create(it),

@@ -15,9 +15,9 @@ use super::call::{alarm_call, auth_call, delete_call, put_call, range_call, txn_
 pub struct Decoded {
     /// The entry's command.
     pub command: Command,
-    /// The request ID in its header; 0 when it has none.
+    /// The request ID in the entry's header, or 0 if it has none.
     pub id: u64,
-    /// The user in its header.
+    /// The user in the entry's header.
     pub caller: Option<Box<Caller>>,
 }
 

@@ -7,7 +7,7 @@ use detsim_record::{
     Permission, RangeReply, Reply, Right, TxnOpReply, TxnReply, WatchMessage,
 };
 
-/// Converts a unary response. `None` if it lacks a part that it must have.
+/// Converts a unary response. Returns `None` if a required field is missing.
 pub fn reply(response: Response) -> Option<Reply> {
     let (header, body) = match response {
         Response::Range(mut r) => (r.header.take(), Body::Range(range_reply(r))),
@@ -118,13 +118,14 @@ pub(super) fn alarm(kind: pb::AlarmType) -> Option<Alarm> {
     }
 }
 
-/// The answer to one keep-alive.
+/// Converts the response to one keep-alive request.
 pub fn keep_alive(response: &pb::LeaseKeepAliveResponse) -> Reply {
     let body = Body::LeaseKeepAlive { id: response.id, ttl_s: response.ttl };
     Reply { header: header(response.header), body }
 }
 
-/// A message on a watch. A message without events that neither creates nor cancels is progress.
+/// Converts a message of a watch. A message that has no events, and neither creates nor cancels the
+/// watch, is a progress notification.
 pub fn watch_message(response: pb::WatchResponse) -> WatchMessage {
     let is_progress = response.events.is_empty()
         && !response.created
@@ -151,7 +152,7 @@ fn event(event: mvccpb::Event) -> Event {
     }
 }
 
-/// A header; empty when there is none.
+/// Converts a response header. A missing header becomes one with zeros.
 pub fn header(header: Option<pb::ResponseHeader>) -> Header {
     let header = header.unwrap_or_default();
     Header {
@@ -162,7 +163,7 @@ pub fn header(header: Option<pb::ResponseHeader>) -> Header {
     }
 }
 
-/// A key with its value and counters.
+/// Converts a key-value pair.
 pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     KeyValue {
         key: kv.key.into(),
@@ -225,7 +226,8 @@ fn members(list: Vec<pb::Member>) -> Vec<MemberEntry> {
         .collect()
 }
 
-/// Converts the response to a GET. Only the metrics begin with a comment.
+/// Converts the response to an HTTP GET. A body that begins with a comment is parsed as Prometheus
+/// metrics.
 pub fn page(status: u16, body: &[u8]) -> Outcome {
     let text = String::from_utf8_lossy(body);
     let body = match (status, text.starts_with("# ").then(|| Metrics::read(&text))) {

@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use super::*;
 
-/// Passes a call through its request and an entry of the log.
+/// Encodes a call as a request and then as a Raft log entry, and decodes that entry.
 fn through_the_log(call: &Call) -> Decoded {
     let Shape::Unary(request) = shape(call) else { panic!("{call:?} is a stream") };
     let mut entry = pb::InternalRaftRequest {

@@ -19,20 +19,21 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const HAS_PRIORITY: u8 = 0x20;
 
-/// The largest payload that every server takes.
+/// The largest frame payload that every HTTP/2 server must accept.
 const PAYLOAD_MAX: usize = 16_384;
-/// No parent, and a weight of 16.
+/// The content of a priority: no parent stream, and a weight of 16.
 const NO_DEPENDENCY: [u8; 5] = [0, 0, 0, 0, 15];
 const TABLE_SIZES: [u32; 4] = [0, 100, 300, 4_096];
 
-/// Draws the layout of each request.
+/// Chooses the layout of each request's frames at random.
 #[derive(Debug)]
 pub struct DrawnFramer {
     dialect: Dialect,
     encoder: Encoder<'static>,
-    /// The largest table that the server allows.
+    /// The largest HPACK table that the server allows.
     table_limit: u32,
-    /// Most clients encode all fields alike, so their header blocks repeat.
+    /// The HPACK flags for all fields, or `None` to vary them. Most real clients encode all fields
+    /// alike, so that their header blocks repeat.
     usual_flags: Option<u8>,
 }
 
@@ -50,13 +51,14 @@ impl DrawnFramer {
         DrawnFramer { dialect, encoder: Encoder::default(), table_limit: 4_096, usual_flags }
     }
 
-    /// Now and then, a frame that changes no answer.
+    /// Occasionally writes a frame that must not affect any response.
     fn maybe_extra_frame(&mut self, out: &mut Vec<u8>, stream: u32) {
         match self.dialect.stream.below(32) {
             0 => write(out, (PRIORITY, 0), stream, &NO_DEPENDENCY),
             1 => write(out, (UNASSIGNED, 0xff), 0, b"ignored"),
             2 => {
-                // The size of the table for responses, the largest frame, and an unknown setting.
+                // The settings are the HPACK table size for responses, the largest frame size, and
+                // an unknown one.
                 let table = *self.dialect.stream.pick(&TABLE_SIZES);
                 let settings = [(1_u16, table), (5, 1 << 20), (0xfe03, 1)];
                 let each =
@@ -83,7 +85,7 @@ impl DrawnFramer {
         block
     }
 
-    /// Pads one payload in eight with at most `spare` bytes. Returns its flag too.
+    /// Pads one payload in eight with at most `spare` bytes. Also returns the `PADDED` flag, or 0.
     fn padded(&mut self, payload: &[u8], spare: usize) -> (Vec<u8>, u8) {
         let spare = spare.min(PAYLOAD_MAX - payload.len()).min(256);
         if spare == 0 || !self.dialect.one_in(8) {

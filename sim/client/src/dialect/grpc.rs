@@ -16,19 +16,21 @@ use flate2::write::GzEncoder;
 use super::Dialect;
 use super::framing::DrawnFramer;
 
-/// The window with which a client that measures its link begins.
+/// The initial window of a client that grows its window, as grpc-go does when it estimates the
+/// bandwidth.
 const FIRST_WINDOW_BYTES: u32 = 16 << 10;
 
 const CHECK: &str = "/grpc.health.v1.Health/Check";
 const LIST: &str = "/grpc.health.v1.Health/List";
 const WATCH: &str = "/grpc.health.v1.Health/Watch";
-/// Any method will do that no checker counts.
+/// The method for invalid calls. Any method would do whose calls no checker counts.
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
-/// What precedes the status in a list of one, whose service has the empty name.
+/// The bytes before the status in a health list with one entry, whose service name is empty.
 const SERVER_ENTRY: &[u8] = b"\x0a\x06\x0a\0\x12\x02";
 const EMPTY: &[u8] = &[0; PREFIX_BYTES];
 
-/// A call that is no operation of the history, and the codes that releases end it with.
+/// A call that is not recorded in the history, with the status codes that etcd's releases return
+/// for it.
 #[derive(Debug)]
 struct ExtraCall {
     path: &'static str,
@@ -52,11 +54,11 @@ const EXTRA_CALLS: &[ExtraCall] = &[
     extra("/etcdserverpb.KV/Scan", EMPTY, &[Code::Unimplemented]),
     extra("/etcdserverpb.KV/100%25", EMPTY, &[Code::Unimplemented]),
     extra("/grpc.reflection.v2.Reflection/List", EMPTY, &[Code::Unimplemented]),
-    // No message, half of one, and a field of an unknown wire type.
+    // These have no message, half a message, and a field of an unknown wire type.
     extra(STATUS, b"", &[Code::Unknown, Code::Internal]),
     extra(STATUS, b"\0\0\0\0\x02\x08", &[Code::Unknown, Code::Internal]),
     extra(CHECK, b"\0\0\0\0\x01\x0f", &[Code::Internal]),
-    // A length over the limit, and compressions that were not named.
+    // These have a length over the limit, and compression flags without a declared encoding.
     extra(STATUS, b"\0\x10\0\0\0", &[Code::ResourceExhausted]),
     extra(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
     extra(STATUS, b"\x02\0\0\0\x01\0", &[Code::Internal]),
@@ -65,34 +67,37 @@ const EXTRA_CALLS: &[ExtraCall] = &[
     with("grpc-timeout", "123456789S", &[Code::Internal]),
 ];
 
-/// What a connection does around its calls.
+/// The randomly chosen behaviour of one gRPC connection.
 #[derive(Debug)]
 pub struct Habits {
     dialect: Dialect,
-    /// Sent with every call.
+    /// The metadata that is sent with every call.
     metadata: Fields,
     compresses: bool,
     sets_deadlines: bool,
-    /// The window that it may grow to.
+    /// The size up to which the window may grow.
     window_bytes: u32,
-    /// It pings after replies, as clients do that measure their link: the last stream that began
-    /// before its last ping. The reply to a later one resets the server's count of pings.
+    /// If the client pings after responses, as clients that estimate bandwidth do: the last stream
+    /// that began before its last ping. The client pings again only after the response on a later
+    /// stream, because that resets the server's count of pings.
     pinged_after: Option<u32>,
     newest: u32,
     extra_calls: BTreeMap<u32, &'static ExtraCall>,
-    /// Its watch of the server's health, with the last status.
+    /// The stream of the client's health watch, with the last status.
     health: Option<(u32, Bytes)>,
-    /// The reader of applications' connections, which must see what the client sees.
+    /// A copy of the decoder that records applications' connections. It is tested here, and must
+    /// see what the client sees.
     capture: Option<Capture>,
 }
 
 impl Habits {
-    /// Draws the habits of a new connection, and opens that.
+    /// Chooses the behaviour of a new connection, and opens the connection.
     pub fn open(mut dialect: Dialect, window_bytes: u32) -> (Habits, Channel) {
         let first = if dialect.one_in(2) { FIRST_WINDOW_BYTES } else { window_bytes };
         let framer = Box::new(DrawnFramer::new(dialect.split()));
         let mut channel = Channel::with_framer(first.min(window_bytes), framer);
-        // The last is printable ASCII, and longer than an integer's prefix in any encoding.
+        // This value has all printable ASCII characters, and its length needs more than one byte in
+        // any HPACK encoding.
         let long: String = (b'!'..=b'~').chain(b'!'..=b'~').map(char::from).collect();
         let mut metadata: Fields = vec![
             ("content-type", "application/grpc+proto".into()),
@@ -124,7 +129,7 @@ impl Habits {
         (habits, channel)
     }
 
-    /// Begins a call, and sometimes an aside before it.
+    /// Begins a call, and returns its stream. Sometimes an [`ExtraCall`] is sent first.
     pub fn call(
         &mut self,
         channel: &mut Channel,
@@ -153,7 +158,8 @@ impl Habits {
         self.newest
     }
 
-    /// A message with its prefix, as this client sends it. Compression is for each to decide.
+    /// Takes a message with its gRPC prefix, and possibly compresses it. gRPC lets each message
+    /// decide that separately.
     pub fn message(&mut self, message: Bytes) -> Bytes {
         if !self.compresses || self.dialect.one_in(2) {
             return message;
@@ -171,16 +177,17 @@ impl Habits {
         }
     }
 
-    /// Notes received bytes, and the events that the client has read from them.
+    /// Notes received bytes, and the events that the client has decoded from them.
     ///
     /// # Errors
     ///
-    /// If a capture of the connection lacks one of those.
+    /// If the capture of the connection lacks one of those events.
     pub fn received(&mut self, bytes: &[u8], events: &[ChannelEvent]) -> Result<(), String> {
         let Some(capture) = &mut self.capture else { return Ok(()) };
         let mut captured = Events::new();
         capture.received(bytes, &mut captured).map_err(|opaque| opaque.to_string())?;
-        // It has more, for calls whose cancellation is not sent yet.
+        // The capture may have additional events, for calls whose cancellation has not been sent
+        // yet.
         let mut captured = captured.into_iter().filter_map(|(stream, event)| match event {
             Captured::Response(message) => Some((stream, Ok(message))),
             Captured::Ended(ending) => Some((stream, Err(ending))),
@@ -196,11 +203,12 @@ impl Habits {
         missed.map_or(Ok(()), |event| Err(format!("a capture misses {event:?}")))
     }
 
-    /// Reacts to an event. Returns whether it belongs to no operation.
+    /// Reacts to an event. Returns true if the event belongs to no operation, so that the caller
+    /// must ignore it.
     ///
     /// # Errors
     ///
-    /// If it is a wrong answer to an aside, or to the watch of health.
+    /// If the event is a wrong response to an extra call or to the health watch.
     pub fn intercept(
         &mut self,
         event: &ChannelEvent,
@@ -232,7 +240,7 @@ impl Habits {
                 }
             },
             ChannelEvent::GoAway => {
-                // A server that stops gracefully would wait for it.
+                // Cancel the health watch, or a server that stops gracefully would wait for it.
                 self.health.iter().for_each(|(stream, _)| channel.cancel(*stream));
                 return Ok(false);
             }
@@ -253,7 +261,7 @@ impl Habits {
     }
 }
 
-/// `SERVING` or `NOT_SERVING`.
+/// Checks that a health response says `SERVING` or `NOT_SERVING`.
 fn check_health(message: &[u8]) -> Result<(), String> {
     match message {
         [8, 1 | 2] => Ok(()),

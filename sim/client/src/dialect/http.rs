@@ -1,5 +1,6 @@
-//! Varies how a client reaches the JSON gateway and pages such as `/metrics`: HTTP/1.0, chunked
-//! bodies, `100-continue`, WebSockets, and HTTP/2 with TLS. Responses are converted to HTTP/1.1.
+//! Varies how a client reaches the JSON gateway and HTTP endpoints such as `/metrics`. It may use
+//! HTTP/1.0, chunked bodies, `100-continue`, WebSockets, or HTTP/2 with TLS. All responses are
+//! converted to HTTP/1.1.
 
 use std::io::{Cursor, Read};
 use std::time::Duration;
@@ -21,7 +22,8 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// `REFUSED_STREAM` (RFC 9113, section 7).
 const REFUSED: u32 = 7;
 
-/// First requests of a connection, with their bodies and the statuses that releases give them.
+/// The possible first requests of a connection: method, path, body, and the statuses that etcd's
+/// releases return.
 const GREETINGS: &[(&str, &str, &str, &[u16])] = &[
     ("GET", "/version", "", &[200]),
     ("GET", "/%76ersion", "", &[200]),
@@ -41,31 +43,31 @@ const GREETINGS: &[(&str, &str, &str, &[u16])] = &[
     ("POST", "/v3/lease/timetolive", "{\"keys\":\"all\"}", &[400]),
 ];
 
-/// What a request is for, which limits how it may travel.
+/// The kind of a request, which limits the forms in which it can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Page,
     Unary,
-    /// A watch or a keep-alive, which its client ends.
+    /// A watch or a keep-alive stream, which the client ends.
     Duplex,
     /// A stream that the member ends.
     Download,
 }
 
-/// A request, whatever its form.
+/// An HTTP request, independent of the protocol version.
 #[derive(Clone, Debug)]
 pub struct Request<'a> {
     pub purpose: Purpose,
     pub method: &'static str,
     pub path: &'a str,
-    /// Their names are in lower case.
+    /// The header fields, with names in lower case.
     pub fields: Fields,
     pub body: &'a str,
     pub timeout: Option<Duration>,
 }
 
 impl Request<'_> {
-    /// Writes it in HTTP/1.1.
+    /// Writes the request in HTTP/1.1.
     pub fn write(&self, out: &mut Vec<u8>, host: &str) {
         let fields: Vec<_> = self.fields.iter().map(|(name, it)| (*name, &**it)).collect();
         h1::request(out, (self.method, self.path, host), &fields, self.body.as_bytes());
@@ -79,38 +81,39 @@ impl Request<'_> {
     }
 }
 
-/// What a member has sent.
+/// The data that a member has sent, converted to HTTP/1.1.
 #[derive(Debug, Default)]
 pub struct Translated {
     /// Responses in HTTP/1.1.
     pub bytes: Vec<u8>,
-    /// The connection takes no more requests.
+    /// Whether the connection accepts no more requests.
     pub is_last: bool,
-    /// The last request was not processed.
+    /// Whether the member has refused the last request without processing it.
     pub is_refused: bool,
 }
 
 #[derive(Debug)]
 enum Carrier {
     Http1,
-    /// With the last request's stream.
+    /// HTTP/2, with the stream of the last request.
     Http2(Box<Caller>, u32),
-    /// With what is received and not translated, and the message to send once it is accepted.
+    /// A WebSocket, with the received bytes that are not converted yet, and the message to send
+    /// once the upgrade is accepted.
     WebSocket(BytesMut, Option<String>),
 }
 
-/// How a connection sends its requests.
+/// The randomly chosen behaviour of one HTTP connection.
 #[derive(Debug)]
 pub struct Habits {
     dialect: Dialect,
     carrier: Carrier,
     host: &'static str,
-    /// The statuses that its first request may get.
+    /// The statuses that the connection's first request may get.
     greeting: &'static [u16],
 }
 
 impl Habits {
-    /// Draws the habits of a new connection, and writes its first request.
+    /// Chooses the behaviour of a new connection, and writes its first request.
     pub fn open(mut dialect: Dialect, host: &'static str, out: &mut Vec<u8>) -> Habits {
         let mut carrier = Carrier::Http1;
         if dialect.is_secure && dialect.one_in(2) {
@@ -165,11 +168,13 @@ impl Habits {
             return out.extend(caller.take_output());
         }
         match (self.dialect.stream.below(8), request.purpose) {
-            // etcd hands only the token on from a WebSocket.
+            // etcd forwards only the token from a WebSocket request, so a request with other fields
+            // cannot use one.
             (0..=2, Purpose::Duplex) if request.fields.iter().all(|it| it.0 == "authorization") => {
                 self.upgrade(request, out);
             }
-            // A long response ends with its connection, which looks like a broken one.
+            // Downloads do not use HTTP/1.0. A long response would end by closing the connection,
+            // which looks like a failure.
             (3, Purpose::Unary | Purpose::Duplex) => {
                 let kept = *self.dialect.stream.pick(&["", "Connection: keep-alive\r\n"]);
                 request.write_head(out, host, "1.0", &(length + kept));
@@ -183,7 +188,8 @@ impl Habits {
                     .for_each(|it| h1::chunk(out, it));
                 h1::last_chunk(out);
             }
-            // Go closes the connection if it answers before it has asked for the body.
+            // Only these requests have a body that the handler reads. Go closes the connection if
+            // it responds without having asked for the body.
             (5, Purpose::Unary | Purpose::Duplex) => {
                 request.write_head(out, host, "1.1", &(length + "Expect: 100-continue\r\n"));
                 out.extend(request.body.bytes());
@@ -192,7 +198,8 @@ impl Habits {
         }
     }
 
-    /// Asks for a WebSocket, with the token where a browser has to put it.
+    /// Requests a WebSocket. The token goes into `Sec-WebSocket-Protocol`, where a browser has to
+    /// put it.
     fn upgrade(&mut self, mut request: Request<'_>, out: &mut Vec<u8>) {
         for (name, token) in &mut request.fields {
             (*name, *token) = ("sec-websocket-protocol", format!("Bearer, {token}").into());
@@ -205,11 +212,11 @@ impl Habits {
         Request { method: "GET", ..request }.write_head(out, self.host, "1.1", &more);
     }
 
-    /// Translates received bytes, and writes what the protocol wants in return.
+    /// Converts received bytes, and writes to `out` whatever the protocol requires in return.
     ///
     /// # Errors
     ///
-    /// If the member breaks HTTP/2 or the WebSocket protocol.
+    /// If the member violates HTTP/2 or the WebSocket protocol.
     pub fn receive(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<Translated, String> {
         let mut translated = Translated::default();
         match &mut self.carrier {
@@ -234,7 +241,7 @@ impl Habits {
     }
 }
 
-/// A page's body, decompressed if it was compressed.
+/// Decompresses a response body if it is compressed with gzip.
 pub fn unpacked(body: Bytes) -> Result<Bytes, String> {
     if !body.starts_with(&GZIP_MAGIC) {
         return Ok(body);
@@ -276,8 +283,8 @@ impl Translated {
                 is_last
             }
             Answer::Data { stream, data, is_last } => {
-                // Twice what it has read, or the smallest window would need a round trip for each
-                // kibibyte of a page, and the client itself would be why its request hangs.
+                // Grant twice the bytes that were read. Otherwise the smallest window would need a
+                // round trip per kibibyte, and the client itself would make the request hang.
                 caller.send_window_update(stream, 2 * data.len() as u32);
                 h1::chunk(&mut self.bytes, &data);
                 is_last
@@ -301,7 +308,7 @@ impl Translated {
         Ok(())
     }
 
-    /// Takes the response that accepts a WebSocket, if it is complete.
+    /// Consumes the response that accepts a WebSocket. Returns false if it is not complete yet.
     fn add_upgrade(&mut self, input: &mut BytesMut) -> Result<bool, String> {
         let head = h1::Reader::of_responses().head(input).map_err(|error| error.to_string())?;
         let Some(head) = head else { return Ok(false) };
@@ -314,7 +321,7 @@ impl Translated {
         Ok(true)
     }
 
-    /// Takes a WebSocket's next frame, if it is complete.
+    /// Consumes the next frame of a WebSocket. Returns false if it is not complete yet.
     fn add_frame(&mut self, input: &mut BytesMut) -> Result<bool, String> {
         let mut cursor = Cursor::new(&input[..]);
         let parsed = FrameHeader::parse(&mut cursor).map_err(|error| error.to_string())?;

@@ -1,9 +1,9 @@
-//! Real clients encode the same request in different ways, which we call dialects. With
-//! `option dialects`, each connection draws one. A member must give the same answers in all of
-//! them.
+//! Real clients encode the same request in different ways, which we call dialects. With `option
+//! dialects`, each connection gets a random dialect. A member must give the same responses in all
+//! of them.
 //!
 //! A dialect sends only what RFC 9112, RFC 9113, RFC 6455 and gRPC allow, or an invalid request
-//! that all etcd releases answer alike. `scenarios/operations/http` checks this against real etcd.
+//! that all etcd releases treat alike. `scenarios/operations/http` checks this against real etcd.
 
 mod framing;
 pub(super) mod grpc;
@@ -25,16 +25,16 @@ const UNITS: [(u128, char); 6] = [
     (3_600_000_000_000, 'H'),
 ];
 
-/// What one connection draws its habits from.
+/// The source of one connection's random choices.
 #[derive(Debug)]
 pub struct Dialect {
     stream: Stream,
-    /// The member takes the connection for one with TLS, and so serves JSON over HTTP/2.
+    /// Whether the member treats the connection as one with TLS, and so serves JSON over HTTP/2.
     is_secure: bool,
 }
 
 impl Dialect {
-    /// The source of all connections' dialects.
+    /// Creates the source from which the dialects of all connections are split.
     pub fn new(stream: Stream, is_secure: bool) -> Dialect {
         Dialect { stream, is_secure }
     }
@@ -48,7 +48,7 @@ impl Dialect {
         self.stream.one_in(count)
     }
 
-    /// Cuts bytes into one to three parts, none of them empty unless all is.
+    /// Splits bytes into one to three parts. No part is empty unless the input is.
     fn parts<'a>(&mut self, mut bytes: &'a [u8]) -> Vec<&'a [u8]> {
         let mut parts = Vec::new();
         while parts.len() < 2 && bytes.len() > 1 && self.one_in(3) {
@@ -59,8 +59,9 @@ impl Dialect {
         parts
     }
 
-    /// A `grpc-timeout` a little short of what is `left`, so that the member's timer ends the call,
-    /// unless a coarse unit rounds it up. It has at most eight digits.
+    /// A value for `grpc-timeout` that is slightly less than `left`, so that the member's timer
+    /// ends the call. A coarse unit may round it up. The value has at most eight digits, as gRPC
+    /// requires.
     fn timeout(&mut self, left: Duration) -> String {
         let nanos = (left - left / 32).as_nanos().max(1);
         let fits: Vec<_> =

@@ -17,10 +17,10 @@ use detsim_world::{AppEvent, CallId};
 
 use self::rpc::Rpc;
 
-/// The numbers of applications' watch streams lie above those of workloads.
+/// Applications' watch streams are numbered from here, above the streams of workloads.
 const FIRST_WATCH_STREAM: u32 = 1 << 16;
 
-/// The connections of all applications of a run, each named by a `K`.
+/// Records the connections of all applications of a run. `K` identifies a connection.
 #[derive(Debug)]
 pub struct Taps<K> {
     connections: BTreeMap<K, Connection>,
@@ -40,7 +40,7 @@ struct Counts {
     streams: u32,
 }
 
-/// Where the calls on one connection report.
+/// Collects the events of the calls on one connection.
 struct Recorder<'a> {
     member: MemberIndex,
     counts: &'a mut Counts,
@@ -86,17 +86,17 @@ impl<K: Ord> Taps<K> {
         assert!(self.connections.insert(name, connection).is_none(), "names are distinct");
     }
 
-    /// Reads what the application has written, before the member can have it.
+    /// Reads bytes that the application has written. Call it before the member can receive them.
     pub fn sent(&mut self, name: &K, bytes: &[u8]) -> Vec<AppEvent> {
         self.read(name, |capture, events| capture.sent(bytes, events))
     }
 
-    /// Reads what has arrived from the member, before the application can have it.
+    /// Reads bytes from the member. Call it before the application can receive them.
     pub fn received(&mut self, name: &K, bytes: &[u8]) -> Vec<AppEvent> {
         self.read(name, |capture, events| capture.received(bytes, events))
     }
 
-    /// Ends a connection, and its operations: no response to them will arrive.
+    /// Closes a connection, and completes its operations as lost.
     pub fn close(&mut self, name: &K) -> Vec<AppEvent> {
         let Some(Connection { member, rpcs, .. }) = self.connections.remove(name) else {
             return Vec::new();
@@ -106,7 +106,7 @@ impl<K: Ord> Taps<K> {
         recorder.events
     }
 
-    /// Ends all connections with some property, such as those of one process.
+    /// Closes all matching connections, such as those of one process.
     pub fn close_all(&mut self, is_meant: impl Fn(&K) -> bool) -> Vec<AppEvent>
     where
         K: Clone,

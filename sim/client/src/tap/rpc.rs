@@ -27,7 +27,7 @@ pub(super) struct Rpc {
     waiting: VecDeque<Open>,
     /// The chunks of a streamed range so far.
     range: Option<Box<pb::RangeResponse>>,
-    /// The number of the stream, once it has had a watch.
+    /// The number of the watch stream, once the RPC has had a watch.
     stream: Option<u32>,
     watches: Vec<OpenWatch>,
 }
@@ -35,10 +35,11 @@ pub(super) struct Rpc {
 #[derive(Debug)]
 struct OpenWatch {
     open: Open,
-    /// Until it is created, the ID that the client has asked for, or 0.
+    /// The watch ID. Before the watch is created, this is the ID that the client has asked for, or
+    /// 0.
     id: i64,
     is_created: bool,
-    /// The header of its last message.
+    /// The header of the watch's last message.
     last: Header,
 }
 
@@ -54,7 +55,7 @@ pub(super) fn undecodable(error: DecodeError) -> String {
 }
 
 impl Rpc {
-    /// `None` for a method that only reads, and that no checker knows.
+    /// Returns `None` for a read-only method that no checker examines.
     pub fn new(method: Method, requires_leader: bool) -> Option<Rpc> {
         use StreamKind::{KeepAlive, Range, Watch};
         let is_known = match method {
@@ -66,7 +67,8 @@ impl Rpc {
         is_known.then_some(Rpc { method, requires_leader, waiting, range, stream, watches })
     }
 
-    /// Takes a message of the client. Fails with the reason if a history cannot hold it.
+    /// Handles a message from the client. Fails with the reason if a history cannot represent the
+    /// message.
     pub fn request(&mut self, message: Bytes, recorder: &mut Recorder<'_>) -> Result<(), String> {
         let call = match self.method {
             Method::Unary(method) => {
@@ -110,7 +112,7 @@ impl Rpc {
         }
     }
 
-    /// Takes a message of the member.
+    /// Handles a message from the member.
     pub fn response(&mut self, message: Bytes, to: &mut Recorder<'_>) -> Result<(), DecodeError> {
         let reply = match self.method {
             Method::Streaming(method) => match grpc::read_item(method.kind, message)? {
@@ -136,7 +138,7 @@ impl Rpc {
 
     fn watch_response(&mut self, response: pb::WatchResponse, recorder: &mut Recorder<'_>) {
         let pb::WatchResponse { watch_id: id, created, canceled, header, .. } = response;
-        // The member answers requests to create in order, and gives a rejected watch no ID.
+        // The member responds to create requests in order, and gives a rejected watch no ID.
         let is_answered =
             |watch: &OpenWatch| !watch.is_created && (id == TO_ALL || [0, id].contains(&watch.id));
         let answered =
@@ -158,7 +160,7 @@ impl Rpc {
         ended.for_each(|it| it.close(recorder));
     }
 
-    /// The member has ended the RPC.
+    /// Handles the end of the RPC by the member.
     pub fn end(mut self, ending: Ending, recorder: &mut Recorder<'_>) {
         match (ending, self.range.take()) {
             (Ending::Done, range) => {
@@ -171,7 +173,8 @@ impl Rpc {
                 self.close(errors::STREAM_ENDED, recorder);
             }
             (Ending::Unprocessed, _) => self.fail(recorder, |_| unanswered(true, errors::REFUSED)),
-            // The error describes the state after the first chunk was sent.
+            // After the first chunk, an error is about a later state than the read's revision, so
+            // it must not count as a refusal.
             (Ending::Failed(_, text), Some(_)) => {
                 self.fail(recorder, |_| {
                     unanswered(true, &format!("{}{text}", errors::STREAM_BROKE))
@@ -184,12 +187,12 @@ impl Rpc {
         }
     }
 
-    /// The client has given the RPC up.
+    /// Handles the cancellation of the RPC by the client.
     pub fn cancel(self, recorder: &mut Recorder<'_>) {
         self.close("context canceled", recorder);
     }
 
-    /// The connection is gone.
+    /// Handles the loss of the connection.
     pub fn lose(self, recorder: &mut Recorder<'_>) {
         self.fail(recorder, |is_read| unanswered(is_read, errors::CONNECTION_LOST));
     }

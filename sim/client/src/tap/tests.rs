@@ -15,7 +15,7 @@ use crate::ClientFrame;
 use crate::convert::{Shape, shape};
 use crate::{Codec, Protocol};
 
-/// A tap that gets one byte at a time, and what it has told, in words.
+/// A tap that is fed one byte at a time, and the events that it has reported, as text.
 struct Listener(Taps<()>, Vec<String>);
 
 impl Listener {
@@ -133,7 +133,8 @@ fn the_watches_of_one_stream_are_told_apart() {
         let Shape::Stream(_, message) = shape(&watch) else { panic!() };
         it.send(ClientFrame::Message(OpId(0), message));
     }
-    // Created, rejected, created; an event, progress for all, and a compaction.
+    // Three create responses, of which the second is a rejection. Then come an event, a progress
+    // notification for all watches, and a compaction.
     let responses = [(0, true, false), (-1, true, true), (1, true, false)];
     let responses =
         responses.into_iter().chain([(1, false, false), (-1, false, false), (0, false, true)]);

@@ -1,5 +1,5 @@
-//! Each answer fits, is wrong, or is unknown for a named cause. These tests edit one answer of a
-//! run that has passed, and judge it again with its raft log and without.
+//! Tests that the checkers catch a wrong response. Each test edits one response of a run that has
+//! passed, and checks the run again, both with its Raft log and without.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub fn passing(lines: &str) -> RunRecord {
     run
 }
 
-/// The judgements with the raft log, and without it.
+/// Edits the history and checks it twice: with the Raft log, and without it.
 pub fn judged(run: &RunRecord, edit: impl Fn(&mut History)) -> [RunRecord; 2] {
     [run.internals.clone(), Internals::default()].map(|internals| {
         let mut run = RunRecord { internals, ..run.clone() };
@@ -314,7 +314,8 @@ fn a_live_lease_is_renewed_counts_down_and_has_its_keys() {
     assert_eq!(judged(&passing(&asks), forgets(49)).map(|it| it.verdict), [Verdict::Safety; 2]);
 }
 
-/// Requires that three members pass, and that an edit violates safety with the log and without.
+/// Requires that a run of three members passes, and that the edit makes it violate safety, both
+/// with the Raft log and without.
 #[track_caller]
 fn three_are_wrong(lines: &str, edit: impl Fn(&mut History)) {
     let run = simulate(&format!("cluster n1 n2 n3\nstart all\nput k a\n{lines}\ncheck all\n"), 1);
@@ -519,7 +520,7 @@ fn a_restore_takes_its_founders_in_any_order_and_with_several_urls() {
 
 #[test]
 fn a_forced_member_may_lead_a_term_that_it_has_missed() {
-    // The votes pass, but the new leader commits nothing that the forced member could discard.
+    // Votes get through, but the new leader commits nothing that the forced member could discard.
     let lines = "cluster n1 n2 n3\nstart all\nmove-leader n1\nput a 1\nwait 1s\n\
                  partition n2 | n3 class=appends\n\
                  kill n1\nwait 3s\nkill n2 n3\n\
@@ -529,7 +530,7 @@ fn a_forced_member_may_lead_a_term_that_it_has_missed() {
     let led = run.history.facts().leaderships(&run.internals.raft);
     assert!(!led.is_sorted_by(|a, b| a.term < b.term) && run.internals.discarded.is_none());
 
-    // Without a term that it has missed, the checks of the log go on.
+    // If the member has missed no term, the checks of the log still apply.
     let is_exempt = |run: &RunRecord| {
         run.obligations().values().any(|it| it.exempted.contains_key("forced-new-cluster"))
     };

@@ -1,5 +1,5 @@
-//! A checker stays separate only as long as there is a wrong record that no other checker catches.
-//! This test has such a record for each, so a new checker does not compile without one.
+//! Tests that every checker is needed. For each one, this file has a falsified record that no other
+//! checker catches. A new checker does not compile without such a record.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ macro_rules! edit {
     };
 }
 
-/// The statements of a run that passes, and the change to its record that only a checker notices.
+/// The statements of a run that passes, and a change to its record that only this checker notices.
 fn wrong_record(checker: Checker) -> (&'static str, fn(&mut RunRecord)) {
     match checker {
         Checker::Linearizability => ("put k a\nget k", |run| spoil_value(&mut run.history)),

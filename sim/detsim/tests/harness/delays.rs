@@ -1,4 +1,4 @@
-//! The delays that etcd has by design pass only where the record shows their cause.
+//! Tests that a delay which etcd has by design is accepted only if the record shows its cause.
 
 use std::time::Duration;
 

@@ -18,7 +18,8 @@ const SEEDS: [u64; 3] = [1, 2, 3];
 const TOO_LONG: Duration = Duration::from_millis(3_400);
 const INSTANT: Duration = Duration::from_millis(1);
 
-/// A scenario cannot cause these in the loop world. The judge's own tests have histories for them.
+/// A scenario cannot cause these exemptions in the loop world. The checkers' own tests have
+/// histories for them.
 const OF_REAL_SERVERS: [Exemption; 4] = [
     Exemption::BusyHarness,
     Exemption::OvertakenProposal,
@@ -44,7 +45,7 @@ fn findings(record: &RunRecord, selection: &Selection) -> Vec<Finding> {
     reports.into_iter().flat_map(|report| report.findings).collect()
 }
 
-/// What is wrong with an exemption in one run of its scenario, if anything.
+/// Tests an exemption in one run of its scenario. The error says what is wrong.
 fn examine(exemption: Exemption, seed: u64) -> Result<(), String> {
     let mut record = simulate(&scenario(exemption), seed);
     if record.verdict != Verdict::Passed {
@@ -75,8 +76,8 @@ fn every_exemption_is_needed_and_a_defect_just_outside_it_is_found() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Edits a defect into the record that misses the exemption's cause, scope or end by a little.
-/// `waived` is what is found without the exemption.
+/// Edits a violation into the record that lies just outside the exemption's cause, scope or time.
+/// `waived` is the finding that the run has without the exemption.
 fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) {
     let faults = record.history.facts().faults.lasting.clone();
     let (began, ended) = faults.last().map_or_else(Default::default, |it| (it.from, it.felt_until));
@@ -96,7 +97,7 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
         Exemption::Starting | Exemption::MemberDown | Exemption::NoLeader => {
             hang(record, 0, last_ready)
         }
-        // On the member whose connections were left alone.
+        // The violation is on the member whose connections were not broken.
         Exemption::ConnectionLoss => {
             operations[excused.expect("a request")].member = MemberIndex(2)
         }
@@ -104,7 +105,7 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
             let invoked = operations[excused.expect("a request")].invoked;
             hang(record, 0, invoked.after(Duration::from_millis(11)));
         }
-        // One follower is enough.
+        // With one follower left, the leader still has a quorum.
         Exemption::NoQuorum => {
             let fault_events =
                 record.history.nemesis_events.iter_mut().flat_map(|it| &mut it.fault_events);
@@ -119,7 +120,7 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
             let completed = transfer.expect("the scenario has one").completed;
             hang(record, 1, completed);
         }
-        // Nothing else is changed at that time.
+        // No membership change is in flight at that time.
         Exemption::MembershipChange => {
             let is_other = |operation: &&mut Operation| Some(operation.id.0 as usize) != excused;
             operations.iter_mut().filter(is_other).for_each(|other| other.call = Call::Status);
@@ -135,7 +136,7 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
         Exemption::Overload | Exemption::SlowHardware | Exemption::StreamLimit => {
             fail(record, 0, record.history.ended.before(TOO_LONG), Duration::from_secs(1))
         }
-        // The renewal comes when the cluster has long been quiet.
+        // The renewal comes long after the last fault.
         Exemption::StaleLeader => {
             let renewal = &mut operations[excused.expect("a request")];
             renewal.invoked = last_event.after(TOO_LONG);

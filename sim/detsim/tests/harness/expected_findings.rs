@@ -1,4 +1,4 @@
-//! What `expect finding` allows besides the finding that it names.
+//! Tests which other findings `expect finding` allows besides the one that it names.
 
 use detsim::run::Registry;
 use detsim_record::{Outcome, Verdict};

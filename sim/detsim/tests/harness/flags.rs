@@ -11,7 +11,7 @@ const WRITES: &str = "workload register rate=30/s\nrun 15s";
 const WORKERS: &str = "user add root password=root\nuser grant root root\nauth enable\n\
                        login root password=root\nworkload auth changes=1/s idle=3s..5s\nrun 20s";
 
-/// The rules that a passing run breaks once its internals are edited.
+/// The rules that a passing run violates once its internals are edited.
 fn broken(flags: &str, lines: &str, edit: impl Fn(&mut Internals)) -> Vec<String> {
     let text = format!(
         "cluster n1 n2 n3 heartbeat-interval=20 election-timeout=100 bcrypt-cost=4 {flags}\n\

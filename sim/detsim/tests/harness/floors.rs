@@ -10,7 +10,7 @@ use detsim::run::{Setup, run};
 use detsim::swarm::{LONG, Swarm};
 use detsim_record::Verdict;
 
-/// Each profile at least once.
+/// Enough seeds to use each profile at least once.
 const SEEDS: u64 = 200;
 
 /// Rules that must check something in 80 % of the seeds whose script has these words.

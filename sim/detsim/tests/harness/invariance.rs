@@ -1,5 +1,5 @@
-//! Tests that a failing run still fails after something unrelated is added to its record.
-//! `detsim planted` tests the same for every planted defect.
+//! Tests that a failing run still fails after something unrelated is added to its record. `detsim
+//! planted` tests the same for every planted bug.
 
 use std::path::{Path, PathBuf};
 

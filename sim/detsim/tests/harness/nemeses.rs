@@ -115,7 +115,7 @@ fn every_nemesis_begins_has_its_effect_and_ends_and_the_cluster_heals() {
         FAULTS.iter().filter_map(|(nemesis, ..)| nemesis.split(' ').next()).collect();
     let known: BTreeSet<&str> = KINDS
         .iter()
-        // These do nothing without an application. The sweeps of applications use them.
+        // These nemeses do nothing without an application. The sweeps of applications test them.
         .filter(|it| !it.needs.contains(&Capability::Apps))
         .filter(|it| it.needs.iter().all(|need| loop_world::CAPABILITIES.contains(need)))
         .map(|entry| entry.name)

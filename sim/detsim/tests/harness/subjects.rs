@@ -7,7 +7,7 @@ use detsim::swarm::profiles::SwarmProfile;
 use detsim::swarm::{LONG, SHORT, Scale, Swarm, goals, states};
 use detsim_record::Verdict;
 
-/// A profile that needs more of its seeds than this for its goal wastes them.
+/// A profile must reach its coverage goal within this many seeds, or it wastes a sweep's time.
 const SEEDS_MAX: usize = 8;
 
 fn each_reaches_its_goal(scale: &'static Scale) {
@@ -30,7 +30,8 @@ fn each_reaches_its_goal(scale: &'static Scale) {
             goals.chain(states::overlaps(&record)).any(|goal| Some(&*goal) == profile.subject.goal)
         })
     };
-    // Some need real servers. A sweep of those counts how often each profile reaches its subject.
+    // Some profiles need real servers. A sweep of real servers counts how often they reach their
+    // coverage goals.
     let left_out = swarm.left_out().join("\n");
     let possible = scale.profiles().filter(|it| !left_out.contains(&it.name.replace(' ', "-")));
     let missing: Vec<_> = possible

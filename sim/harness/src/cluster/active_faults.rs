@@ -1,7 +1,8 @@
-//! Tracks the active faults. Their beginnings and ends are attached to the next nemesis event.
+//! Tracks the active faults. The next nemesis event in the history reports which faults have begun
+//! or ended.
 //!
 //! A fault affects one or more targets, which are members or links. It ends when it has ended for
-//! all of them. The files in `faults` define what kinds there are.
+//! all its targets. The kinds of faults are defined in the module `faults`.
 
 use detsim_language::fault::{
     DiskFault, EffectCounts, End, FaultEffect, FaultTarget, MessageClass, SNAPSHOT_TIMEOUT,
@@ -9,12 +10,13 @@ use detsim_language::fault::{
 use detsim_record::{Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, Time};
 use detsim_world::World;
 
-/// What is wrong with a member or a link. Equal values are the same fault.
+/// A fault of a member or a link. Two equal values stand for the same fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveFault {
-    /// Its kind in the record, from which the judge derives what the fault excuses.
+    /// The fault's kind in the record. The checkers derive from it which failures the fault
+    /// excuses.
     pub kind: FaultKind,
-    /// The world's counters that show whether it had an effect.
+    /// The counters of the world that show whether the fault had an effect.
     pub effects: &'static [FaultEffect],
     pub lifetime: Lifetime,
     pub impairs: Impairs,
@@ -24,23 +26,24 @@ pub struct ActiveFault {
 /// How long a fault lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
-    /// It has no duration.
+    /// The fault has no duration.
     Momentary,
-    /// It lasts until it is ended, or until the same fault hits the same target again.
+    /// The fault lasts until it is ended, or until the same fault hits the same target again.
     UntilReplaced,
-    /// It lasts until it is ended. Repetitions add up.
+    /// The fault lasts until it is ended. Repetitions on the same target add up.
     UntilEnded,
 }
 
-/// What a fault impairs. Unless that is nothing, the cluster need not recover while it is active.
+/// What a fault impairs. The cluster need not recover while a fault that impairs anything is
+/// active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Impairs {
     Nothing,
-    /// Only recovery. Nemeses may still choose its target.
+    /// The fault only delays recovery. Nemeses may still choose its target.
     Recovery,
-    /// A disk, so that its member does not count as healthy.
+    /// The fault impairs a disk, so the disk's member does not count as healthy.
     Disk,
-    /// A link, so that nemeses begin no other link fault.
+    /// The fault impairs a link, so nemeses begin no other link fault.
     Link,
 }
 
@@ -48,7 +51,7 @@ pub enum Impairs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     None,
-    /// The messages that a cut blocks.
+    /// The messages that a partition blocks.
     Class(MessageClass),
     /// The way in which a disk fails until it recovers.
     Disk(&'static DiskFault),
@@ -59,7 +62,8 @@ pub enum Detail {
 }
 
 impl ActiveFault {
-    /// Marks an operator's request or tool, which is not a fault.
+    /// Marks an operator's request or tool in the history. It is recorded like a fault, but impairs
+    /// nothing.
     pub const OPERATION: ActiveFault = ActiveFault::instant(FaultKind::Operation, &[]);
 
     /// A fault that must end before the cluster is required to recover.
@@ -81,12 +85,10 @@ impl ActiveFault {
         ActiveFault { lifetime: Lifetime::Momentary, ..ActiveFault::permanent(kind, effects) }
     }
 
-    /// Sets what the fault impairs.
     pub const fn impairing(self, impairs: Impairs) -> ActiveFault {
         ActiveFault { impairs, ..self }
     }
 
-    /// Sets the fault's detail.
     pub const fn with(self, detail: Detail) -> ActiveFault {
         ActiveFault { detail, ..self }
     }
@@ -101,15 +103,16 @@ impl ActiveFault {
 struct Lasting {
     id: u32,
     what: ActiveFault,
-    /// The targets it began on.
+    /// The targets on which the fault began.
     begun: Vec<FaultTarget>,
-    /// The targets it still affects, with their effect counts when it began.
+    /// The targets that the fault still affects, each with its effect counters at the fault's
+    /// beginning.
     left: Vec<(FaultTarget, EffectCounts)>,
-    /// The targets for which it has ended since the last nemesis event.
+    /// The targets for which the fault has ended since the last nemesis event.
     over: Vec<(FaultTarget, EffectCounts)>,
-    /// Its effect on the targets for which it has ended.
+    /// The fault's total effect on the targets for which it has ended.
     effect: Effect,
-    /// It began since the last nemesis event.
+    /// Whether the fault began after the last nemesis event.
     is_new: bool,
 }
 
@@ -141,7 +144,7 @@ impl ActiveFaults {
         self.has_any(member, |it| it == what)
     }
 
-    /// The directed links that are cut or degraded.
+    /// The directed links that are partitioned or degraded.
     pub fn impaired_links(&self) -> impl Iterator<Item = (End, End)> {
         self.links(|it| it.impairs == Impairs::Link)
     }
@@ -162,8 +165,8 @@ impl ActiveFaults {
         self.fault_targets(|it| it.impairs != Impairs::Nothing).next().is_some()
     }
 
-    /// Begins a lasting or instantaneous fault. The same fault on several targets within one
-    /// nemesis event counts once.
+    /// Begins a fault on a target, whose effect counters are `before`. If the same fault begins on
+    /// several targets within one nemesis event, it is recorded as one fault.
     pub fn begin(&mut self, what: ActiveFault, target: FaultTarget, before: EffectCounts) {
         self.end(target, |other| other == what && what.lifetime != Lifetime::UntilEnded);
         let predicate = |lasting: &&mut Lasting| lasting.is_new && lasting.what == what;
@@ -212,8 +215,9 @@ impl ActiveFaults {
         self.lasting.iter().filter(move |it| it.hits(target)).map(|it| it.what)
     }
 
-    /// Ends the injected disk errors of a member whose process has failed, unless they are still to
-    /// come: a process ends at its first error, and leaves the others to the next.
+    /// Ends the injected I/O errors of a member whose process has failed, except those that are
+    /// still `pending`. A process exits at its first error, so the pending ones will hit the next
+    /// process.
     pub fn failed(&mut self, member: MemberIndex, pending: &[DiskFault]) {
         use DiskFault::{ReadError, SyncError, WriteError};
         self.end(FaultTarget::Member(member), |it| match it.detail {
@@ -222,7 +226,7 @@ impl ActiveFaults {
         });
     }
 
-    /// Attaches a fact to the next nemesis event.
+    /// Adds an event, which the next nemesis event will carry.
     pub fn record(&mut self, event: FaultEvent) {
         self.fault_events.push(event);
     }
@@ -233,7 +237,8 @@ impl ActiveFaults {
         self.fault_events.push(FaultEvent::Ended(member));
     }
 
-    /// Takes the changes since the last nemesis event.
+    /// Takes the changes since the last nemesis event, and forgets the faults that have ended.
+    /// Endings come before beginnings in the result.
     pub fn take_events(&mut self, world: &dyn World) -> Vec<FaultEvent> {
         let mut fault_events = std::mem::take(&mut self.fault_events);
         let mut begun = Vec::new();
@@ -296,8 +301,8 @@ impl Lasting {
         self.left.iter().any(|(left, _)| *left == target)
     }
 
-    /// When an ended disk fault stops having an effect: operations that started under it keep their
-    /// latency.
+    /// When a disk fault that has ended stops having an effect. Operations that started during the
+    /// fault keep their latency.
     fn disk_busy_until(&self, world: &dyn World) -> Option<Time> {
         let is_disk = matches!(
             self.what.effects,
@@ -310,7 +315,8 @@ impl Lasting {
         busy.max().filter(|until| *until > world.now())
     }
 
-    /// When a leader has given up on a snapshot that this cut dropped. Before, it sends no other.
+    /// When the leader gives up on a snapshot that this partition has dropped. The leader sends no
+    /// other snapshot until then.
     fn snapshot_timeout(&self, now: Time) -> Option<Time> {
         let is_of_snapshots = self.what.detail == Detail::Class(MessageClass::Snapshots);
         (is_of_snapshots && !self.effect.is_empty()).then(|| now.after(SNAPSHOT_TIMEOUT))

@@ -1,8 +1,9 @@
-//! Tracks the certificates on hosts and clients, and the links on which they break TLS.
+//! Tracks the certificates of hosts and clients, and the links on which TLS fails because of them.
 //!
-//! A link counts as faulty while a new handshake on it would fail, because a certificate is expired
-//! or its authority is not trusted. etcd reads its certificates for each handshake, but its trusted
-//! authorities only when it starts. Wrong names and usages are no faults: they fail the run.
+//! A link counts as faulty while a new handshake on it would fail, because a certificate has
+//! expired or its authority is not trusted. etcd reads its certificates for each handshake, but its
+//! trusted authorities only when it starts. A wrong name or key usage is not treated as a fault,
+//! and so fails the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,13 +18,13 @@ use super::active_faults::{ActiveFault, Detail};
 
 const INVALID: ActiveFault = ActiveFault::lasting(FaultKind::Certificate, &[]);
 
-/// How long before it is issued a certificate is valid, as with kubeadm.
+/// A certificate is valid from this many seconds before it is issued, as with kubeadm.
 const BACKDATED_S: i64 = 300;
 
-/// How long a certificate and an authority are valid by default, as with kubeadm.
+/// The default lifetime of a certificate, as with kubeadm. An authority lasts ten times as long.
 pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
-/// Where a file is: on a host, or with the clients, whose files have no path.
+/// The location of a file: a host and a path. The clients' files have an empty path.
 type Place = (End, String);
 
 /// All certificates of a run.
@@ -35,20 +36,21 @@ pub struct Certificates {
     pub issued: LiteMap<Place, (Certificate, String)>,
     /// The files of trusted authorities.
     trusted: LiteMap<Place, Vec<Certificate>>,
-    /// What those files held when their processes started.
+    /// The trusted authorities that each process read when it started.
     loaded: LiteMap<Place, Vec<Certificate>>,
     /// When the links were last examined.
     examined: Time,
 }
 
-/// The validity of a certificate that is issued at a time. A lifetime of zero makes it expired.
+/// The first and last valid second, counted from the run's start, of a certificate that is issued
+/// `now`. A lifetime of zero gives a certificate that has already expired.
 pub fn validity(now: Time, lifetime: Duration) -> (i64, i64) {
     let second = |at: Time| (at.0 / 1_000_000_000) as i64;
     let end = if lifetime.is_zero() { second(now) - 1 } else { second(now.after(lifetime)) };
     (second(now) - BACKDATED_S, end)
 }
 
-/// Whether a certificate is valid at so many milliseconds since the run began.
+/// Whether a certificate is valid `at_ms` milliseconds after the run began.
 pub fn is_current(certificate: &Certificate, at_ms: i64) -> bool {
     (certificate.valid.0 * 1_000..certificate.valid.1 * 1_000).contains(&at_ms)
 }
@@ -63,7 +65,7 @@ impl Certificates {
 }
 
 impl Control<'_> {
-    /// Installs something in the world, and remembers the certificates in it.
+    /// Installs a file or a setting in the world, and remembers any certificates that it contains.
     pub fn install(&mut self, end: End, item: Installed) -> Result<(), WorldError> {
         let Certificates { issued, trusted, loaded, .. } = &mut self.cluster.certificates;
         let place = |path: &String| (end, if end == End::Clients { "" } else { path }.to_owned());
@@ -106,7 +108,8 @@ impl Control<'_> {
         self.set_link_faults(INVALID, &broken);
     }
 
-    /// Whether one end accepts the certificate that the other presents to it, if it checks that.
+    /// Whether `verifier` accepts the certificate of `holder`. Also true if it checks no
+    /// certificate on this link.
     fn accepts(&self, verifier: End, holder: End) -> bool {
         let is_client_port = verifier == End::Clients || holder == End::Clients;
         let place = |end: End, flag: &str| match end {
@@ -130,7 +133,8 @@ impl Control<'_> {
         is_current(certificate, now_ms) && certificate.issuer.as_deref().is_some_and(is_trusted)
     }
 
-    /// What a wall clock shows, in milliseconds since the run began. Drift is too small to matter.
+    /// The time on a host's wall clock, in milliseconds since the run began. Jumps count, but drift
+    /// is too small to matter.
     pub fn wall_clock_ms(&self, end: End) -> i64 {
         let now = (self.world.now().0 / 1_000_000) as i64;
         let End::Member(member) = end else { return now };

@@ -17,12 +17,13 @@ use crate::stop::Stop;
 const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
 
 impl Cluster {
-    /// Whether the members' roles may differ from the real configuration.
+    /// Whether the roles that the runner has tracked may differ from the real Raft configuration.
     pub fn is_config_uncertain(&self) -> bool {
         self.has_other_bootstrap || self.has_unresolved_change
     }
 
-    /// The peer URLs that a statement gives, or else those that the member advertises.
+    /// A member's peer URLs: the `given` ones of a statement, or else those that the member
+    /// advertises.
     pub fn urls(&self, world: &dyn World, member: MemberIndex, given: Option<&str>) -> Vec<String> {
         let text = match given {
             Some(text) => expand(world, &self.members, text),
@@ -31,7 +32,8 @@ impl Cluster {
         text.split(',').map(str::to_owned).collect()
     }
 
-    /// Whether a member list entry is this member's: by id if known, otherwise by peer URL or name.
+    /// Whether an entry of a member list stands for this host's member. They are matched by member
+    /// ID if that is known, and otherwise by peer URL or name.
     pub fn is_entry_of(&self, world: &dyn World, entry: &MemberEntry, index: MemberIndex) -> bool {
         let has_it = |member: &Member| member.membership.identity == Some(entry.id);
         if let Some(owner) = self.members.index_where(has_it) {
@@ -39,11 +41,12 @@ impl Cluster {
         }
         let is_listed =
             self.urls(world, index, None).iter().any(|url| entry.peer_urls.contains(url));
-        // A sidecar has the address of its member.
+        // A sidecar shares its member's address, so it would match by URL too.
         !self[index].is_app() && (is_listed || entry.name == self[index].name)
     }
 
-    /// Records that a member's removal was requested: it may exit before the response arrives.
+    /// Records that a member's removal was requested. This cannot wait for the response, because
+    /// the member may exit first.
     pub fn note_leaving(&mut self, request: &Request) -> Result<(), Stop> {
         if let Request::MemberRemove { member } = request {
             let index = self.index_of(member)?;
@@ -77,7 +80,8 @@ impl Cluster {
                 }
             }
             Outcome::Unknown(_) => self.has_unresolved_change = true,
-            // A follower retries a promotion: an earlier attempt may be why the last was refused.
+            // A follower retries a promotion internally, so this refusal may mean that an earlier
+            // attempt has succeeded.
             Outcome::Fail(text) if text == NOT_LEARNER => {
                 let is_learner = |index: MemberIndex| self[index].membership.role == Role::Learner;
                 self.has_unresolved_change |= self.index_of(name).is_ok_and(is_learner);
@@ -111,7 +115,8 @@ impl Cluster {
         self.has_unresolved_change = false;
     }
 
-    /// Whether a request is safe, if no other membership change is in flight.
+    /// Whether a nemesis may send this request without endangering etcd's guarantees. The caller
+    /// must check that no other membership change is in flight.
     pub fn may_ask(&self, request: &Request) -> Result<bool, Stop> {
         let Some(member) = request.reconfigures() else { return Ok(true) };
         let index = self.index_of(member)?;
@@ -135,7 +140,8 @@ impl Cluster {
         self.members.indices().filter(|member| self[*member].is_voter())
     }
 
-    /// Whether the remaining voters would have a reliable quorum and only a failed minority.
+    /// Whether this voter can be removed. A quorum of the remaining voters must be reliable, and at
+    /// most a minority of them may have failed permanently.
     fn can_lose(&self, member: MemberIndex) -> bool {
         let stay = || self.voters().filter(|other| *other != member);
         let voters = stay().count();
@@ -145,9 +151,9 @@ impl Cluster {
         voters > 1 && healthy > voters / 2 && lost * 2 < voters
     }
 
-    /// Whether a quorum remains after adding a voter that has not joined yet. A voter that was
-    /// added but never started cannot be counted on: a further addition invalidates its
-    /// `initial-cluster`.
+    /// Whether the cluster keeps a quorum after adding a voter that has not joined yet. A voter
+    /// that was added earlier but never started does not count, because a further addition
+    /// invalidates its `initial-cluster`.
     fn can_grow(&self) -> bool {
         let voters = || self.voters().map(|member| &self[member]);
         let reliable = self.voters().filter(|it| self.is_reliable(*it)).count();

@@ -11,18 +11,18 @@ use super::active_faults::ActiveFault;
 use super::member::{Join, Member, Process, Restart, Role};
 use crate::omissions::Omissions;
 
-/// The origin of an action.
+/// What has caused an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// A statement. An impossible action is an error in the script.
+    /// A statement of the scenario. An impossible action is an error in the scenario.
     Statement,
     /// An `at` line or a nemesis. An impossible action is skipped, and `heal` undoes the others.
     Schedule,
-    /// A supervisor. An impossible action is skipped, and `heal` undoes none.
+    /// A supervisor such as systemd. An impossible action is skipped, and `heal` undoes no action.
     Supervisor,
 }
 
-/// Everything that a fault may change.
+/// The parts of a run that a fault may change.
 pub struct Control<'a> {
     pub world: &'a mut dyn World,
     pub cluster: &'a mut Cluster,
@@ -79,7 +79,8 @@ impl Control<'_> {
         self.history.nemesis_events.push(event);
     }
 
-    /// Makes a change that records a nemesis event of its own in the middle of another action.
+    /// Makes a change that records its own nemesis event in the middle of another action. The fault
+    /// events of that other action are held back meanwhile.
     pub fn separately<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let of_the_action = self.cluster.faults.take_events(self.world);
         let result = change(self);
@@ -149,8 +150,9 @@ impl Control<'_> {
         (knows && self.world.status(leader).leader == Some(leader)).then_some(leader)
     }
 
-    /// Where a request goes without `via=`: to the first member that serves, or else the first that
-    /// runs. Learners, which refuse most requests, and the member that is `leaving` come last.
+    /// Chooses the member for a request without `via=`: the first member that serves, or else the
+    /// first that runs. Learners and removed members, which refuse most requests, come last. The
+    /// member that is `leaving` comes after other members that serve.
     pub fn any_ready(&mut self, leaving: Option<MemberIndex>) -> MemberIndex {
         let mut up: Vec<MemberIndex> = self
             .cluster
@@ -166,7 +168,7 @@ impl Control<'_> {
         up.first().copied().unwrap_or_default()
     }
 
-    /// The members' states in a few words, for explanations.
+    /// Describes the state of each member in a few words, for error messages.
     pub fn state(&mut self) -> String {
         let mut words = Vec::new();
         for index in self.cluster.members.indices() {

@@ -1,9 +1,9 @@
-//! Follows what sidecars do to snapshots and data directories, so that the history says the same as
-//! if `save`, `restore` and `wipe` had done it.
+//! Follows what sidecars (programs on a member's host) do to snapshots and data directories. The
+//! history then says the same as if the statements `save`, `restore` and `wipe` had done it.
 //!
-//! Neither commands nor traffic are read, since a script may use any tool, and TLS. A snapshot is
-//! known by its content, wherever it is copied, packed and restored. A data directory counts when a
-//! member starts from it.
+//! The runner does not inspect commands or traffic, since a sidecar may use any tool, and TLS.
+//! Instead it recognizes a snapshot by its content, wherever the snapshot is copied or restored. It
+//! inspects a data directory when a member starts from that directory.
 
 use detsim_record::{
     Body, Call, ClientId, FaultEvent, Header, Imported, MemberIndex, Outcome, Reply,
@@ -19,8 +19,8 @@ use super::launch::changed_launch;
 const FOREIGN: &str = "it is not of a cluster of this run";
 
 impl Control<'_> {
-    /// Records a database that has appeared on an application's disk as a snapshot that this client
-    /// has just saved.
+    /// Records a database file that has appeared on an application's disk, as if the client `by`
+    /// had just saved a snapshot.
     pub fn note_snapshot(&mut self, app: MemberIndex, by: ClientId, into: String, it: &Database) {
         let Database { size_bytes, revision, index, .. } = *it;
         let host = self.cluster.host_of(app);
@@ -29,7 +29,7 @@ impl Control<'_> {
             it.members.iter().any(|(id, _)| Some(*id) == identity)
         };
         let source = [host].into_iter().chain(self.cluster.servers()).find(is_listed);
-        // A restore replaces the members, and sets the index to their number.
+        // A restored database is not a snapshot. A restore sets the index to the number of members.
         let source = source.filter(|_| index > it.members.len() as u64);
         let body = Body::Snapshot { size_bytes, version: String::new(), revision, index };
         let outcome = match source {
@@ -51,8 +51,9 @@ impl Control<'_> {
         self.world.sidecars()?.data_directory(member, launch)
     }
 
-    /// Remembers a member's data directory, before a sidecar moves it. One that was just restored
-    /// belongs to the member's cluster only if the runner has restored it.
+    /// Remembers which cluster a member's data directory belongs to, before a sidecar can move it.
+    /// A freshly restored directory belongs to the member's cluster only if the runner itself
+    /// `has_restored` it.
     pub fn remember_data_directory(&mut self, member: MemberIndex, has_restored: bool) {
         let launch = changed_launch(self.world, &self.cluster.members, member, &[], false);
         let Some(it) = self.data_directory(member, &launch) else { return };
@@ -65,8 +66,8 @@ impl Control<'_> {
         }
     }
 
-    /// Moves a member that is about to start to the cluster of its data directory. Returns whether
-    /// sidecars have taken its log away.
+    /// Assigns a member that is about to start to the cluster of its data directory. Returns
+    /// whether sidecars have wiped the member's Raft log.
     pub(super) fn follow_data_directory(&mut self, member: MemberIndex, launch: &Launch) -> bool {
         if let Some(host) = self.cluster[member].on {
             self.remember_data_directory(host, false);
@@ -93,7 +94,8 @@ impl Control<'_> {
         is_wiped
     }
 
-    /// Records a sidecar's restore. Returns whether it only resets one member of a running cluster.
+    /// Records a restore that a sidecar has done. Returns true if the restore only resets one
+    /// member of a cluster that is still running, which amounts to a wipe.
     fn note_restore(&mut self, member: MemberIndex, cluster: u64, database: &Database) -> bool {
         let Some(&(saved, revision)) = self.cluster.generations.snapshots.get(&database.digest)
         else {

@@ -17,16 +17,18 @@ use super::{Cluster, Control};
 pub struct Generations {
     /// The origin of each cluster in `History::restored`.
     origins: Vec<Origin>,
-    /// The previous cluster of each voter whose disk was overwritten by a restore.
+    /// For each voter whose disk a restore has overwritten, the generation that it belonged to
+    /// before.
     taken: Vec<usize>,
-    /// The snapshots that applications have, by digest: who saved each, and its revision.
+    /// The snapshots on applications' disks, by digest. Each has the operation that saved it, and
+    /// its revision.
     pub snapshots: LiteMap<u64, (OpId, i64)>,
-    /// What snapshots hold, by the operation that saved each.
+    /// The contents of snapshots, by the operation that saved each.
     pub contents: LiteMap<OpId, Imported>,
 }
 
 impl Generations {
-    /// Whether a snapshot may hold data from a file of the user.
+    /// Whether any snapshot may contain data from a file that the user has imported.
     pub fn has_private_data(&self) -> bool {
         self.contents.values().any(|it| it.is_private)
     }
@@ -39,7 +41,8 @@ pub(super) struct Origin {
     bumped: i64,
     token: Option<String>,
     initial_cluster: BTreeSet<(String, String)>,
-    /// The cluster's ID, which stands for the token and the members if a sidecar has restored it.
+    /// The cluster ID, if a sidecar has done the restore. The token and `initial_cluster` are
+    /// unknown then.
     cluster: Option<u64>,
 }
 
@@ -50,7 +53,7 @@ fn entries(listed: &str) -> BTreeSet<(String, String)> {
 }
 
 impl Origin {
-    /// The origin that a restored data directory shows.
+    /// The origin of a cluster, as read from a data directory that a sidecar has restored.
     pub fn read(saved: OpId, bumped: i64, cluster: u64) -> Origin {
         Origin {
             saved,
@@ -63,15 +66,15 @@ impl Origin {
 }
 
 impl Cluster {
-    /// Whether a member's cluster has this origin, and some of its members run.
+    /// Whether a member's cluster has this origin, and has a running member.
     pub(super) fn runs_from(&self, origin: &Origin, member: MemberIndex) -> bool {
         let generation = self[member].membership.generation;
         generation.checked_sub(1).is_some_and(|at| self.generations.origins[at] == *origin)
             && self.members.iter().any(|it| it.is_up() && it.membership.generation == generation)
     }
 
-    /// The clusters that must recover. There is only one unless snapshots were restored. A cluster
-    /// that lost its quorum to a restore is excluded.
+    /// The members of each cluster that must recover. There is only one cluster unless snapshots
+    /// were restored. A cluster is left out if restores have taken away its quorum.
     pub fn clusters(&self) -> Vec<Vec<MemberIndex>> {
         let all = || self.servers().into_iter();
         if self.generations.origins.is_empty() {
@@ -87,11 +90,12 @@ impl Cluster {
         let generations = 0..=self.generations.origins.len();
         let clusters: Vec<Vec<MemberIndex>> =
             generations.filter(goes_on).map(|generation| of(generation).collect()).collect();
-        // If none has a quorum, let the wait for a leader fail and explain why.
+        // If no cluster has a quorum, the caller's wait for a leader will fail and explain why.
         if clusters.is_empty() { vec![all().collect()] } else { clusters }
     }
 
-    /// Marks stopped members of earlier clusters as outside, unless they are among the founders.
+    /// Takes the stopped members of earlier clusters out of the configuration, unless they are
+    /// founders of the new `generation`.
     fn mark_outside(&mut self, founders: &[String], generation: usize) {
         for member in self.members.iter_mut().filter(|it| it.on.is_none()) {
             if !member.is_up()
@@ -118,7 +122,8 @@ impl Control<'_> {
         self.remember_data_directory(index, true);
     }
 
-    /// Moves a member to the restored cluster with this origin and these first members.
+    /// Moves a member to the restored cluster with this origin, whose founding members are `names`.
+    /// Creates that cluster if it is new.
     pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
         let Origin { saved, bumped, .. } = origin.clone();
         let founders = names.len().max(1) as u64;
@@ -156,12 +161,12 @@ impl Control<'_> {
             is_leaving: false,
             ..member.membership
         };
-        // Its next start uses the flags of a first start.
+        // The member's next start uses the flags of a first start.
         member.launch = None;
         self.cluster.mark_outside(names, at + 1);
     }
 
-    /// Moves a member back to a cluster whose data directory it has kept.
+    /// Moves a member back to an earlier cluster, whose data directory it has kept.
     pub(super) fn return_to(&mut self, member: MemberIndex, generation: usize) {
         let left = self.cluster[member].membership.generation;
         let mut taken = self.cluster.generations.taken.iter_mut();
@@ -210,8 +215,9 @@ impl Control<'_> {
         }
     }
 
-    /// The cluster with which the run began. If that was restored from an imported snapshot, a
-    /// cluster that is founded on empty disks takes its place, and has lost its data.
+    /// The generation with which the run began: 1 if the run began by restoring an imported
+    /// snapshot, and otherwise 0. Members that later bootstrap on empty disks count as that same
+    /// cluster, which has then lost its data.
     fn first_generation(&self) -> usize {
         let restored = self.history.restored.first().and_then(|it| it.entered.first());
         usize::from(
@@ -220,7 +226,8 @@ impl Control<'_> {
         )
     }
 
-    /// The cluster that a new member joins: that of the first listed peer to respond, in URL order.
+    /// The cluster that a new member joins. etcd asks the listed peers in the order of their URLs,
+    /// so it is the cluster of the first one that is awake.
     fn joined_generation(&self, member: MemberIndex, listed: &str) -> usize {
         let mut urls = Vec::from_iter(entries(listed).into_iter().map(|(_, url)| url));
         urls.sort_unstable();

@@ -1,4 +1,4 @@
-//! Describes the usual links and disks for the record.
+//! Summarizes the speed of links and disks without faults, for the record.
 
 use detsim_language::fault::{DiskModel, LinkQuality, SyncTime};
 use detsim_record::Hardware;

@@ -65,7 +65,7 @@ fn overlay(flags: &mut Flags, given: Flags) {
     given.into_iter().for_each(|(name, value)| set_flag(flags, &name, value));
 }
 
-/// A statement's flags for one member.
+/// The flags of a statement, with placeholders replaced for one member.
 pub fn expand_flags(
     world: &dyn World,
     members: &[Member],
@@ -81,7 +81,8 @@ pub fn expand_for(world: &dyn World, members: &[Member], index: MemberIndex, tex
     expand(world, members, &text.replace(OWN_NAME, &members[index].name))
 }
 
-/// The member's previous launch, with the flags of `start` overriding it.
+/// The member's previous launch, overridden by `flags`. A member that has never started gets its
+/// default launch.
 pub fn changed_launch(
     world: &dyn World,
     members: &[Member],
@@ -131,7 +132,7 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
     }
 }
 
-/// A member's part of `initial-cluster`: an entry for each of its peer URLs.
+/// A member's entries in `initial-cluster`, one for each of its peer URLs.
 pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
     let urls = advertised(world, members, member);
     let own = members[member].has_exact_flags.then(|| members[member].setting("name")).flatten();
@@ -140,7 +141,7 @@ pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> Str
     entries.collect::<Vec<String>>().join(",")
 }
 
-/// A member's peer URLs, unless a statement overrides them.
+/// The peer URLs that a member advertises, separated by commas.
 pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
     match members[member].setting("initial-advertise-peer-urls") {
         Some(urls) => expand_for(world, members, member, &urls),
@@ -148,8 +149,8 @@ pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) ->
     }
 }
 
-/// Replaces `${n1.peer}` and `${n1.client}` with URLs, and `${n1.host}` and `${n1.port}` with the
-/// parts of the latter.
+/// Replaces `${n1.peer}` and `${n1.client}` with a member's URLs, and `${n1.host}` and `${n1.port}`
+/// with the parts of its client URL.
 pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
     match text.contains("${") {
         true => apps::replace(text, &placeholders(world, members)),

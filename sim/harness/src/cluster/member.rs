@@ -18,29 +18,29 @@ use super::launch::set_flag;
 #[derive(Clone, Debug, Default)]
 pub struct Member {
     pub name: String,
-    /// The names that `let` has bound to it, and not to another member since.
+    /// The names that `let` currently binds to this host.
     pub aliases: Vec<String>,
-    /// The cluster's flags and its own, with random choices resolved.
+    /// The cluster's flags and the member's own, with random choices resolved.
     pub flags: Vec<(String, String)>,
-    /// The part of them that was added since its last start, with variables expanded.
+    /// The flags that were added since the member's last start, with placeholders replaced.
     pub new_flags: Flags,
-    /// It gets no flags but those of the script: `option exact-flags`.
+    /// Whether the member gets only the scenario's flags, and no defaults (`option exact-flags`).
     pub has_exact_flags: bool,
-    /// The texts that the script has put on its host, by path.
+    /// The files that the scenario has put on this host: their texts by path.
     pub files: BTreeMap<String, String>,
-    /// The first address that the script has given its host.
+    /// The first address that the scenario has given this host.
     pub address: Option<IpAddr>,
-    /// The settings of its `app` statement, if the host runs an application.
+    /// The settings of the `app` statement, if the host runs an application.
     pub app: Option<Settings>,
     /// If the application is a sidecar, the member on whose host it runs.
     pub on: Option<MemberIndex>,
-    /// It is without power.
+    /// Whether the host has lost power and not booted again.
     pub is_off: bool,
-    /// Its most recent launch.
+    /// The command line of the most recent start.
     pub launch: Option<Launch>,
-    /// When its process was last started.
+    /// When the process was last started.
     pub started: Time,
-    /// How many processes it has had.
+    /// How many times a process was started on this host.
     pub starts: u32,
     /// The crash point that is armed.
     pub crash_point: Option<CrashPoint>,
@@ -53,30 +53,31 @@ pub struct Member {
 /// The state of a host's process, according to the world's events so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Process {
-    /// It was never started, was killed, or has stopped as requested.
+    /// The process was never started, was killed, or has stopped as requested.
     #[default]
     Down,
-    /// It was started. It may be paused.
+    /// The process was started. It may be paused.
     Running,
-    /// It was sent SIGTERM. If a launch is given, the next process starts as soon as it exits.
+    /// The process was sent SIGTERM. If a launch is given, the next process starts as soon as this
+    /// one exits.
     Stopping(Option<Launch>),
-    /// It exited by itself. The number is the index in `History::exits`.
+    /// The process exited by itself. The number is its index in `History::exits`.
     Exited(usize),
-    /// It is an application that was stopped together with the workloads.
+    /// The process is an application that the runner stopped together with the workloads.
     Settled,
-    /// It is a sidecar that a crash point or a power loss has ended.
+    /// The process is a sidecar that a crash point or a power loss has ended.
     Interrupted,
 }
 
 /// Who starts a host's process when it is down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Restart {
-    /// Only a `start` statement.
+    /// Only a `start` statement starts it.
     #[default]
     ByScript,
-    /// Also `heal`, because a scheduled fault stopped the process or added the member.
+    /// `heal` also starts it, because a scheduled fault stopped the process or added the member.
     ByHeal,
-    /// Also the next boot of its host, because `systemctl stop` leaves a service enabled.
+    /// The next boot of the host also starts it, because `systemctl stop` leaves a service enabled.
     AtBoot,
 }
 
@@ -84,40 +85,43 @@ pub enum Restart {
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     pub data: Data,
-    /// It has a data directory. Otherwise the next start decides which cluster the member is in.
+    /// Whether the disk has a data directory. If not, the next start decides which cluster the
+    /// member is in.
     pub is_initialized: bool,
-    /// The next power loss will lose synced data.
+    /// Whether the next power loss will lose data that was reported as synced.
     pub is_volatile: bool,
-    /// Its content was saved for a rollback.
+    /// Whether the disk's content was saved for a later rollback.
     pub has_checkpoint: bool,
-    /// The errors that were injected for the current process, including those still to come.
+    /// The errors that were injected for the current process, including those that have not
+    /// occurred yet.
     pub errors: Vec<DiskFault>,
-    /// `heal` came after those errors. The process may still exit because of them.
+    /// Whether `heal` came after those errors. The process may still exit because of them.
     pub is_healed: bool,
-    /// What it is like without faults.
+    /// The disk's speed without faults.
     pub usual: DiskModel,
-    /// The cluster of each data directory that sidecars may have moved, by inode and cluster ID.
+    /// The generation of each data directory that sidecars may have moved, by inode and cluster ID.
     pub directories: LiteMap<(u64, u64), usize>,
 }
 
 /// Whether a disk has the data that was synced to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Data {
-    /// It has all of it.
+    /// The disk has all synced data.
     #[default]
     Intact,
-    /// Some is lost, and a starting member cannot tell.
+    /// Some data is lost, and a starting member cannot detect that.
     Lost,
-    /// Some was damaged at this time, and a starting member can tell.
+    /// Some data was damaged at this time, and a starting member can detect that.
     Damaged(Damage, Time),
 }
 
 /// Damage that a starting member can detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
-    /// To its log: it must not start.
+    /// The WAL is damaged. The member must refuse to start.
     Log,
-    /// To its database or a snapshot: it must refuse to start or recover all its data.
+    /// The database or a snapshot is damaged. The member must refuse to start, or recover all its
+    /// data.
     Files,
 }
 
@@ -126,13 +130,14 @@ pub enum Damage {
 pub struct Membership {
     pub role: Role,
     pub join: Join,
-    /// Its removal was requested.
+    /// Whether the member's removal was requested.
     pub is_leaving: bool,
-    /// Its member ID, once a response has revealed it.
+    /// The member ID, once a response has revealed it.
     pub identity: Option<u64>,
-    /// Which of the run's clusters it belongs to: 0 is the first.
+    /// Which of the run's clusters the member belongs to. The first is 0.
     pub generation: usize,
-    /// The cluster that last added it, which it joins at its next start.
+    /// The generation of the cluster that last added the member, and that it joins at its next
+    /// start.
     pub added_to: usize,
 }
 
@@ -141,28 +146,28 @@ pub struct Membership {
 pub enum Role {
     Voter,
     Learner,
-    /// It has not been added.
+    /// The member has not been added to the cluster.
     #[default]
     Outside,
     Removed,
 }
 
-/// How far a member that `member-add` created has come.
+/// How far a member has come in joining its cluster after `member-add`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Join {
-    /// It has become ready, or it founded the cluster.
+    /// The member has become ready, or is one of the founders.
     #[default]
     Joined,
-    /// It has a new member ID, and has not been started with it.
+    /// The member has a new ID, and has not been started with it.
     Added,
-    /// It was started and is not ready yet. It may wait a long time for unreachable peers.
+    /// The member was started and is not ready yet. It may wait a long time for unreachable peers.
     Joining,
-    /// It was removed and added again while its process was `Joining`.
+    /// The member was removed and added again while its process was `Joining`.
     Readded,
 }
 
 impl Disk {
-    /// Whether it has all the data that was synced.
+    /// Whether the disk has all the data that was synced.
     pub fn is_intact(&self) -> bool {
         self.data == Data::Intact
     }
@@ -174,7 +179,7 @@ impl Disk {
         }
     }
 
-    /// Forgets the errors that are still `pending`, because they have not occurred.
+    /// Forgets the `pending` errors, which have not occurred and so cannot explain an exit.
     pub fn forget_errors(&mut self, pending: &[DiskFault]) {
         for error in pending {
             if let Some(last) = self.errors.iter().rposition(|it| it == error) {
@@ -185,63 +190,63 @@ impl Disk {
 }
 
 impl Member {
-    /// Whether the host is an application's.
+    /// Whether the host runs an application instead of a member.
     pub fn is_app(&self) -> bool {
         self.app.is_some()
     }
 
-    /// Its name and its aliases.
+    /// The host's name and its aliases.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(&self.aliases)
     }
 
-    /// Whether it runs Kubernetes' API server, which is restarted and not judged.
+    /// Whether the host runs the Kubernetes API server, which detsim restarts when it exits and
+    /// does not check.
     pub fn is_api_server(&self) -> bool {
         self.app.as_ref().is_some_and(|settings| settings.has("kubernetes"))
     }
 
-    /// How long after its exit an application is started again, if it is.
+    /// The delay before an application is restarted after an exit. `None` if it is not restarted.
     pub fn restart_delay(&self) -> Option<Duration> {
         self.app.as_ref()?.duration("restart")
     }
 
-    /// Whether it has a process, which may be paused or stopping.
+    /// Whether the host has a process, which may be paused or stopping.
     pub fn is_up(&self) -> bool {
         matches!(self.process, Process::Running | Process::Stopping(_))
     }
 
-    /// Whether its process was sent SIGTERM and has not exited.
+    /// Whether the process was sent SIGTERM and has not exited.
     pub fn is_stopping(&self) -> bool {
         matches!(self.process, Process::Stopping(_))
     }
 
-    /// The index in `History::exits`, if its last process exited by itself.
+    /// The index in `History::exits`, if the last process exited by itself.
     pub fn exit(&self) -> Option<usize> {
         if let Process::Exited(index) = self.process { Some(index) } else { None }
     }
 
-    /// Whether it votes.
     pub fn is_voter(&self) -> bool {
         self.membership.role == Role::Voter
     }
 
-    /// Whether its next process will have a new member ID.
+    /// Whether the next process will have a new member ID.
     pub fn has_new_identity(&self) -> bool {
         matches!(self.membership.join, Join::Added | Join::Readded)
     }
 
-    /// Whether its process started as a new member and has not been ready yet.
+    /// Whether the process started as a new member and has not been ready yet.
     pub fn is_joining(&self) -> bool {
         matches!(self.membership.join, Join::Joining | Join::Readded)
     }
 
-    /// Notes that it was added to a cluster.
+    /// Notes that the member was added to a cluster.
     pub fn added(&mut self) {
         assert!(self.is_in_configuration(), "a member is in the configuration once it is added");
         self.membership.join = if self.is_joining() { Join::Readded } else { Join::Added };
     }
 
-    /// Notes that its process was started, perhaps without the data directory that it had.
+    /// Notes that a process was started. `is_wiped` says that the previous data directory is gone.
     pub fn start(&mut self, launch: Launch, is_wiped: bool, now: Time) {
         if is_wiped {
             // A wipe loses acknowledged data, unless the member starts with a new identity.
@@ -259,24 +264,27 @@ impl Member {
         self.starts += 1;
     }
 
-    /// Whether it exited after its removal was requested, leaving nothing to stop or kill.
+    /// Whether the member exited after its removal was requested, so that there is nothing to stop
+    /// or kill.
     pub fn has_left(&self) -> bool {
         self.membership.is_leaving && self.exit().is_some()
     }
 
-    /// Whether it counts as permanently failed: it has lost synced data, or will at a power loss.
+    /// Whether the member counts as permanently failed, because it has lost synced data or will
+    /// lose it at the next power loss.
     pub fn has_failed_permanently(&self) -> bool {
         !self.disk.is_intact() || self.disk.is_volatile
     }
 
-    /// Whether a scheduled fault may start the member: it is new, intact, or detectably damaged.
+    /// Whether a nemesis or an `at` line may start the member. A wiped member must have a new ID.
+    /// Any other member must not have lost data undetectably.
     pub fn may_start(&self, wipe: bool) -> bool {
         let is_new = self.has_new_identity();
         let is_safe = if wipe { is_new } else { !is_new && self.disk.data != Data::Lost };
         self.is_app() || self.is_in_configuration() && is_safe
     }
 
-    /// What its disk has done that may make its current process exit.
+    /// The disk faults that may make the current process exit.
     pub fn disk_causes(&self) -> Vec<ExitCause> {
         let errors = self.disk.errors.iter().map(|error| match error {
             DiskFault::Full => ExitCause::NoSpace,
@@ -288,24 +296,24 @@ impl Member {
         errors.chain(has_started_damaged.then_some(ExitCause::Damage)).collect()
     }
 
-    /// The cluster to which it will belong when it starts now.
+    /// The generation that the member will belong to if it starts now.
     pub fn next_generation(&self) -> usize {
         if self.has_new_identity() { self.membership.added_to } else { self.membership.generation }
     }
 
-    /// Whether it may have been removed before it had joined. If it was restarted with an empty
-    /// log, it knows no peer, and none talks to it: it can neither serve nor learn that it should
-    /// exit.
+    /// Whether the member may have been removed before it had joined. If such a member is restarted
+    /// with an empty log, it knows no peer and no peer contacts it. It can then neither serve nor
+    /// learn that it should exit.
     pub fn was_removed_while_joining(&self) -> bool {
         (self.membership.role == Role::Removed || self.membership.is_leaving) && self.is_joining()
     }
 
-    /// Whether it is in the configuration.
+    /// Whether the member is a voter or a learner.
     pub fn is_in_configuration(&self) -> bool {
         matches!(self.membership.role, Role::Voter | Role::Learner)
     }
 
-    /// Its previous launch, adjusted to restart from the existing data.
+    /// The previous launch, adjusted to restart from the existing data.
     pub fn relaunch(&self) -> Launch {
         let mut launch = self.launch.clone().unwrap_or_default();
         launch.wipe = false;
@@ -314,14 +322,16 @@ impl Member {
         self.completed(launch)
     }
 
-    /// A launch with the settings that its flags amount to on this host.
+    /// Adds the effective settings to a launch. They result from its flags, its variables and the
+    /// configuration files on this host.
     pub fn completed(&self, launch: Launch) -> Launch {
         let effective =
             detsim_settings::effective(&launch.flags, &self.files, self.has_exact_flags);
         Launch { effective, ..launch }
     }
 
-    /// A setting of its own configuration, before variables such as `${name}` are expanded.
+    /// The effective value of one of the member's settings, before placeholders such as `${name}`
+    /// are replaced.
     pub fn setting(&self, name: &str) -> Option<String> {
         let effective = detsim_settings::effective(&self.flags, &self.files, self.has_exact_flags);
         detsim_settings::value_of(effective.as_ref().unwrap_or(&self.flags), name)

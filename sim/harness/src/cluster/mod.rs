@@ -43,31 +43,35 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// How many members the cluster began with.
     pub founders: usize,
-    /// A start has overridden the bootstrap flags, so the members' roles may be wrong.
+    /// Whether a first start has overridden the bootstrap flags, so that the tracked roles may be
+    /// wrong.
     pub has_other_bootstrap: bool,
-    /// A membership change has an unknown outcome, so the members' roles may be wrong.
+    /// Whether a membership change has an unknown outcome, so that the tracked roles may be wrong.
+    /// A linearizable member list resolves this.
     pub has_unresolved_change: bool,
     pub generations: Generations,
     pub faults: ActiveFaults,
-    /// Some fault has been injected.
+    /// Whether any fault has been injected.
     pub was_disturbed: bool,
     /// The links whose quality without faults differs from the world's default.
     pub usual_links: LiteMap<(End, End), LinkQuality>,
     /// The address of each host name.
     pub addresses: BTreeMap<String, IpAddr>,
-    /// The hosts that are restarted after a crash point or an exit, with the times.
+    /// The hosts that will be restarted after a crash point or an exit, each with the time of its
+    /// restart.
     pub returning: Vec<(Time, MemberIndex)>,
     /// The value of `option recovery=`.
     pub recovery: Duration,
-    /// Extra recovery time for what was under way at the last `heal`.
+    /// Extra recovery time for joins and snapshot transfers that were under way at the last `heal`.
     pub recovery_delay: Duration,
-    /// The known defects of the servers that the script does not reproduce.
+    /// The known bugs of the servers that the runner works around, because the scenario does not
+    /// ask to reproduce them.
     pub avoided: Vec<&'static Defect>,
-    /// What was done for the servers that the script did not ask for, in sentences.
+    /// Sentences for the user about what the runner did for the servers without being asked.
     pub workarounds: BTreeSet<String>,
-    /// The script has `option translate-flags`.
+    /// Whether the scenario has `option translate-flags`.
     pub translates_flags: bool,
-    /// The connections of simulated members carry encoded bytes.
+    /// Whether the connections of simulated members carry encoded bytes instead of typed messages.
     pub has_bytes: bool,
     /// See `Options::allows_forced_loss`.
     pub allows_forced_loss: bool,
@@ -99,7 +103,7 @@ impl Cluster {
         self.select(Member::is_app)
     }
 
-    /// The hosts of members, also of those that are in no cluster.
+    /// The hosts of etcd members, including members that are in no cluster.
     pub fn servers(&self) -> Vec<MemberIndex> {
         self.select(|host| !host.is_app())
     }
@@ -131,22 +135,22 @@ impl Cluster {
         members.iter().map(|member| self.name_of(*member)).collect()
     }
 
-    /// A member's process is frozen.
+    /// Whether a member's process is paused.
     pub fn is_paused(&self, member: MemberIndex) -> bool {
         self.faults.has_any(member, |it| it.kind == FaultKind::Pause)
     }
 
-    /// The member is running and not paused.
+    /// Whether a member is running and not paused.
     pub fn is_awake(&self, member: MemberIndex) -> bool {
         self[member].is_up() && !self.is_paused(member)
     }
 
-    /// The member is awake, is not stopping, and has an unimpaired disk.
+    /// Whether a member is awake, is not stopping, and has an unimpaired disk.
     pub fn is_healthy(&self, member: MemberIndex) -> bool {
         self.is_working(member) && !self.faults.has_any(member, |it| it.impairs == Impairs::Disk)
     }
 
-    /// The member is healthy, except that its disk may be slow.
+    /// Whether a member is healthy, except that its disk may be slow.
     pub fn is_working(&self, member: MemberIndex) -> bool {
         let is_broken = |fault: ActiveFault| {
             fault.impairs == Impairs::Disk && fault.effects != [FaultEffect::OperationSlowed]
@@ -156,7 +160,8 @@ impl Cluster {
             && !self.faults.has_any(member, is_broken)
     }
 
-    /// The member is healthy, has its synced data safe, and has finished joining.
+    /// Whether a member is healthy, has not lost and will not lose synced data, and has finished
+    /// joining.
     pub fn is_reliable(&self, index: MemberIndex) -> bool {
         let member = &self[index];
         let is_new = member.membership.join != Join::Joined;

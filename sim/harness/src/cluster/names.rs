@@ -1,8 +1,8 @@
-//! Tracks which members are unreachable because of their host names.
+//! Tracks which members are unreachable because their host names resolve wrongly.
 //!
 //! A name in a member's peer URLs should resolve to that member's host. While it does not, peers
-//! cannot dial the member. That counts as a fault of the links to it, whether a `resolve` statement
-//! or a start with other URLs has caused it.
+//! cannot dial the member. The history records that as a partition of the links to the member,
+//! whether a `resolve` statement or a start with other URLs has caused it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +29,9 @@ impl Control<'_> {
         self.set_link_faults(WRONG_NAME, &links.collect());
     }
 
-    /// The names that do not resolve to their members. A name belongs to the last member that was
-    /// started with it. Real processes ask a resolver that the runner does not know.
+    /// The host names that do not resolve to their members. A name belongs to the last member that
+    /// was started with it. The result is empty for real processes, whose resolver the runner does
+    /// not control.
     pub fn wrong_names(&self) -> BTreeMap<String, MemberIndex> {
         if !self.world.capabilities().has(Capability::HostNames) {
             return BTreeMap::new();

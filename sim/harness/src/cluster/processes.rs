@@ -19,7 +19,8 @@ use crate::stop::Stop;
 /// Logged by a member that exits because it was removed.
 const REMOVED: &str = "permanently removed";
 
-/// How often in a run members are restarted after one known defect. It might recur at each start.
+/// How often in one run the runner restarts members after the same known bug. The limit is needed
+/// because the bug might recur at each start.
 const RESTARTS_MAX: usize = 10;
 
 /// The exit code of a Rust program that panicked.
@@ -38,7 +39,7 @@ impl Control<'_> {
         if launch.program.is_none() && (is_wiped || !self.cluster[index].disk.is_initialized) {
             self.begin_in_generation(index, &launch);
         }
-        // A process that has failed leaves the errors that are still to come to the next one.
+        // Injected errors that the previous process did not reach will hit this one.
         let mut errors = self.pending_disk_errors(index);
         for lasting in &[DiskFault::Full, DiskFault::ReadOnly] {
             let is_active =
@@ -74,7 +75,8 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Records a starting server's flags, and what they mean for other members.
+    /// Records a starting server's flags. With `force-new-cluster`, all other members count as
+    /// removed.
     fn note_flags(&mut self, index: MemberIndex, launch: &Launch) {
         if launch.program.is_none() {
             super::settings::record(self.history, self.world, index, launch);
@@ -97,7 +99,7 @@ impl Control<'_> {
         }
     }
 
-    /// Remarks on the flags that a simulated detcd does not act on.
+    /// Adds a remark for each flag that a simulated detcd ignores.
     fn note_ignored_flags(&mut self, index: MemberIndex, launch: &Launch) {
         for (name, value) in &launch.flags {
             let is_elsewhere =
@@ -110,7 +112,7 @@ impl Control<'_> {
         }
     }
 
-    /// Records a start that is not an action of its own.
+    /// Records a start that happens as a side effect, such as the second half of a restart.
     pub fn note_start(&mut self, member: MemberIndex, wipe: bool) {
         let targets = vec![self.cluster.name_of(member)];
         let start = Action::Start(StartAction { wipe, ..StartAction::plain(targets) });
@@ -131,7 +133,8 @@ impl Control<'_> {
         self.cluster[member].completed(again)
     }
 
-    /// Starts a member that a fault took down or added, unless it has permanently failed.
+    /// Starts a member that a fault has taken down or added, unless the member has failed
+    /// permanently.
     pub fn restart_after_fault(&mut self, index: MemberIndex) -> Result<(), WorldError> {
         let member = &self.cluster[index];
         let is_off = member.on.is_some_and(|host| self.cluster[host].is_off);
@@ -196,7 +199,7 @@ impl Control<'_> {
         let before = std::mem::take(&mut member.process);
         let what = match member.is_app() {
             true if was_requested => format!("{} stops", member.name),
-            // Its last line is no reason.
+            // The last output line of an application that succeeded is not a reason for its exit.
             true if exit.code == 0 => format!("{} exits code=0", member.name),
             _ => format!("{} exits code={} {}", member.name, exit.code, exit.reason),
         };
@@ -227,7 +230,8 @@ impl Control<'_> {
         } else if self.cluster[index].disk.is_healed
             && self.cluster[index].restart == Restart::ByHeal
         {
-            // The error came before `heal`, which found the process still running.
+            // The disk error came before `heal`, but the process was still running then, so `heal`
+            // could not restart it.
             self.restart_after_fault(index)?;
             self.note_healed();
         } else if !was_requested && let Some(defect) = self.known_crash() {
@@ -241,8 +245,8 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// The known defect of the latest exit, if its workaround is a restart that was not tried too
-    /// often.
+    /// The known bug that caused the latest exit, if its workaround is a restart and `RESTARTS_MAX`
+    /// is not reached.
     fn known_crash(&self) -> Option<&'static Defect> {
         let exits = &self.history.exits;
         self.cluster.avoided.iter().copied().find(|defect| {
@@ -253,14 +257,15 @@ impl Control<'_> {
         })
     }
 
-    /// Adds to a server's exit the causes that `check::exits` judges, and notes what it means for
-    /// the member.
+    /// Adds to a server's exit the possible causes, by which `check::exits` decides whether the
+    /// exit is excused. Also decides whether `heal` restarts the member.
     fn server_exited(&mut self, exit: &mut ProcessExit) {
         let index = exit.member;
         exit.stacks = self.world.stacks(index);
         let pending = self.pending_disk_errors(index);
         self.cluster.faults.failed(index, &pending);
-        // Use the log: a removed member that was not ready yet exits with another reason.
+        // The exit's reason is not enough: a removed member that was not ready yet gives another
+        // reason.
         let is_removed = self.world.log_contains(index, REMOVED);
         // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
         let is_mistaken =
@@ -272,7 +277,7 @@ impl Control<'_> {
             member.membership.role = Role::Removed;
         }
         if is_early && (is_mistaken || exits::is_join_error(&exit.reason)) {
-            // Healing starts it again, when its peers are reachable.
+            // `heal` starts the member again, and its peers are reachable by then.
             member.membership.join = Join::Added;
             member.restart = Restart::ByHeal;
         }
@@ -285,7 +290,8 @@ impl Control<'_> {
         causes.extend((is_early || has_left).then_some(ExitCause::Joining));
         causes.dedup();
         (exit.causes, exit.panicked) = (causes, exit.code == RUST_PANIC);
-        // Old releases report a failed read in other words.
+        // Old releases word a failed read differently, so the injected error counts as well as the
+        // exit's text.
         let is_of_disk = exit.causes.contains(&ExitCause::IoError)
             || exits::exemption(exit) == Some(Exemption::DiskError);
         if is_of_disk && !exit.requested {
@@ -293,7 +299,8 @@ impl Control<'_> {
         }
     }
 
-    /// Whether the removal of this host's last member id was requested; true if the id is unknown.
+    /// Whether any client has asked to remove this host's last member ID. Also true if the ID is
+    /// unknown.
     fn was_removed(&mut self, member: MemberIndex) -> bool {
         let Some(identity) = self.world.status(member).identity else { return true };
         let mut calls = self.history.operations.iter().map(|operation| &operation.call);

@@ -13,7 +13,7 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     let mut process = ServerProcess { member, started, flags, ..ServerProcess::default() };
     let server = process.number(SERVER).unwrap_or(1) as usize;
     process.release = world.releases().get(server - 1).copied().flatten();
-    // Beside an etcd, detcd is told to behave as that one.
+    // A detcd in a cluster with a real etcd is told to behave as that etcd's version.
     let beside =
         world.releases().into_iter().flatten().next().filter(|_| process.minor().is_none());
     process.flags.extend(beside.map(|it| ("compat-version".to_owned(), format!("3.{}", it.minor))));
@@ -34,7 +34,8 @@ pub(crate) fn lease_ttl_min_s((heartbeat_ms, election_ms): (u64, u64)) -> u64 {
     ticks.saturating_mul(heartbeat_ms).div_ceil(1_000)
 }
 
-/// The settings of a cluster whose processes all have these flags.
+/// Derives the limits and timeouts of one process from its flags. Other settings are taken from
+/// `of_run`.
 fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     let default = Settings::default();
     let number = |flag, default| process.number(flag).unwrap_or(default);
@@ -57,7 +58,8 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     }
 }
 
-/// What the flags of real servers promise; nothing if one of their values cannot be read.
+/// What the flags of each real server promise, such as how much history it keeps. Empty if any of
+/// the values cannot be parsed.
 pub fn promises(history: &History) -> Vec<ProcessFlags> {
     history.processes.iter().map(promised).collect::<Option<_>>().unwrap_or_default()
 }
@@ -87,7 +89,8 @@ fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
     })
 }
 
-/// The settings that allow what either of two allows.
+/// Merges two settings into the most permissive one, so that the checkers accept the behaviour of
+/// either process.
 fn covering(one: &Settings, other: &Settings) -> Settings {
     Settings {
         max_txn_ops: one.max_txn_ops.max(other.max_txn_ops),

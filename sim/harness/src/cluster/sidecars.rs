@@ -1,4 +1,5 @@
-//! Ends and restarts sidecars with the power of their host.
+//! Stops sidecars when their host loses power, and restarts them afterwards. A sidecar is an
+//! application that runs on a member's host.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use super::member::{Member, Process, Restart};
 use super::{Cluster, Control, Source};
 
 impl Member {
-    /// How long after an interruption a sidecar runs again, if it does.
+    /// The delay before a sidecar runs again after an interruption. `None` if it does not run
+    /// again.
     fn retry_delay(&self) -> Option<Duration> {
         self.app.as_ref()?.duration("retry").or(self.restart_delay())
     }
@@ -20,7 +22,7 @@ impl Cluster {
         self.select(|it| it.on == Some(member))
     }
 
-    /// The member on whose host a sidecar runs; for any other index, that index.
+    /// The member on whose host a sidecar runs. Any other host is returned unchanged.
     pub fn host_of(&self, index: MemberIndex) -> MemberIndex {
         self[index].on.unwrap_or(index)
     }
@@ -51,7 +53,7 @@ impl Control<'_> {
         }
     }
 
-    /// Notes what the power loss of a member's host does to its sidecars.
+    /// Notes that a member's host has lost power, which interrupts its sidecars.
     pub fn power_off(&mut self, member: MemberIndex) {
         self.cluster[member].is_off = true;
         for app in self.cluster.sidecars_of(member) {
@@ -64,7 +66,8 @@ impl Control<'_> {
         }
     }
 
-    /// Notes that the host of a member or a sidecar has power.
+    /// Notes that the host of a member or a sidecar has power, and schedules the retries of its
+    /// sidecars.
     pub fn power_on(&mut self, index: MemberIndex) {
         let member = self.cluster.host_of(index);
         if std::mem::take(&mut self.cluster[member].is_off) {

@@ -1,5 +1,6 @@
-//! Nemeses that aim at an application by what it does: its calls, its lease, its watches and its
-//! login. They draw only ordinary faults, so a plan replays them without looking at any call.
+//! Nemeses that target an application according to what it does: its calls, its lease, its watches
+//! and its login. They inject only ordinary faults, so a plan can replay them without looking at
+//! any call.
 
 use std::time::Duration;
 
@@ -16,15 +17,15 @@ use super::request::{sent, sent_to};
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
 
-/// The key that is written to advance the revision while an application cannot see that.
+/// The key that is written to advance the revision while an application is partitioned.
 const TICK: &str = "detsim/tick";
 /// A healthy cluster commits a write well within this time.
 const COMMIT: Duration = Duration::from_millis(50);
-/// A watch is usually created by then, and has not yet got its past events.
+/// After this time, a new watch has usually been created, but has not yet received its past events.
 const CREATION: Duration = Duration::from_millis(5);
-/// By default, a member gives a request up after 7 s.
+/// A member times a request out after 7 s by default, so this outlasts the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
-/// Leases and tokens are found to have expired at most this late.
+/// etcd notices an expired lease or token within this time.
 const EXPIRY_LAG: Duration = Duration::from_secs(1);
 
 const ON: Parameter = choice(
@@ -113,9 +114,10 @@ const NEMESES: &[Nemesis] = &[
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
     host: MemberIndex,
-    /// The member of its latest call, and then those of its open ones; or the API server.
+    /// The member that got the application's latest call, followed by the members of its open
+    /// calls. For a Kubernetes controller, this is the API server.
     members: Vec<MemberIndex>,
-    /// Its latest call opens a watch.
+    /// Whether the latest call opens a watch.
     opens_watch: bool,
     is_watching: bool,
     has_token: bool,
@@ -123,7 +125,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// `None` if the application on this host has made no call yet.
+    /// Reads the application's calls from the history. Returns `None` if it has made no call yet.
     pub(crate) fn of(history: &History, host: MemberIndex) -> Option<Caller> {
         let app = history.app_on(host)?;
         if history.api_requests_of(app).next().is_some() {
@@ -145,12 +147,13 @@ impl Caller {
     }
 }
 
-/// The kinds of calls for which each fault of a built-in nemesis waits; empty if it does not wait.
+/// The kinds of calls that trigger the faults of a built-in nemesis. Empty if its faults need no
+/// trigger.
 pub fn awaited(settings: &Settings) -> &[String] {
     settings.words(ON.name)
 }
 
-/// The word for a call in `on=`.
+/// The kind of a call, as `on=` names it: `watch`, `lease`, `read` or `write`.
 pub fn kind_of_call(call: &Call) -> &'static str {
     match call {
         Call::Watch(_) => "watch",
@@ -172,14 +175,15 @@ fn partition(sides: &Sides, from: Duration, until: Duration) -> Parts {
     ]
 }
 
-/// A cut whose connections are reset at some time. That drops what TCP has kept for later.
+/// A partition whose connections are reset at the time `reset`. The reset discards the data that
+/// TCP would deliver after the partition.
 fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Parts {
     let mut parts = partition(sides, from, until);
     parts.insert(1, (reset, Action::Reset(Sides { direction: Direction::Both, ..sides.clone() })));
     parts
 }
 
-/// Cuts an application off. In half of the faults, its connections do not survive that.
+/// Partitions an application from all members. Half of the time, its connections are also reset.
 fn isolate(strike: &mut Strike<'_>, host: MemberIndex, lasts: Duration) -> Parts {
     match *strike.stream.pick(&[None, None, Some(NOW), Some(lasts)]) {
         None => partition(&strike.view.links_of(&[host]), NOW, lasts),
@@ -264,7 +268,8 @@ fn stale_member(strike: &mut Strike<'_>) -> Parts {
     else {
         return Vec::new();
     };
-    // A former leader is a term behind, and a follower only some revisions.
+    // A former leader is a whole term behind, whereas a follower only lacks some revisions. Both
+    // cases are tried.
     let any = *strike.stream.pick(&strike.view.others(&caller.members[..1]));
     let stale = *strike.stream.pick(&[any, strike.view.leader.unwrap_or(any)]);
     let others = strike.view.others(&[stale]);
@@ -286,7 +291,8 @@ fn silent_connection(strike: &mut Strike<'_>) -> Parts {
     vec![(NOW, Action::HalfOpen(strike.view.sides(&[caller.host], &[member], Direction::OneWay)))]
 }
 
-/// Each use of a simple token renews it, so only an application that is silent loses it.
+/// Each use of a simple token renews it, so the token expires only if the application cannot reach
+/// the cluster.
 fn token_expiry(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose(strike, |it| it.has_token) else { return Vec::new() };
     let flag = strike.view.flags[caller.members[0]].iter().find(|it| it.0 == "auth-token-ttl");

@@ -1,5 +1,6 @@
 //! Certificates expire, are renewed, or move to another authority. `cluster::certificates` works
-//! out which links that breaks. `heal` renews the expired ones, and changes no authority.
+//! out which links fail as a result. `heal` renews expired certificates, but does not undo a change
+//! of authority.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ pub const KIND: Kind = Kind { heal, ..Kind::DEFAULT };
 
 const NONE: &str = "these hosts have no matching certificate";
 
-/// `expire TARGETS [file=PATH]`.
+/// Implements the statement `expire TARGETS [file=PATH]`.
 pub fn expire<'a>(targets: &'a mut Targets, which: &'a Settings) -> Injection<'a> {
     let injection = Injection::on_members(targets, |control, member| {
         reissue(control, member, which.text("file"), None, Duration::ZERO)
@@ -26,7 +27,7 @@ pub fn expire<'a>(targets: &'a mut Targets, which: &'a Settings) -> Injection<'a
     Injection { why_missed: NONE, may_skip: true, ..injection.called("expired certificate") }
 }
 
-/// `renew TARGETS [file=PATH] [by=AUTHORITY] [expires=TIME]`.
+/// Implements the statement `renew TARGETS [file=PATH] [by=AUTHORITY] [expires=TIME]`.
 pub fn renew<'a>(targets: &'a mut Targets, how: &'a Settings) -> Injection<'a> {
     let injection = Injection::on_members(targets, |control, member| {
         let lifetime = how.duration("expires").unwrap_or(YEAR);
@@ -36,7 +37,7 @@ pub fn renew<'a>(targets: &'a mut Targets, how: &'a Settings) -> Injection<'a> {
     Injection { is_fault: false, why_missed: NONE, may_skip: true, ..injection }
 }
 
-/// Replaces the certificates of a host, or the one in a file. Returns whether it has any.
+/// Reissues all certificates of a host, or only the one in `file`. Returns whether there was any.
 fn reissue(
     control: &mut Control<'_>,
     member: MemberIndex,

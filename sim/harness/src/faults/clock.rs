@@ -15,7 +15,7 @@ use super::nemesis::{Aim, EVERY, FOR, Nemesis, Parts, Strike, TARGETS, choice, p
 use crate::cluster::Control;
 use crate::cluster::active_faults::{ActiveFault, Detail};
 
-/// Without a detail, only the wall clock drifts.
+/// A drift of only the wall clock. With `Detail::Rate`, the monotonic clock drifts too.
 const DRIFT: ActiveFault = ActiveFault::lasting(FaultKind::Clock, &[FaultEffect::WallClockError]);
 const NO_DRIFT: ClockFault = ClockFault::Drift { ppm: 0 };
 
@@ -71,7 +71,7 @@ fn drift(strike: &mut Strike<'_>, both: ClockFault, wall: ClockFault) -> Parts {
         .between(Action::Clock(strike.targets(), fault), Action::Clock(strike.targets(), NO_DRIFT))
 }
 
-/// `clock TARGETS ...`.
+/// Implements the statement `clock TARGETS ...`.
 pub fn clock(targets: &mut Targets, fault: ClockFault) -> Injection<'_> {
     let noun = noun_of(&Action::Clock(targets.clone(), fault), targets.len());
     let is_repair = matches!(fault, NO_DRIFT | ClockFault::DriftWall { ppm: 0 });
@@ -100,7 +100,8 @@ fn record(control: &mut Control<'_>, member: MemberIndex, fault: ClockFault) {
     }
 }
 
-/// Begins a jump, unless it cancels all earlier jumps or one of them. Then it ends those.
+/// Records a jump of a wall clock. A jump that cancels one earlier jump, or the sum of all, ends
+/// those faults instead of beginning a new one.
 fn record_jump(control: &mut Control<'_>, member: MemberIndex, by_ms: i64) {
     let jump = |by_ms| ActiveFault::permanent(FaultKind::Clock, &[]).with(Detail::Jump(by_ms));
     let size =

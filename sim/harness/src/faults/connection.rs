@@ -22,7 +22,8 @@ const DIRECTION: Parameter = choice(
     "the end that notices: the member (`in`) or the other end (`out`)",
 );
 
-/// These faults have no end that could heal another, so they also hit links that are slow or cut.
+/// These faults are instantaneous, so they cannot heal another fault by ending. They may therefore
+/// also hit links that are slow or partitioned.
 const NEMESES: &[Nemesis] = &[
     Nemesis::new("reset", "a member's connections to its peers or its clients are reset")
         .takes(&[TARGETS, Parameter { default: "25%", ..CLIENTS }, EVERY])

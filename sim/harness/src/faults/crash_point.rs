@@ -94,7 +94,8 @@ fn draw(strike: &mut Strike<'_>) -> Action {
     Action::KillAt(strike.targets(), Some(point))
 }
 
-/// `kill-at TARGETS ...`. Without a crash point, it disarms the current one.
+/// Implements the statement `kill-at TARGETS ...`. Without a crash point, it disarms the current
+/// one.
 pub fn kill_at(targets: &mut Targets, point: Option<CrashPoint>) -> Injection<'_> {
     let given = Action::KillAt(targets.clone(), point);
     let mut injection = Injection::on_members(targets, move |control, member| {
@@ -168,7 +169,8 @@ pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Dur
     point?.back
 }
 
-/// Removes a crash point that has fired. Also returns what it did, such as `kill n1`.
+/// Removes a crash point that has fired. Returns it with a description of its effect, such as `kill
+/// n1`.
 fn fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>, String) {
     let point = control.cluster[member].crash_point.take();
     control.omissions.stop_awaiting(member);

@@ -22,7 +22,7 @@ pub const DAMAGED: ActiveFault = ActiveFault::permanent(FaultKind::Damage, &[Fau
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
 
-/// The files that a disk can lose, by keyword.
+/// The WAL files that a disk can lose, by their keywords.
 const MISSING: [(&str, Missing); 3] = [
     ("first-segment", Missing::FirstSegment),
     ("last-segment", Missing::LastSegment),
@@ -116,7 +116,8 @@ pub fn damage_files(
             active.kind = FaultKind::BitRot;
         }
         Rot | CorruptLogMiddle if has_hit => disk.data = Data::Damaged(Damage::Log, now),
-        // A member that was killed before it had a log may start, and is intact then.
+        // There was no WAL to damage if the member was killed very early. Such a member may start,
+        // and counts as intact once it serves.
         Rot | CorruptLogMiddle | DiskFault::FileDamage(_) => {
             disk.data = Data::Damaged(Damage::Files, now);
         }

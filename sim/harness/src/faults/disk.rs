@@ -1,5 +1,5 @@
 //! Disk faults under a running process: the disk is slow, full or read-only, returns errors, or
-//! acknowledges writes that are not durable. `damage` has the faults of files at rest.
+//! acknowledges writes that are not durable. Damage to files at rest is in the module `damage`.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ const NEMESES: &[Nemesis] = &[
     }),
 ];
 
-/// A constant sync latency.
+/// The fault that gives every sync this latency.
 pub fn slow_syncs(latency: Duration) -> DiskFault {
     DiskFault::SyncLatency(OperationTime::constant(latency.as_nanos() as u64))
 }
@@ -127,7 +127,7 @@ fn fatal(fault: DiskFault, strike: &Strike<'_>) -> Parts {
     [for_a_while(fault, strike), vec![(strike.lasts + STEP, strike.start())]].concat()
 }
 
-/// `disk TARGETS FAULT`.
+/// Implements the statement `disk TARGETS FAULT`.
 pub fn disk<'a>(targets: &'a mut Targets, fault: &'a DiskFault) -> Injection<'a> {
     let noun = noun_of(&Action::Disk(targets.clone(), fault.clone()), targets.len());
     let injection = Injection::on_members(targets, move |control, member| match active(fault) {
@@ -146,7 +146,8 @@ pub fn disk<'a>(targets: &'a mut Targets, fault: &'a DiskFault) -> Injection<'a>
     }
 }
 
-/// `disk TARGETS ... usual`. It describes disks, and is no fault.
+/// Implements the statement `disk TARGETS ... usual`, which sets the normal speed of disks and is
+/// not a fault.
 pub fn usual<'a>(targets: &'a mut Targets, model: &'a DiskModel) -> Injection<'a> {
     let injection = Injection::on_members(targets, move |control, member| {
         let disk = &mut control.cluster[member].disk;
@@ -157,7 +158,8 @@ pub fn usual<'a>(targets: &'a mut Targets, model: &'a DiskModel) -> Injection<'a
     Injection { is_fault: false, ..injection }
 }
 
-/// The state in which a fault leaves the device, unless it changes only files.
+/// The active fault that a disk fault amounts to. `None` if it only changes files, or ends other
+/// faults.
 fn active(fault: &DiskFault) -> Option<ActiveFault> {
     use DiskFault::*;
     Some(match fault {

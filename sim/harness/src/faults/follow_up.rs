@@ -1,5 +1,5 @@
-//! Nemeses that follow one fault with the next, so that the cluster comes to depend on a member
-//! which has just recovered. Otherwise a healthy majority would hide that member's mistakes.
+//! Nemeses that follow one fault with another, so that the cluster comes to depend on a member that
+//! has just recovered. Otherwise a healthy majority would hide that member's mistakes.
 
 use std::time::Duration;
 
@@ -45,7 +45,8 @@ const NEMESES: &[Nemesis] = &[
     .draws(Aim::PeerLinks, quorum_shift),
 ];
 
-/// Chooses one member. Returns two largest minorities among the others, which do not overlap.
+/// Chooses one member as the target. Returns two disjoint groups of the other members, each as
+/// large as a minority can be. Returns `None` if the cluster is too small.
 fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
     strike.members = strike.view.targets(strike.settings, strike.stream);
     let mut others = strike.view.others(&strike.members);
@@ -55,8 +56,8 @@ fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
         .then(|| [0, size].map(|at| others[at..][..size].to_vec()))
 }
 
-/// Isolates members for the fault's duration. The reset drops the messages that TCP has kept for
-/// them: with those, they would catch up without a snapshot.
+/// Partitions members from the others for the fault's duration. The final reset discards the
+/// messages that TCP has buffered for them, which would let them catch up without a snapshot.
 fn isolate(strike: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
     let sides = strike.view.links_of(members);
     vec![
@@ -83,7 +84,8 @@ fn catch_up(strike: &mut Strike<'_>) -> Parts {
     [isolate(strike, &strike.members, NOW), then].concat()
 }
 
-/// What the first quorum has committed reaches the second only through one member's disk.
+/// Isolates one minority and then another. Entries that the first quorum has committed reach the
+/// second quorum only through the disk of the member that crashes in between.
 fn quorum_shift(strike: &mut Strike<'_>) -> Parts {
     let Some([first, second]) = choose(strike) else { return Vec::new() };
     [

@@ -12,7 +12,7 @@ use super::injection::{Injection, Scope};
 use crate::cluster::Control;
 use crate::cluster::active_faults::Impairs;
 
-/// `heal`, without sides.
+/// Implements the statement `heal` without arguments.
 pub fn heal() -> Injection<'static> {
     Injection {
         is_fault: false,
@@ -37,8 +37,9 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
     Ok(())
 }
 
-/// Extends the recovery deadline: a joining member times out on each dead voter in turn. etcd
-/// answers no peer while it does that, so members that join together wait for each other too.
+/// The extra recovery time for joining members, each of which times out on every dead voter in
+/// turn. A real etcd does not answer its peers meanwhile, so members that join together also wait
+/// for each other.
 fn delay_of_joining(control: &mut Control<'_>) -> Duration {
     control.note_joined();
     let joining = control.cluster.select(|it| it.is_up() && it.is_joining()).len();
@@ -51,8 +52,9 @@ fn delay_of_joining(control: &mut Control<'_>) -> Duration {
     JOIN_PER_PEER * silent as u32
 }
 
-/// etcd has no timeout for a snapshot that it sends. Only a keepalive probe tells it that the
-/// receiver has lost the connection without a reset.
+/// The extra recovery time for a stuck snapshot transfer. etcd has no timeout for sending a
+/// snapshot. If the receiver has lost the connection without a reset, only a TCP keepalive probe
+/// reveals that.
 fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
     let capabilities = control.world.capabilities();
     let is_simulated_etcd =

@@ -1,4 +1,5 @@
-//! Describes how one action is performed. The runner resolves the targets and calls back.
+//! Describes how one action is performed. The runner resolves the action's targets, and then calls
+//! the functions given here.
 
 use detsim_language::ast::{Action, Operation, Sides, Target, Targets};
 use detsim_language::fault::End;
@@ -11,39 +12,42 @@ type Callback<'a, On, T> = Box<dyn Fn(&mut Control<'_>, On) -> Result<T, WorldEr
 
 /// What an action acts on, and the function that performs it.
 pub enum Scope<'a> {
-    /// Each of some members. The function returns whether the action was possible.
+    /// The action applies to each of some members. The function returns whether it was possible for
+    /// a member.
     Members(&'a mut Targets, Callback<'a, MemberIndex, bool>),
-    /// Each directed link between two sides.
+    /// The action applies to each directed link between two sides.
     Links(&'a mut Sides, Callback<'a, (End, End), ()>),
-    /// The cluster as a whole. The function gets one host for each target.
+    /// The action applies to the cluster as a whole. The function gets one host for each target.
     Cluster(Vec<&'a mut Target>, Callback<'a, Vec<MemberIndex>, ()>),
-    /// A client request, whose response is not awaited.
+    /// The action is a client request, whose response is not awaited.
     Request(&'a mut Operation),
 }
 
 /// How an action is performed and described.
 pub struct Injection<'a> {
     pub scope: Scope<'a>,
-    /// Completes the action for all the members that it has hit.
+    /// Runs once at the end, with all the members that the action has hit.
     pub finish: fn(&mut Control<'_>, &[MemberIndex]) -> Result<(), WorldError>,
-    /// The result of [`super::faults_of`].
+    /// The names of the injected faults with their targets, as [`super::faults_of`] returns them.
     pub names: Vec<(String, Targets)>,
-    /// The cluster must recover from it. This is false for a repair.
+    /// Whether the cluster must recover from the action. This is false for a repair.
     pub is_fault: bool,
-    /// As a statement, it waits until the members that are stopping have exited.
+    /// Whether the statement waits until the members that are stopping have exited.
     pub awaits_exits: bool,
-    /// As a statement, it may skip a member that it names.
+    /// Whether the statement may skip a member that it names. Otherwise that is an error.
     pub may_skip: bool,
-    /// As a statement, it may hit nothing. The run then gets a remark, and does not fail.
+    /// Whether the statement may hit no target at all. The run then gets a remark instead of
+    /// failing.
     pub may_miss: bool,
-    /// The reason that the user is given if it hits nothing.
+    /// The reason that is shown to the user if the action hits no target.
     pub why_missed: &'static str,
-    /// For a repair that is always possible: says why it would change nothing, if so.
+    /// For a repair that is always possible, returns the reason why it would change nothing now, if
+    /// that is so.
     pub why_needless: fn(&Cluster) -> Option<&'static str>,
 }
 
 impl<'a> Injection<'a> {
-    /// A fault without a name.
+    /// An injection with the defaults of a fault. [`Self::called`] gives it a name.
     pub fn new(scope: Scope<'a>) -> Self {
         Injection {
             scope,
@@ -58,7 +62,7 @@ impl<'a> Injection<'a> {
         }
     }
 
-    /// A fault of members.
+    /// An injection that applies to each of the target members.
     pub fn on_members(
         targets: &'a mut Targets,
         inject: impl Fn(&mut Control<'_>, MemberIndex) -> Result<bool, WorldError> + 'a,
@@ -66,7 +70,7 @@ impl<'a> Injection<'a> {
         Injection::new(Scope::Members(targets, Box::new(inject)))
     }
 
-    /// A fault of links.
+    /// An injection that applies to each directed link between two sides.
     pub fn on_links(
         sides: &'a mut Sides,
         inject: impl Fn(&mut Control<'_>, (End, End)) -> Result<(), WorldError> + 'a,
@@ -75,7 +79,8 @@ impl<'a> Injection<'a> {
         Injection { why_missed, ..Injection::new(Scope::Links(sides, Box::new(inject))) }
     }
 
-    /// Adds the fault's name in summaries, which is a singular noun. `None` adds nothing.
+    /// Adds the name that summaries use for the fault, which is a singular noun. `None` adds
+    /// nothing.
     pub fn called<'n>(mut self, noun: impl Into<Option<&'n str>>) -> Self {
         let targets = match &self.scope {
             Scope::Members(targets, _) => targets.to_vec(),

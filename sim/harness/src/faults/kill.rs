@@ -7,7 +7,7 @@ use super::Kind;
 use super::injection::{Injection, is_named};
 use super::nemesis::{Aim, Nemesis};
 
-/// Why a fault that needs a process has missed.
+/// The reason for the user if a fault needs a running process and finds none.
 pub const NONE_RAN: &str = "none of these members was running";
 
 pub const KIND: Kind = Kind { nemeses: &[KILL], ..Kind::DEFAULT };
@@ -15,9 +15,10 @@ pub const KIND: Kind = Kind { nemeses: &[KILL], ..Kind::DEFAULT };
 const KILL: Nemesis = Nemesis::new("kill", "processes are killed, and started again after a while")
     .draws(Aim::Members, |strike| strike.between(Action::Kill(strike.targets()), strike.start()));
 
-/// `kill TARGETS`.
+/// Implements the statement `kill TARGETS`.
 pub fn kill(targets: &mut Targets) -> Injection<'_> {
-    // The runner skips a named member only if it was removed and has exited.
+    // A named member that is down is an error, unless it was removed and has exited. That one case
+    // may miss.
     let may_miss = is_named(targets);
     let injection = Injection::on_members(targets, |control, member| {
         let is_up = control.cluster[member].is_up();

@@ -62,7 +62,7 @@ const NEMESES: &[Nemesis] = &[
         .draws(Aim::Own, draw),
 ];
 
-/// Gives some links the qualities that the nemesis has parameters for.
+/// Degrades some links according to those of the link parameters that the nemesis has.
 fn draw(strike: &mut Strike<'_>) -> Parts {
     let sides = if strike.chance("clients") {
         (!strike.view.has_client_link_faults).then(|| strike.client_links())
@@ -73,12 +73,13 @@ fn draw(strike: &mut Strike<'_>) -> Parts {
     let given = |of: Parameter| Some((of.name.to_owned(), strike.settings.get(of.name)?.clone()));
     let qualities = [LATENCY, LOSS, DUPLICATE, REORDER, TAIL, BANDWIDTH];
     let bad = Settings(qualities.into_iter().filter_map(given).collect());
-    // The qualities that a `link` statement omits return to their usual values.
+    // A `link` statement resets every property that it omits, so this one ends the fault.
     let usual = Settings(vec![("loss".to_owned(), Value::Percent(0))]);
     strike.between(Action::Link(sides.clone(), bad), Action::Link(sides, usual))
 }
 
-/// `link SIDES ...`. With `usual`, it sets the quality that the links have without a fault.
+/// Implements the statement `link SIDES ...`. With `usual`, it sets the normal quality of the links
+/// and is not a fault.
 pub fn link<'a>(sides: &'a mut Sides, settings: &'a Settings) -> Injection<'a> {
     let is_fault = !settings.has(USUAL);
     let injection = Injection::on_links(sides, move |control, (from, to)| {

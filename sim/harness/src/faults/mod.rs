@@ -1,6 +1,6 @@
 //! The kinds of faults, one in each file. A file defines how its statements are injected and named
-//! ([`Injection`]), and how the fault is drawn, healed and shrunk ([`Kind`]). `docs/extending.md`
-//! walks through one.
+//! ([`Injection`]), and how the fault is generated, healed and shrunk ([`Kind`]).
+//! `docs/extending.md` walks through an example.
 
 pub mod application;
 mod certificate;
@@ -88,13 +88,13 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
 
 /// A kind of fault.
 pub struct Kind {
-    /// The nemeses that draw it.
+    /// The nemeses that generate this kind of fault.
     nemeses: &'static [Nemesis],
-    /// Ends it in the network, if it is active.
+    /// Ends the fault in the network, if it is active.
     heal_network: fn(&mut Control<'_>) -> Result<(), WorldError>,
-    /// Ends it on one host, if it is active.
+    /// Ends the fault on one host, if it is active.
     heal: fn(&mut Control<'_>, MemberIndex) -> Result<(), WorldError>,
-    /// The settings of its statements that the shrinker must leave as they are.
+    /// The settings of the fault's statements that shrinking must not change.
     unshrinkable: &'static [&'static str],
 }
 

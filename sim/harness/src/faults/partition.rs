@@ -102,7 +102,8 @@ const NEMESES: &[Nemesis] = &[
         }),
 ];
 
-/// Restricts links to one direction: `in` to the first side, or `out` of it.
+/// Restricts links to one direction. `in` keeps the links towards the first side, `out` keeps those
+/// away from it, and any other word changes nothing.
 pub fn directed(Sides { from, to, direction }: Sides, word: &str) -> Sides {
     match word {
         "in" => Sides { from: to, to: from, direction: Direction::OneWay },
@@ -126,7 +127,7 @@ fn partition_for(
     begin.chain(links.iter().map(|sides| (lasts, Action::Heal(Some(sides.clone()))))).collect()
 }
 
-/// Which links a shape cuts.
+/// The links that a partition of this shape blocks.
 fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     let apart = |side: &[MemberIndex]| vec![view.links_of(side)];
     let mut order = view.configured.clone();
@@ -134,7 +135,8 @@ fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     let count = order.len();
     match shape {
         "leader-minority" => {
-            // The leader and as many others as leave a majority on the other side.
+            // The minority is the leader with as many other members as still leave a majority on
+            // the other side.
             let leader = view.leader.filter(|leader| order.contains(leader));
             let Some(leader) = leader else { return Vec::new() };
             order.retain(|member| *member != leader);
@@ -162,14 +164,15 @@ fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     }
 }
 
-/// The pairs of positions in a ring that are further apart than a majority needs.
+/// The pairs of positions in a ring that must not reach each other, if each member is to reach just
+/// a majority.
 fn distant_pairs(members: usize) -> impl Iterator<Item = (usize, usize)> {
     let reach = (members / 2).div_ceil(2);
     let pairs = (0..members).flat_map(move |i| (i + 1..members).map(move |j| (i, j)));
     pairs.filter(move |(i, j)| (j - i).min(members - (j - i)) > reach)
 }
 
-/// `partition SIDES [class=CLASS]`.
+/// Implements the statement `partition SIDES [class=CLASS]`.
 pub fn partition(sides: &mut Sides, class: MessageClass) -> Injection<'_> {
     use FaultEffect::{ByteHeld, ConnectUnanswered, MessageHeld, MessageLost};
     let effects: &[FaultEffect] = match class {
@@ -186,7 +189,7 @@ pub fn partition(sides: &mut Sides, class: MessageClass) -> Injection<'_> {
     injection.called("partition")
 }
 
-/// `heal SIDES`.
+/// Implements the statement `heal SIDES`.
 pub fn heal(sides: &mut Sides) -> Injection<'_> {
     let injection = Injection::on_links(sides, |control, (from, to)| {
         control.world.inject(Fault::Network(NetworkFault::Heal { from, to }))?;
@@ -206,7 +209,8 @@ fn is_partition(fault: ActiveFault) -> bool {
     matches!(fault.detail, Detail::Class(_))
 }
 
-/// Ends all cuts. The world restores the quality of degraded links in the same step.
+/// Ends all partitions and link faults. `HealAll` also resets the quality of every link, so the
+/// scenario's usual qualities are set again.
 fn heal_network(control: &mut Control<'_>) -> Result<(), WorldError> {
     if control.cluster.faults.impaired_links().next().is_some() {
         control.world.inject(Fault::Network(NetworkFault::HealAll))?;

@@ -20,7 +20,7 @@ const PAUSE: Nemesis = Nemesis::new("pause", "processes are paused for a while")
         strike.between(Action::Pause(strike.targets()), Action::Resume(strike.targets()))
     });
 
-/// `pause TARGETS`.
+/// Implements the statement `pause TARGETS`.
 pub fn pause(targets: &mut Targets) -> Injection<'_> {
     let injection = Injection::on_members(targets, |control, member| {
         let is_awake = control.cluster.is_awake(member);
@@ -36,7 +36,7 @@ pub fn pause(targets: &mut Targets) -> Injection<'_> {
     }
 }
 
-/// `resume TARGETS`.
+/// Implements the statement `resume TARGETS`.
 pub fn resume(targets: &mut Targets) -> Injection<'_> {
     let why_missed = "none of these members was paused";
     Injection { is_fault: false, may_miss: true, why_missed, ..Injection::on_members(targets, end) }

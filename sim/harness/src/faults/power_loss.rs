@@ -40,7 +40,8 @@ const POWER_LOSS: Nemesis =
             ],
         });
 
-/// `power-loss TARGETS`. On a host without a process or sidecars, it only ends a read-only mount.
+/// Implements the statement `power-loss TARGETS`. On a host without a process or sidecars, it only
+/// ends a read-only mount.
 pub fn power_loss(targets: &mut Targets) -> Injection<'_> {
     let injection = Injection::on_members(targets, |control, member| {
         let has_sidecars = !control.cluster.sidecars_of(member).is_empty();

@@ -27,7 +27,7 @@ const SLOW_PROCESSOR: Nemesis = Nemesis::new("slow-processor", "a member's CPU i
         strike.between(begin, Action::Processor(strike.targets(), Duration::ZERO))
     });
 
-/// `processor TARGETS step=TIME`. A step of zero ends the fault.
+/// Implements the statement `processor TARGETS step=TIME`. A step of zero ends the fault.
 pub fn processor(targets: &mut Targets, step: Duration) -> Injection<'_> {
     Injection::on_members(targets, move |control, member| set(control, member, step).map(|()| true))
         .called((!step.is_zero()).then_some("slow processor"))
@@ -50,7 +50,8 @@ fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError
     Ok(())
 }
 
-/// `processor TARGETS cores=N`. It describes hosts, and is no fault. Go counts cores at its start.
+/// Implements the statement `processor TARGETS cores=N`, which describes hosts and is not a fault.
+/// The member must be down, because Go counts the cores only at startup.
 pub fn cores(targets: &mut Targets, cores: u32) -> Injection<'_> {
     let injection = Injection::on_members(targets, move |control, member| {
         if control.cluster[member].is_up() {

@@ -20,7 +20,7 @@ use crate::cluster::active_faults::ActiveFault;
 /// A valid downgrade target.
 const DOWNGRADE: &str = "3.6";
 
-/// The cluster is never deliberately shrunk below this many voters.
+/// The membership nemesis never deliberately shrinks the cluster below this many voters.
 const VOTERS_MIN: usize = 3;
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
@@ -68,7 +68,7 @@ const NEMESES: &[Nemesis] = &[
         .draws(Aim::Own, |strike| call(strike.settings, strike.view, strike.stream)),
 ];
 
-/// A request in an `at` line.
+/// Implements a client request in an `at` line or a nemesis.
 pub fn ask(operation: &mut Operation) -> Injection<'_> {
     let noun = match operation.request {
         Request::MemberAdd { .. }
@@ -167,8 +167,8 @@ fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
     requests.into_iter().map(|request| (NOW, sent_to(via.clone(), request))).collect()
 }
 
-/// Updates two members to their current URLs: no-op configuration changes, the second requested
-/// while the first is in flight.
+/// Updates two members to the peer URLs that they already have. These configuration changes have no
+/// effect, but the second is requested while the first is in flight.
 fn same_urls(view: &View, stream: &mut Stream) -> Vec<Request> {
     let mut members = view.healthy.clone();
     stream.shuffle(&mut members);
@@ -186,12 +186,12 @@ fn leaver(settings: &Settings, view: &View, stream: &mut Stream) -> Option<Membe
     view.lost.first().or(drawn.first()).copied()
 }
 
-/// A request to this member, if one is named.
+/// The action that sends a request to the member `via`, or to any member if that is `None`.
 pub fn sent_to(via: Option<Target>, request: Request) -> Action {
     Action::Ask(Box::new(Operation { via, ..Operation::new(request) }))
 }
 
-/// A request to any member that can serve it.
+/// The action that sends a request to any member that can serve it.
 pub fn sent(request: Request) -> Action {
     sent_to(None, request)
 }

@@ -14,7 +14,7 @@ use crate::cluster::Control;
 
 pub const KIND: Kind = Kind { heal_network, ..Kind::DEFAULT };
 
-/// `resolve NAME ADDRESS`.
+/// Implements the statement `resolve NAME ADDRESS`.
 pub fn resolve<'a>(name: &'a str, address: &'a mut Address) -> Injection<'a> {
     let (targets, ip) = match address {
         Address::Of(target) => (vec![target], None),

@@ -18,7 +18,7 @@ use crate::cluster::member::{Process, Restart};
 use crate::cluster::settings::lease_ttl_min_s;
 use crate::cluster::{Control, Source};
 
-/// Heartbeat intervals and election timeouts, in milliseconds, within etcd's rules.
+/// Pairs of heartbeat interval and election timeout that etcd accepts, in milliseconds.
 const TIMING: [(u64, u64); 8] = [
     (100, 1_000),
     (50, 1_000),
@@ -53,7 +53,7 @@ const IDENTITY: [&str; 5] =
 pub const KIND: Kind = Kind {
     nemeses: NEMESES,
     heal: |control, member| control.separately(|control| control.restart_after_fault(member)),
-    // Without these, the member would be in another cluster.
+    // Without these settings, the member would start in another cluster.
     unshrinkable: &["token=", "state="],
     ..Kind::DEFAULT
 };
@@ -103,7 +103,8 @@ fn reconfigure(strike: &mut Strike<'_>) -> Parts {
     parts
 }
 
-/// Draws another timing with the same minimum lease TTL. Returns its flags, and those of `before`.
+/// Picks another timing that gives the same minimum lease TTL as `before`. Returns the flags of the
+/// new timing and of the old one.
 fn other_timing(before: (u64, u64), stream: &mut Stream) -> Option<[Vec<Flag>; 2]> {
     let like =
         |other: &(u64, u64)| *other != before && lease_ttl_min_s(*other) == lease_ttl_min_s(before);
@@ -115,7 +116,8 @@ fn other_timing(before: (u64, u64), stream: &mut Stream) -> Option<[Vec<Flag>; 2
     (!choices.is_empty()).then(|| [*stream.pick(&choices), before].map(flags))
 }
 
-/// `start TARGETS ...`. A member that is still stopping starts when its process has exited.
+/// Implements the statement `start TARGETS ...`. A member that is still stopping starts when its
+/// process has exited.
 pub fn start(action: &mut StartAction) -> Injection<'_> {
     let flags = &action.flags;
     let wipe = action.wipe;
@@ -126,7 +128,7 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
         if stays_up || control.source == Source::Schedule && (is_off || !member.may_start(wipe)) {
             return Ok(false);
         }
-        // A member that a fault took down, or that systemd starts, has its previous flags.
+        // A member keeps its previous flags if a fault took it down, or if systemd starts it.
         let is_service = control.source == Source::Supervisor && member.launch.is_some();
         let keeps_flags = member.restart == Restart::ByHeal || is_service;
         let launch = if keeps_flags && flags.is_empty() && !wipe {
@@ -150,7 +152,7 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
     Injection { is_fault: false, awaits_exits: true, may_miss: true, why_missed, ..injection }
 }
 
-/// `restart TARGETS ...`.
+/// Implements the statement `restart TARGETS ...`.
 pub fn restart(action: &mut StartAction) -> Injection<'_> {
     let flags = &action.flags;
     let wipe = action.wipe;
@@ -170,15 +172,16 @@ pub fn restart(action: &mut StartAction) -> Injection<'_> {
     Injection { finish, awaits_exits: true, ..injection }
 }
 
-/// `stop TARGETS`.
+/// Implements the statement `stop TARGETS`.
 pub fn stop(targets: &mut Targets) -> Injection<'_> {
-    // The runner skips a named member only if it was removed and has exited.
+    // A named member that is down is an error, unless it was removed and has exited. That one case
+    // may miss.
     let may_miss = is_named(targets);
     let injection = Injection::on_members(targets, terminate).called("graceful stop");
     Injection { finish, awaits_exits: true, may_miss, why_missed: NONE_RAN, ..injection }
 }
 
-/// Sends SIGTERM, if the host has a process.
+/// Sends SIGTERM to a host's process. Returns false if there is none.
 fn terminate(control: &mut Control<'_>, index: MemberIndex) -> Result<bool, WorldError> {
     let member = &mut control.cluster[index];
     match member.process {
@@ -201,7 +204,7 @@ fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), Worl
     Ok(())
 }
 
-/// Names a wipe, and each flag that changes a member's identity, as a fault of its own.
+/// Adds separate fault names for a wipe, and for each flag that changes a member's identity.
 fn with_overrides<'a>(injection: Injection<'a>, flags: &[Flag], wipe: bool) -> Injection<'a> {
     let flags = flags.iter().filter(|flag| IDENTITY.contains(&flag.name.as_str()));
     let injection = injection.called(wipe.then_some("disk wipe"));

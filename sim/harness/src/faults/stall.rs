@@ -1,4 +1,5 @@
-//! Thread stalls: single threads of a real server are delayed, which widens the windows of races.
+//! Thread stalls: individual threads of a real server are delayed, which makes races more likely to
+//! show.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use super::nemesis::{Aim, EVERY, FOR, Nemesis, TARGETS, choice, parameter};
 use crate::cluster::Control;
 use crate::cluster::active_faults::ActiveFault;
 
-/// The salts of stalls are below this: enough to tell samples apart, and short in a plan.
+/// A salt selects a random sample of code locations. This bound gives enough distinct samples, and
+/// keeps the number short in a plan.
 const SALTS: u64 = 1_000_000;
 
 const STALLED: ActiveFault = ActiveFault::lasting(FaultKind::Stall, &[FaultEffect::ThreadStalled]);
@@ -25,7 +27,8 @@ const STALLED: ActiveFault = ActiveFault::lasting(FaultKind::Stall, &[FaultEffec
 pub const KIND: Kind = Kind {
     nemeses: &[STALL],
     heal,
-    // With a smaller number there would be more stalls, or other ones.
+    // A smaller number in these settings would give more stalls or different ones, not a simpler
+    // run.
     unshrinkable: &[
         "one-in=",
         "call-sites=",
@@ -40,8 +43,9 @@ pub const KIND: Kind = Kind {
 
 const SITES: &[&str] = &["all", "call-sites", "functions", "lines", "unlocks"];
 
-/// The longest stall at a line in milliseconds, with the sample that suits it: long enough for
-/// another request, for a few syncs, or for etcd's periodic commit of its database.
+/// Pairs of the longest stall in milliseconds and the sampling rate (one line in so many) that
+/// suits it. The stalls are long enough for another request, for a few syncs, and for etcd's
+/// periodic database commit.
 const AT_LINES: [(u64, u32); 3] = [(4, 16), (30, 48), (250, 160)];
 
 const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server are delayed")
@@ -89,7 +93,8 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
         strike.between(begin, Action::Stall(strike.targets(), None))
     });
 
-/// Draws where threads stall. The fewer the sites, the more often a thread stalls at each.
+/// Chooses where threads stall. The fewer locations are chosen, the more often a thread stalls at
+/// each.
 fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
     let sample = given("sample");
@@ -109,12 +114,13 @@ fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     Stall { sites, one_in: given("one-in").unwrap_or(one_in), longest, shortest: Duration::ZERO }
 }
 
-/// `stall TARGETS ...`. Without a stall, it ends the fault.
+/// Implements the statement `stall TARGETS ...`. If `stall` is `None`, it ends the fault.
 pub fn stall<'a>(targets: &'a mut Targets, stall: Option<&'a Stall>) -> Injection<'a> {
     let given = Action::Stall(targets.clone(), stall.cloned());
     let injection = Injection::on_members(targets, move |control, member| {
         control.world.inject(Fault::Stall(member, stall.cloned()))?;
-        // The member may never call a function that the script names.
+        // The member may never call a function that the scenario names. The run gets a remark in
+        // that case.
         let is_named = |stall: &Stall| {
             matches!(
                 stall.sites,

@@ -54,8 +54,8 @@ pub fn act(
     Ok(Some(action))
 }
 
-/// Injects a fault and writes its resolved targets back. Returns the members that it concerns, or
-/// `None` if it hit nothing.
+/// Injects a fault, and writes its resolved targets back into the action. Returns the members that
+/// it has hit, or `None` if it hit nothing.
 fn inject(
     runner: &mut Runner<'_>,
     injection: &mut Injection<'_>,
@@ -120,8 +120,8 @@ fn impossible_for(cluster: &Cluster, member: MemberIndex) -> Stop {
     Stop::Impossible(format!("this statement is impossible now: {} {state}", cluster[member].name))
 }
 
-/// Waits until those of these members that were asked to stop have stopped. One that is paused,
-/// or whose disk hangs, cannot stop before the script goes on.
+/// Waits until the stopping members among `members` have exited. A member that is paused, or whose
+/// disk hangs, is not awaited: it cannot stop until a later statement ends that fault.
 pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
     let is_held = |fault: ActiveFault| matches!(fault.kind, FaultKind::Pause | FaultKind::Hang);
     let stopping = |runner: &Runner<'_>| {

@@ -9,13 +9,15 @@ use detsim_spec::errors::error_of;
 use detsim_spec::requests::{Step, taken};
 use detsim_spec::watches::{AppWatch, watches_of};
 
-/// etcd creates a watch on a compacted revision, and cancels it well within this time.
+/// etcd first creates a watch on a compacted revision, and then cancels it well within this time.
 const CANCELLED_WITHIN: Duration = Duration::from_millis(500);
 
-/// The keys with which an application shows an activity in a period, which must not reach beyond
-/// the present. The empty key stands for an activity that has none.
+/// The keys on which an application shows an activity during `period`, which must not extend into
+/// the future. For an activity without keys, such as renewing, the set holds the empty key if the
+/// activity is shown.
 ///
-/// A registration that is older than the period shows only if some client reads it in the period.
+/// A key that was registered before the period counts only if some client reads it during the
+/// period.
 pub fn shown(
     history: &History,
     app: &App,
@@ -43,18 +45,19 @@ pub fn shown(
     }
 }
 
-/// What an application did last about an activity.
+/// An application's last attempt at an activity, which explains why the activity has stopped.
 pub struct LastAttempt<'a> {
-    /// Its last call of that kind.
+    /// The application's last call of the relevant kind.
     pub call: Option<&'a Operation>,
-    /// A few words that are the same in all runs with the same cause.
+    /// A short label that is the same in all runs with the same cause.
     pub cause: &'static str,
-    /// A clause without its subject: `tried once to watch k from revision 7, which is compacted`.
+    /// A description whose subject is left out, such as `tried once to watch k from revision 7,
+    /// which is compacted`.
     pub story: String,
 }
 
 impl<'a> LastAttempt<'a> {
-    /// Looks for the last call with which an application has tried to show an activity.
+    /// Finds the last call with which an application has attempted an activity.
     pub fn at(history: &'a History, app: &'a App, activity: Activity) -> LastAttempt<'a> {
         let is_attempt =
             |operation: &&Operation| match super::nemesis::kind_of_call(&operation.call) {
@@ -64,7 +67,8 @@ impl<'a> LastAttempt<'a> {
                 _ => activity == Activity::Calling,
             };
         let mut attempts = history.calls_of(app).rev().filter(is_attempt);
-        // A call that is still under way says less than the one before it.
+        // A call that is still in flight explains less than the one before it, unless its
+        // connection is dead.
         let last = attempts.next().map(|last| match last.outcome {
             None if !is_half_open(history, app, last) => attempts.next().unwrap_or(last),
             _ => last,
@@ -77,7 +81,8 @@ impl<'a> LastAttempt<'a> {
         }
     }
 
-    /// Describes a call of an application, with its earlier repetitions.
+    /// Describes the call `last` of an application, and how often the application has made that
+    /// same call.
     pub fn of(history: &History, app: &App, last: &'a Operation) -> LastAttempt<'a> {
         let call = words::call(&last.call);
         let times = match history.calls_of(app).filter(|it| words::call(&it.call) == call).count() {
@@ -133,7 +138,7 @@ fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet
     keys.into_iter().cloned().collect()
 }
 
-/// Whether a watch has delivered events in a period, or would have.
+/// Whether a watch has delivered events during a period, or would have if there had been any.
 fn works(history: &History, app: &App, watch: &AppWatch<'_>, period: &Range<Time>) -> bool {
     let open = watch.created.max(period.start)..watch.operation.completed.min(period.end);
     watch.messages.iter().any(|it| period.contains(&it.at) && !it.message.events.is_empty())
@@ -141,7 +146,7 @@ fn works(history: &History, app: &App, watch: &AppWatch<'_>, period: &Range<Time
             && !is_half_open(history, app, watch.operation)
 }
 
-/// Whether the member has lost an operation's connection, and the application was not told.
+/// Whether the member has lost an operation's connection without the application being notified.
 fn is_half_open(history: &History, app: &App, operation: &Operation) -> bool {
     let (facts, open) = (history.facts(), operation.invoked..operation.completed);
     let links = [app.host, None].map(|end| (end, Some(operation.member)));

@@ -1,9 +1,9 @@
-//! `option audit`: reads every kind of stored state from a member, after each restart and after a
-//! recovery. A member that has failed to save or to rebuild something shows that only when it is
-//! asked, and only until a later write or compaction covers it up.
+//! Implements `option audit`, which reads every kind of stored state from a member after each
+//! restart and after a recovery. If a member has failed to save or rebuild something, that shows
+//! only when a client asks for it, and only until a later write or compaction hides it.
 //!
-//! An audit runs beside the script, and each response leads to the next requests. It writes
-//! nothing. The checkers judge the responses, like those of any client.
+//! An audit runs concurrently with the scenario, and each response leads to the next requests. It
+//! writes nothing. The checkers examine its responses like those of any other client.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,32 +16,35 @@ use detsim_record::{
 use super::runner::Runner;
 use super::watches;
 
-/// How many leases, users and roles are looked at.
+/// The number of leases, of users and of roles that an audit inspects at most.
 const ITEMS_MAX: usize = 4;
-/// How many keys a read returns. It counts them all, and hashes cover the rest.
+/// The number of keys that a read returns at most. The response still counts all keys, and hashes
+/// cover the rest.
 const KEYS_MAX: i64 = 32;
-/// How many revisions a watch may have to deliver.
+/// An audit opens a watch only if it has to deliver at most this many revisions.
 const REVISIONS_MAX: i64 = 100;
-/// How long it stays open. etcd serves watches of the past every 100 ms.
+/// How long an audit's watch stays open. etcd serves watches on past revisions every 100 ms.
 const WATCH: Duration = Duration::from_millis(250);
-/// How often a restarted member is looked at until it serves. A plan advances time in other steps
-/// than its scenario, so this needs a timer of its own.
+/// The interval at which the audit checks whether a restarted member serves. The audit needs its
+/// own timer, because the runner wakes at different moments when it replays a plan.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The audits that are due or under way.
 #[derive(Debug, Default)]
 pub struct Audits {
-    /// How many of the history's processes were seen.
+    /// The number of entries of `History::processes` that have been examined.
     seen: usize,
-    /// When to look at each restarted process, by its index in the history.
+    /// When to check each restarted process, with its index in `History::processes`.
     due: BTreeSet<(Time, usize)>,
     pending: BTreeSet<OpId>,
-    /// The processes whose first read has failed once, as it does with a token that they forgot.
+    /// The processes whose first read has failed and was retried. That read fails if the process
+    /// has forgotten the client's auth token.
     retried: BTreeSet<usize>,
 }
 
 impl Audits {
-    /// Notes the restarts since the last call, and returns when `poll` has work.
+    /// Schedules audits for the restarts since the last call, and returns when [`poll`] is due
+    /// next.
     pub fn next_at(&mut self, history: &History) -> Time {
         for (index, process) in history.processes.iter().enumerate().skip(self.seen) {
             if history.processes[..index].iter().any(|it| it.member == process.member) {
@@ -58,7 +61,7 @@ impl Audits {
     }
 }
 
-/// Begins the audits of the restarted voters that serve by now.
+/// Begins the audit of each restarted voter that is serving by now.
 pub fn poll(runner: &mut Runner<'_>) {
     let now = runner.world.now();
     while let Some(&(at, index)) = runner.audits.as_ref().and_then(|it| it.due.first())
@@ -79,20 +82,21 @@ pub fn poll(runner: &mut Runner<'_>) {
     }
 }
 
-/// Begins the audit of a member. A linearizable read comes first, so that the local ones are up to
-/// date too.
+/// Begins the audit of a member. A linearizable read comes first, so that the later serializable
+/// reads are up to date too.
 pub fn begin(runner: &mut Runner<'_>, member: MemberIndex) {
     ask(runner, member, all_keys(0), Duration::ZERO);
 }
 
-/// Goes on with the audit to which a completed operation belongs, if any.
+/// Continues the audit that a completed operation belongs to, if it belongs to one.
 pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     if !runner.audits.as_mut().is_some_and(|it| it.pending.remove(&op)) {
         return;
     }
     let operation = &runner.history.operations[op.0 as usize];
     let member = operation.member;
-    // A large response is followed by several like it, which share a connection.
+    // The follow-up responses may be as large as this one and share a connection, so their timeout
+    // grows with its duration.
     let patience = operation.completed.since(operation.invoked) * 4;
     let Some(reply) = operation.reply() else {
         let process = runner
@@ -109,7 +113,7 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
         return;
     };
     for call in follow_ups(&operation.call, reply, &runner.history) {
-        // A hash says nothing until it is compared with another member's.
+        // A hash proves nothing until it is compared with another member's, so a peer is asked too.
         let is_hash = matches!(call, Call::HashKv { .. });
         let generation = runner.cluster[member].membership.generation;
         let peers =
@@ -121,13 +125,13 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     }
 }
 
-/// What is asked after a response.
+/// The calls that an audit sends after a response.
 fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
     let auth = |call| Call::Auth(Box::new(call));
     match (call, &reply.body) {
         (Call::Range(Range { revision: 0, .. }), _) => {
             let mut calls = historical_reads(last_compaction(history), reply.header.revision);
-            // Status has the alarms too, and unlike their list it adds no entry to the log.
+            // `Status` includes the alarms. Unlike `AlarmList`, it adds no entry to the Raft log.
             calls.extend([
                 Call::LeaseLeases,
                 Call::MemberList { linearizable: true },
@@ -138,7 +142,8 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
             }
             calls
         }
-        // A revision without keys has two hashes in etcd: the known defect `empty-hash`.
+        // A revision without keys is skipped, because etcd can give two different hashes for it
+        // (the known bug `empty-hash`).
         (&Call::Range(Range { revision, .. }), Body::Range(found)) if found.count > 0 => {
             vec![Call::HashKv { revision }]
         }
@@ -158,7 +163,8 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
     }
 }
 
-/// Reads on both sides of a compaction and halfway to the newest revision, and a watch from there.
+/// Reads just before the compaction revision, at it, and halfway to the newest revision. Also
+/// watches from the compaction revision, if that is recent.
 fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
     let mut revisions = BTreeSet::from([compacted - 1, compacted, compacted.midpoint(newest + 1)]);
     revisions.retain(|it| (2..=newest).contains(it));
@@ -174,7 +180,7 @@ fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
 
 fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call, patience: Duration) {
     let host = &runner.cluster[member];
-    // A script that damages a disk decides by itself whether a client is to see that.
+    // A scenario that damages a disk decides for itself whether a client reads from that member.
     if !host.is_voter() || !host.is_up() || !host.disk.is_intact() {
         return;
     }
@@ -192,14 +198,15 @@ fn state<'a>(runner: &'a mut Runner<'_>) -> &'a mut Audits {
     runner.audits.as_mut().expect("the run has `option audit`")
 }
 
-/// A read of all keys. One of the past needs no quorum.
+/// A read of all keys at a revision, where 0 means the newest. A read of a past revision is
+/// serializable, since it needs no quorum.
 pub fn all_keys(revision: i64) -> Call {
     let all = Range::between(Blob::UNBOUNDED, Blob::UNBOUNDED);
     Call::Range(Range { revision, serializable: revision > 0, limit: KEYS_MAX, ..all })
 }
 
-/// The revision of the last compaction that may have happened, or 1. A crash within a compaction
-/// leaves its client without an answer.
+/// The revision of the last compaction that may have taken effect, or 1. Unknown outcomes count,
+/// because a crash during a compaction leaves the client without a response.
 fn last_compaction(history: &History) -> i64 {
     let mut all = history.operations.iter().rev();
     let last = all.find_map(|it| match (&it.call, &it.outcome) {

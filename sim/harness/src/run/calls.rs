@@ -113,8 +113,8 @@ pub fn call_with_lookup(
     })
 }
 
-/// The number of a revision. If the request that it names has no response, the newest revision of
-/// any response takes its place.
+/// Resolves a revision of the scenario, which may be relative to a named request. If that request
+/// has no response, the newest revision in any response is used instead.
 fn number_of(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 {
     let Some(name) = after else { return *offset };
     let operations = &runner.history.operations;
@@ -150,7 +150,7 @@ fn alarm_entry(
     Ok(AlarmEntry { member, alarm: of.alarm })
 }
 
-/// Resolves a member's id and caches it, because its URLs may change.
+/// Resolves a member's name to its ID. The ID is cached, because the member's URLs may change.
 fn identity(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result<u64, Stop> {
     let member = runner.cluster.index_of(name)?;
     if let Some(entry) =
@@ -158,7 +158,8 @@ fn identity(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result
     {
         runner.cluster[member].membership.identity = Some(entry.id);
     }
-    // For an unlisted member, use its last id or a bogus one, and let the server respond.
+    // If the member is not listed, its last known ID or an invalid one is sent, and the server
+    // decides.
     Ok(runner.cluster[member].membership.identity.unwrap_or(1))
 }
 

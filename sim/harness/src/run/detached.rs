@@ -1,5 +1,6 @@
-//! Operations issued as faults. Each has its own client and is not awaited. The runner's view of
-//! the configuration is updated when the response arrives, and its expectations are checked then.
+//! Sends the requests of `at` lines and nemeses. Each has its own client, and the scenario does not
+//! wait for it. When the response arrives, the runner checks the request's expectations and updates
+//! its view of the Raft configuration.
 
 use detsim_language::ast::{AlarmOf, Answer, Operation, Request, Target};
 use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome};
@@ -11,18 +12,18 @@ use super::watches;
 use crate::cluster::member::Restart;
 use crate::stop::Stop;
 
-/// An operation under way.
+/// A request of an `at` line or a nemesis that is in flight.
 #[derive(Clone, Debug)]
 pub struct PendingRequest {
     operation: Operation,
-    /// The member it was sent to.
+    /// The member that the request was sent to.
     via: MemberIndex,
-    /// The call in flight is the operation's preliminary lookup.
+    /// Whether the call in flight is only the lookup that precedes the request.
     is_lookup: bool,
 }
 
-/// Sends the operation if that is possible and safe now. Resolves its targets, and
-/// returns the member that it was sent to.
+/// Sends a request if that is possible and safe now, and writes its resolved targets back. Returns
+/// the member that it was sent to, or `None` if it was not sent.
 pub fn request_detached(
     runner: &mut Runner<'_>,
     operation: &mut Operation,
@@ -68,8 +69,8 @@ fn send(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
     runner.requested.insert(op, requested);
 }
 
-/// Records the first expectation of an operation that its response does not meet. The script goes
-/// on, since it is at another line by now.
+/// Records the first expectation of an operation that the response does not meet. The run is not
+/// stopped, because the scenario has moved on to another line.
 fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
     runner.execution.has_expectations |= !operation.expect.is_empty();
     let _recorded = operation.expect.iter().try_for_each(|answer| {
@@ -78,8 +79,8 @@ fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
     });
 }
 
-/// Records that an operation was not sent, if it expects anything of the response. Returns whether
-/// it does.
+/// Records a failed expectation for a request that could not be sent. Returns false, and records
+/// nothing, if the request expects nothing of its response.
 pub fn missed(runner: &mut Runner<'_>, operation: &Operation) -> bool {
     let expects = operation.expect.iter().any(|it| *it != Answer::Any);
     if expects {
@@ -135,7 +136,8 @@ pub fn answered(runner: &mut Runner<'_>, requested: PendingRequest, op: OpId, ou
     }
 }
 
-/// Marks added members as downed, so that healing starts them at the latest.
+/// Updates the members after a successful addition or member list. An added member is marked so
+/// that `heal` starts it, unless something else does so first.
 fn note_added(runner: &mut Runner<'_>, via: MemberIndex, request: &Request, outcome: &Outcome) {
     match (request, outcome) {
         (Request::MemberAdd { member, .. }, Outcome::Ok(_)) => {
@@ -159,7 +161,8 @@ fn recipient(runner: &mut Runner<'_>, operation: &Operation) -> Result<Option<Me
         (None, Request::MoveLeader { .. }) => runner.control().leader(),
         (None, _) => Some(runner.control().any_ready(None)),
     };
-    // A request that is meant for a paused member waits in its socket until it resumes.
+    // A request that names a paused member is sent anyway, and waits in the socket until the member
+    // resumes.
     let is_meant = matches!(operation.via, Some(Target::Name(_)));
     let can = |member: &MemberIndex| {
         runner.cluster[*member].is_up() && (is_meant || !runner.cluster.is_paused(*member))

@@ -1,5 +1,6 @@
-//! Measures latency, errors, throughput and outages as clients saw them, for budgets and for
-//! benchmarks. Only the history is read, so the measures mean the same in every world.
+//! Measures latency, errors, throughput and outages as clients saw them, for performance
+//! expectations and benchmarks. Only the history is read, so the figures mean the same in every
+//! world.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,26 +18,30 @@ use super::script::converge::probe_read;
 /// The number of intervals in a timeline, and in a ramp.
 const TIMELINE_STEPS: u32 = 80;
 const RAMP_STEPS: u32 = 25;
-/// A shorter step would mostly show single commits of the database.
+/// The shortest interval of a ramp. A shorter one would mostly show individual commits of the
+/// database.
 const RAMP_STEP_MIN: Duration = Duration::from_millis(200);
-/// Clients that send no request of a class for this long have stopped trying.
+/// Clients that send no request of a class for this long are assumed to have stopped trying.
 const ABANDONED: Duration = Duration::from_secs(1);
 
 /// One request, with all the attempts that its client made.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample<'a> {
-    /// Its last attempt. For a request that was not sent, its client's previous one.
+    /// The request's last attempt. For a request that was never sent, this is its client's previous
+    /// operation.
     pub operation: &'a Operation,
-    /// When it was due.
+    /// When the request should have been sent.
     pub due: Time,
-    /// Nanoseconds since then. `NEVER` if it ended without being served.
+    /// The nanoseconds from `due` to the response. `NEVER` if the request ended without being
+    /// served.
     pub latency: u64,
-    /// How it ended, if it has.
+    /// The outcome, once the request has ended.
     outcome: Option<&'a Outcome>,
 }
 
-/// The period that is measured at `now`. Requests that wait together for the cluster's first answer
-/// measure its bootstrap, and are left out. So is what the runner asks at the end of a run.
+/// The period that is measured, as of `now`. It excludes the requests that waited for the cluster's
+/// first response, which would measure the bootstrap. It also excludes the runner's own requests at
+/// the end of a run.
 pub fn period(history: &History, now: Time) -> Range<Time> {
     let answered = history.operations.iter().filter(|it| it.reply().is_some());
     let first =
@@ -47,7 +52,8 @@ pub fn period(history: &History, now: Time) -> Range<Time> {
     start..history.load.ends.or(expiry).unwrap_or(now).min(now).max(start)
 }
 
-/// Whether a member has executed a request. It may have refused one that does not fit its state.
+/// Whether a member has executed a request. A refusal by the state machine, such as "revision
+/// compacted", counts as executed.
 fn is_served(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok(_) => true,
@@ -56,14 +62,15 @@ fn is_served(outcome: &Outcome) -> bool {
     }
 }
 
-/// The requests of a history that goes up to `now`.
+/// The requests of a history that goes up to `now`. `unsent` adds overdue requests that the history
+/// does not list yet, each with its due time and its client's last operation.
 pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> Vec<Sample<'a>> {
     let load = &history.load;
     let probe = probe_read();
     let sample = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
         Some(outcome) if !is_served(outcome) => NEVER,
         Some(_) => operation.completed.since(due).as_nanos() as u64,
-        // One that was never sent has waited only until the load ended.
+        // A request that was never sent has waited only until the load ended.
         None if operation.outcome.is_some() => {
             load.ends.unwrap_or(now).since(due).as_nanos() as u64
         }
@@ -89,7 +96,7 @@ pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> 
 }
 
 impl Sample<'_> {
-    /// Whether it is of a class, and was due in a period.
+    /// Whether the request is of this class, and was due within the period.
     pub fn is_in(&self, class: RequestClass, period: &Range<Time>) -> bool {
         (period.start..=period.end).contains(&self.due) && class.contains(&self.operation.call)
     }
@@ -126,7 +133,7 @@ pub fn measurement(history: &History) -> Measurement {
     let samples = samples(history, &[], history.ended);
     let steps = |(from, to): (Time, Time), count: u32| {
         let step = to.since(from) / count;
-        // A request counts only in the steps in which it was due, and in which it ended.
+        // A sample matters only to the step in which it was due and to the step in which it ended.
         let mut by_step = vec![Vec::new(); count as usize];
         for sample in &samples {
             let number = |at: Time| at.since(from).as_nanos() / step.as_nanos().max(1);
@@ -151,7 +158,8 @@ pub fn measurement(history: &History) -> Measurement {
     };
     let whole = |(name, class)| {
         let requests = requests(history, &samples, class, &period);
-        // Those that were due before the period can make it serve more than it was offered.
+        // Requests that were due before the period could make it seem to serve more than it was
+        // offered.
         (name, Requests { served: requests.served.min(requests.count()), ..requests })
     };
     let (outage, outages) = outage_summaries(history);
@@ -185,7 +193,8 @@ pub fn measurement(history: &History) -> Measurement {
     }
 }
 
-/// What the median latency of writes consists of.
+/// Splits the median write latency into the parts that [`resources::split`] defines, in
+/// nanoseconds.
 fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Option<[u64; 4]> {
     let of = |class| samples.iter().filter(move |sample| sample.is_in(class, period));
     let mut writes = Vec::from_iter(
@@ -200,7 +209,8 @@ fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Op
     resources::split(usage, median, &vias, served.count() as u64)
 }
 
-/// The requests of a load that has ended, from `warm_up` before its ramp or its measured period.
+/// The requests of a load that has ended, and their period. The period begins `warm_up` before the
+/// ramp or the measured period.
 fn with_warm_up(history: &History, warm_up: Duration) -> (Vec<Sample<'_>>, Range<Time>) {
     let Range { start, end } = period(history, history.ended);
     let period = history.load.ramp.map_or(start, |ramp| ramp.0).before(warm_up)..end;
@@ -226,8 +236,8 @@ pub fn backlog(history: &History, warm_up: Duration) -> Backlog {
     of(RequestClass::All).max(of(RequestClass::Write))
 }
 
-/// How long the first requests of a load took, before any backlog: the median of nine writes, or
-/// else of nine reads.
+/// The latency of a load's first requests, before any backlog has built up. It is the median of the
+/// first nine writes or, without writes, of the first nine requests.
 pub fn idle_latency(history: &History, warm_up: Duration) -> Duration {
     let (samples, period) = with_warm_up(history, warm_up);
     let of = |class| {
@@ -238,8 +248,8 @@ pub fn idle_latency(history: &History, warm_up: Duration) -> Duration {
     Duration::from_nanos(of(RequestClass::Write).or_else(|| of(RequestClass::All)).unwrap_or(0))
 }
 
-/// The outages of some requests that reach into a period. Each counts from its true beginning, or
-/// a short period could never show a long outage.
+/// The outages of the requests that `counts` selects, if they reach into the measured period. Each
+/// outage counts from its true beginning, or a short period could never show a long outage.
 fn outages_of(
     history: &History,
     measured: &Range<Time>,
@@ -247,7 +257,8 @@ fn outages_of(
 ) -> Vec<Outage> {
     let load = period(history, measured.end);
     let start = load.start.min(measured.start);
-    // A prompt refusal of a wrong request is no outage. It ends none either: it may need no quorum.
+    // A prompt refusal of an invalid request is not an outage. It does not end one either, because
+    // it may not have needed a quorum.
     let is_refused = |request: &Operation| {
         request.reply().is_none()
             && request.outcome.as_ref().is_some_and(is_served)
@@ -257,11 +268,13 @@ fn outages_of(
     let mut all = outages(own.filter(|request| !is_refused(request)), &(start..measured.end));
     all.retain(|outage| measured.start < outage.until());
     if let Some(last) = all.last_mut().filter(|last| !last.has_ended) {
-        // Clients may have had no more such requests, while the cluster served their other load.
+        // The outage is not still open if clients merely stopped sending such requests while the
+        // cluster served their other writes.
         let later = last.until().after(ABANDONED)..load.end;
         let mut sent = history.operations.iter().filter(|request| later.contains(&request.invoked));
         last.has_ended = sent.any(|request| request.call.may_put() && request.reply().is_some());
-        // Requests that a later one has overtaken were only lost, as with an old leader.
+        // If the newest request has succeeded, the older ones were only lost, for example at a
+        // deposed leader. That is not an outage.
         let newest = history
             .operations
             .iter()
@@ -275,9 +288,9 @@ fn outages_of(
     all
 }
 
-/// The outages of the cluster that reach into a period, each with a word for what did not succeed.
-/// Writes count alone too, because a cluster may serve reads and refuse writes. So do the writes
-/// with a put, because a full database refuses those and accepts deletes.
+/// The outages of the cluster that reach into a period, each with the kind of request that did not
+/// succeed. Writes are also counted separately, because a cluster may serve reads and refuse
+/// writes. So are puts, because a full database refuses puts and accepts deletes.
 pub fn cluster_outages(history: &History, measured: &Range<Time>) -> Vec<(Outage, &'static str)> {
     let of = |word, counts: fn(&Call) -> bool| {
         outages_of(history, measured, counts).into_iter().map(move |outage| (outage, word))
@@ -287,8 +300,8 @@ pub fn cluster_outages(history: &History, measured: &Range<Time>) -> Vec<(Outage
     with_reads.chain(of("write", Call::is_write)).chain(of("put", Call::may_put)).collect()
 }
 
-/// The outages of a run that has ended: those of the cluster, and by name those of each class of
-/// request that clients sent.
+/// Summarizes the outages of a run that has ended: first for the whole cluster, and then for each
+/// class of request that clients sent.
 pub fn outage_summaries(
     history: &History,
 ) -> (Option<OutageSummary>, Vec<(&'static str, OutageSummary)>) {

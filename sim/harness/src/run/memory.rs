@@ -1,14 +1,14 @@
-//! Tracks the memory that a run retains until it is checked, so that clients can stop before the
-//! machine runs out. It is an estimate because it must be the same on every machine, and was
-//! calibrated on runs of 500 to 25,000 operations.
+//! Estimates the memory that a run retains until it is checked, so that the clients can stop before
+//! the machine runs out. The real usage cannot be used, because a run must behave the same on every
+//! machine. The estimate was calibrated on runs of 500 to 25,000 operations.
 
 use detsim_record::{
     Body, Call, KeyValue, Operation, Outcome, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
-/// A run is cut short when it retains this many gigabytes.
+/// A run is ended early when it retains this many gigabytes.
 pub const KEPT_MAX_GB: u64 = 2;
-/// The same for a run that is measured.
+/// The higher limit, in gigabytes, for a run whose performance is measured.
 pub const MEASURED_MAX_GB: u64 = 8;
 
 /// Bytes retained per operation, in members' logs and states, the history, and the checkers.

@@ -1,7 +1,7 @@
-//! Runs a script in a world with a seed: statements, workloads and nemeses. The runner only
-//! records what happens, and hands the record to the judge.
+//! Runs a scenario's statements, workloads and nemeses in a world. The runner only records what
+//! happens. The checkers examine the record afterwards.
 //!
-//! A run is a function of (world, script, seed): all randomness comes from the seed's named
+//! A run is a function of its world, script and seed. All randomness comes from the seed's named
 //! streams, and the runner reads only the world's clock.
 
 mod actions;
@@ -61,17 +61,18 @@ pub mod nemesis {
     pub use crate::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS};
 }
 
-/// A run ends when so many expectations were not met. Each of a long `repeat` may take a timeout.
+/// A run ends after this many failed expectations. Otherwise each round of a long `repeat` could
+/// wait for a timeout.
 const UNMET_MAX: usize = 100;
 
-/// What to run.
+/// The scenario and the seed of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup<'a> {
     /// The scenario's name.
     pub scenario: &'a str,
-    /// The script.
+    /// The parsed scenario.
     pub script: &'a Script,
-    /// The seed.
+    /// The seed of all random choices.
     pub seed: u64,
 }
 
@@ -83,7 +84,7 @@ pub fn planned_seed(script: &Script) -> Option<u64> {
     })
 }
 
-/// Carries a script out, and returns a record that has yet to be judged.
+/// Executes a scenario, and returns a record that the checkers have not examined yet.
 pub fn record(
     registry: &Registry,
     setup: &Setup<'_>,
@@ -163,7 +164,8 @@ fn execute(
         let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
         let stop = match stop {
             Stop::Failed if runner.app_calls.has_stormed => Stop::Failed,
-            // A statement may need what an unmet expectation was to make sure of, such as a leader.
+            // After a failed expectation, a statement may be impossible as a consequence, for
+            // example because there is no leader. That is not a second failure.
             Stop::Harness(_) | Stop::Impossible(_) if unmet > 0 => {
                 return (Some(Stop::Failed), executed);
             }
@@ -172,14 +174,15 @@ fn execute(
             Stop::Failed if !runner.execution.deviations.is_empty() => {
                 let deviation = runner.execution.deviations.last_mut().expect("there is one");
                 deviation.statement = label(&steps[..executed], step);
-                // The statement's text does not tell one round from another.
+                // The rounds of a `repeat` have the same text, so the message needs the location.
                 if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
                     deviation.what.insert_str(0, &location);
                 }
                 let is_allowed =
                     deviation.is_allowed(&policy::of(script, executed, &runner.options));
                 let is_expectation = match step.statement {
-                    // The later lines rely on a request that has no `; expect`.
+                    // A request without `; expect` prepares later lines, so the run cannot go on if
+                    // it fails.
                     Statement::Operation(request) => is_allowed || !request.expect.is_empty(),
                     other => matches!(other, Statement::Expect(_)),
                 };
@@ -201,7 +204,8 @@ fn execute(
     (None, steps.len())
 }
 
-/// A step's statement, with a comment that tells it from earlier lines with the same text.
+/// The text of a step's statement. If earlier lines have the same text, a comment numbers this
+/// occurrence.
 fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
     let alike = earlier.iter().filter(|it| it.statement == step.statement);
     let lines = BTreeSet::from_iter(alike.map(|it| it.number).filter(|it| *it < step.number));
@@ -211,8 +215,8 @@ fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
     }
 }
 
-/// The first statement that a run loses by ending early, other than the passing of time. A branch
-/// loses none: it explores some seconds of a run that was carried out in full.
+/// The first statement, other than a wait, that a run skips by ending early. A branch (`from`)
+/// skips none, because it only explores a few seconds of a run that was already executed in full.
 fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
     let is_branch = script.statements().any(|(_, it)| matches!(it, Statement::From(_)));
     let mut rest = rest.iter().map(|step| step.statement).filter(|_| !is_branch);
@@ -222,8 +226,8 @@ fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
     })
 }
 
-/// Lets what is under way complete, if the world can go on, and says how far the script came.
-/// `rest` begins with the statement at which it stopped.
+/// Lets the operations in flight complete if the world can go on, and returns how the run ended.
+/// `rest` begins with the statement at which the scenario stopped.
 fn shut_down(
     runner: &mut Runner<'_>,
     stop: Option<Stop>,
@@ -260,11 +264,12 @@ fn shut_down(
     }
 }
 
-/// Finalizes the history with the end time and the faults that are still active, and takes the
-/// internals.
+/// Completes the history with the end time and the faults that are still active. Returns what the
+/// world has observed inside the members.
 fn end_history(runner: &mut Runner<'_>) -> Internals {
     runner.history.ended = runner.world.now();
-    // The quiet period of a last `converge` lasts to the end of the run.
+    // The recovery period of a final `converge` lasts to the end of the run, so it needs no entry
+    // of its own.
     let healed = runner.history.healed.filter(|_| !runner.history.survivors.is_empty());
     runner.history.quiet_periods.retain(|quiet_periods| Some(quiet_periods.healed) != healed);
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
@@ -285,7 +290,8 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     internals
 }
 
-/// Completes the account of the script with what had no effect, and what the run cannot show.
+/// Completes the account of the scenario with the statements that had no effect, and with what the
+/// run cannot show.
 fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     note_idle_apps(runner);
     note_shortfalls(runner);
@@ -303,10 +309,11 @@ fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     Execution { ending, omissions, ..std::mem::take(&mut runner.execution) }
 }
 
-/// Says which workloads have made far fewer requests than their rates ask for. Each client waits
-/// for its answers, so under faults or before the first election that is expected, and no remark.
+/// Reports the workloads that have made far fewer requests than their rates ask for. Each client
+/// waits for its responses, so a shortfall is expected during faults or before the first election.
+/// It is then listed only among the things that were not checked.
 fn note_shortfalls(runner: &mut Runner<'_>) {
-    /// Fewer missing requests than this can be chance.
+    /// A smaller shortfall can be due to chance.
     const MISSING_MIN: u64 = 20;
     let requests =
         || runner.history.operations.iter().filter(|it| !matches!(it.call, Call::Watch(_)));

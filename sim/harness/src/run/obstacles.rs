@@ -7,7 +7,8 @@ use detsim_world::{Launch, World, WorldError};
 
 use super::{Options, Registry};
 
-/// The first statement that needs what a world cannot do, and why.
+/// Describes the first statement that the world or its servers cannot execute, with the reason.
+/// Returns `None` if they can execute all.
 pub fn obstacle(
     registry: &Registry,
     script: &Script,
@@ -22,7 +23,7 @@ pub fn obstacle(
     Some(located(statement, line, &world.unsupported(capability)))
 }
 
-/// A generated statement has no line number.
+/// Prefixes an error with its statement. A generated statement has line 0, which is not shown.
 fn located(statement: &Statement, line: u32, error: &WorldError) -> String {
     match line {
         0 => format!("`{statement}`: {error}"),
@@ -55,7 +56,7 @@ fn servers(script: &Script, options: &Options) -> Vec<Launch> {
     all
 }
 
-/// Each of the launches with each value of a flag.
+/// Combines each of the launches with each possible value of a flag.
 fn with_flag(launches: &[Launch], flag: &Flag) -> Vec<Launch> {
     let with = |launch: &Launch, value: &String| {
         let mut launch = launch.clone();
@@ -66,7 +67,7 @@ fn with_flag(launches: &[Launch], flag: &Flag) -> Vec<Launch> {
     launches.iter().flat_map(|it| flag.choices.iter().map(move |value| with(it, value))).collect()
 }
 
-/// The first server's error, if each refuses each value of a flag.
+/// The first error, if every server refuses every value of a flag. `None` if any combination works.
 fn refusal(world: &dyn World, servers: &[Launch], flag: &Flag) -> Option<WorldError> {
     let errors = with_flag(servers, flag).into_iter().map(|it| world.check_flags(&it).err());
     errors.collect::<Option<Vec<_>>>()?.into_iter().next()

@@ -10,7 +10,7 @@ use super::Setup;
 
 /// The comment above the statement at which a finding stopped the run.
 const STOPPED: &str = " The run stopped at the next line.";
-/// The comment above the first expectation that was not met, if the run went on after it.
+/// The comment above the first expectation that failed, if the run went on after it.
 const UNMET: &str = " The next line was the first that failed.";
 /// How the first line of a plan's header begins.
 const ORIGIN: &str = "Plan of ";
@@ -47,13 +47,14 @@ fn marked(plan: &Script, comment: &str) -> Option<usize> {
     Some(plan.lines[..mark].iter().filter(|line| line.statement.is_some()).count())
 }
 
-/// A plan under construction. What a pinned line does is pinned in it.
+/// A plan under construction. A line of the scenario can be pinned (`# pin`) to protect it from
+/// shrinking, and the lines that it produces in the plan are then pinned too.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     lines: Vec<Line>,
-    /// The statement that is being executed is pinned.
+    /// Whether the statement that is being executed is pinned.
     is_pinned: bool,
-    /// The pinned ones of the `at` and `nemesis` statements for the next `run`.
+    /// The pinned `at` and `nemesis` statements of the next `run`.
     pinned: Vec<Statement>,
 }
 
@@ -66,12 +67,13 @@ impl Plan {
         }
     }
 
-    /// Adds what was executed.
+    /// Adds a statement that was executed.
     pub fn push(&mut self, statement: Statement) {
         self.lines.push(line(statement, self.is_pinned));
     }
 
-    /// Adds what the `at` lines and nemeses of a `run` did, each with the statement behind it.
+    /// Adds the faults that a `run` has injected. Each pair is a resolved `at` line and the
+    /// statement that caused it.
     pub fn push_scheduled(&mut self, done: impl IntoIterator<Item = (Statement, Statement)>) {
         let pinned = std::mem::take(&mut self.pinned);
         self.lines.extend(
@@ -79,7 +81,7 @@ impl Plan {
         );
     }
 
-    /// Notes that the next statement is the first expectation that was not met.
+    /// Notes that the next statement is the first expectation that failed.
     pub fn fail(&mut self) {
         self.lines.push(comment(UNMET.to_owned()));
     }

@@ -1,4 +1,4 @@
-//! Collects the statements that configure the judge: `check`, `allow` and `expect finding`.
+//! Collects the statements that configure the checkers: `check`, `allow` and `expect finding`.
 
 use detsim_language::Script;
 use detsim_language::ast::{Expect, Statement};
@@ -6,8 +6,9 @@ use detsim_record::Policy;
 
 use super::Options;
 
-/// Names that `check` still accepts, each with the workload that it was about. They now stand for
-/// `linearizability`, but `check locks` must not pass in a scenario that takes no locks.
+/// Names of former checkers that `check` still accepts, each with the workload that it was about.
+/// They now stand for `linearizability`, but `check locks` must not pass in a scenario that takes
+/// no locks.
 const FORMER_CHECKERS: [(&str, &str); 4] = [
     ("locks", "lock"),
     ("elections", "election"),
@@ -15,8 +16,9 @@ const FORMER_CHECKERS: [(&str, &str); 4] = [
     ("informers", "kubernetes"),
 ];
 
-/// The policy of a script of which so many statements were `executed`. Its checkers apply however
-/// far it came, but a finding is required only once its `expect` was reached.
+/// The policy of a script whose first `executed` steps have run. Its `check` and `allow` lines
+/// apply even if the run stopped before them. An `expect finding` applies only if the run reached
+/// it.
 pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
     let mut policy = Policy {
         withheld: options.withheld().iter().map(|it| it.name().to_owned()).collect(),
@@ -56,7 +58,8 @@ pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
     policy
 }
 
-/// Whether a statement has its effect even if the script stops before it.
+/// Whether a statement only configures the checkers, and so applies even if the run stops before
+/// it.
 pub fn is_for_judge(statement: &Statement) -> bool {
     matches!(statement, Statement::Check { .. } | Statement::Allow(_))
 }

@@ -29,18 +29,19 @@ pub const VOCABULARY: Vocabulary = Vocabulary {
     rules: || nameable_rules().collect(),
 };
 
-/// Something cannot be registered.
+/// The reason why a workload, nemesis or checker cannot be registered.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum RegistryError {
-    /// Scripts already mean something else by this name.
+    /// The name is already registered.
     #[error("the name `{0}` is already registered: choose another name")]
     Taken(&'static str),
-    /// The nemesis with this name has no schedule.
+    /// The nemesis with this name lacks the parameter `every`, so it would never be scheduled.
     #[error("the nemesis `{0}` needs the parameter `nemesis::EVERY`")]
     Unscheduled(&'static str),
 }
 
-/// What scripts can name. Build one at the start of a program: its tables are never freed.
+/// The workloads, nemeses and checkers that scenarios can name. Build a registry once at the start
+/// of a program, because its tables are never freed.
 #[derive(Clone, Copy, Debug)]
 pub struct Registry {
     vocabulary: Vocabulary,
@@ -55,7 +56,7 @@ fn appended<T: Copy>(table: &[T], row: T) -> &'static [T] {
 }
 
 impl Registry {
-    /// What `detsim list` shows.
+    /// The built-in workloads, nemeses and checkers, as `detsim list` shows them.
     pub const BUILT_IN: Registry = Registry {
         vocabulary: VOCABULARY,
         workloads: workload::BUILT_IN,
@@ -64,7 +65,8 @@ impl Registry {
         read_launcher: None,
     };
 
-    /// Lets `supervise` start members from the files on their hosts.
+    /// Sets the reader of systemd units and pod manifests, with which `supervise` starts members
+    /// from the files on their hosts.
     #[must_use]
     pub fn with_launchers(self, read: ReadLauncher) -> Registry {
         Registry { read_launcher: Some(read), ..self }
@@ -74,7 +76,7 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// If there is one with that name.
+    /// If a workload with that name exists.
     pub fn with_workload(mut self, entry: Entry, build: Build) -> Result<Registry, RegistryError> {
         if self.workload(entry.name).is_some() {
             return Err(RegistryError::Taken(entry.name));
@@ -84,12 +86,12 @@ impl Registry {
         Ok(self)
     }
 
-    /// Adds a nemesis for `nemesis NAME`. Plans have its faults as `at` lines, so they replay
-    /// without it.
+    /// Adds a nemesis for `nemesis NAME`. Plans list its faults as `at` lines, so they can be
+    /// replayed without it.
     ///
     /// # Errors
     ///
-    /// If there is one with that name, or it has no parameter `every`.
+    /// If a nemesis with that name exists, or if this one has no parameter `every` with a default.
     pub fn with_nemesis(
         mut self,
         entry: Entry,
@@ -115,7 +117,7 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// If there is one with that name.
+    /// If a checker with that name exists.
     pub fn with_checker(
         mut self,
         name: &'static str,
@@ -129,16 +131,16 @@ impl Registry {
         Ok(self)
     }
 
-    /// The names, for the parser.
+    /// All registered names, for the parser.
     pub fn vocabulary(&self) -> Vocabulary {
         self.vocabulary
     }
 
-    /// Parses a script. `file` is only used in errors.
+    /// Parses a scenario. `file` is used only in error messages.
     ///
     /// # Errors
     ///
-    /// With each line that cannot be read.
+    /// Returns one error for each invalid line.
     pub fn parse(&self, file: &str, text: &str) -> Result<Script, Vec<SyntaxError>> {
         parse(file, text, self.vocabulary)
     }
@@ -147,7 +149,7 @@ impl Registry {
         self.workloads.iter().find(|(entry, _)| entry.name == name)
     }
 
-    /// How a nemesis draws its faults, unless it is built in.
+    /// The function that generates a nemesis' faults. `None` for a built-in nemesis.
     pub(super) fn own_nemesis(&self, name: &str) -> Option<DrawFault> {
         self.nemeses.iter().find(|(known, _)| *known == name).map(|(_, draw)| *draw)
     }
@@ -157,12 +159,12 @@ impl Registry {
         self.checkers.iter().map(|(name, _)| *name)
     }
 
-    /// Those checkers with their names.
+    /// The checkers that are not built in, with their names.
     pub fn own_checks(&self) -> &'static [(&'static str, Check)] {
         self.checkers
     }
 
-    /// Runs those checkers alone, on a history that comes without a script.
+    /// Runs only the checkers that are not built in, on a history that has no scenario.
     pub fn check(&self, history: &History, internals: Option<&Internals>) -> Vec<CheckReport> {
         let reports = self.checkers.iter().map(|(name, check)| {
             let mut report = CheckReport { checker: (*name).to_owned(), ..CheckReport::default() };

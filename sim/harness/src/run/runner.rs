@@ -36,27 +36,28 @@ const POLL: Duration = Duration::from_millis(20);
 /// The factor by which time limits are extended in real-time worlds.
 const STRETCH: u32 = 6;
 
-/// How a tool terminated.
+/// How an offline tool, such as a restore, has terminated.
 #[derive(Clone, Debug)]
 pub enum ToolExit {
-    /// It exited on its own.
+    /// The tool exited by itself.
     Done(Result<(), Exit>),
-    /// It was killed or lost power. Holds the delay before the retry.
+    /// The tool was killed or lost power. The value is the delay before the retry, if the scenario
+    /// gives one.
     Killed(Option<Duration>),
 }
 
 /// The result of a scripted operation.
 pub struct Ended {
-    /// Its id, if it was sent.
+    /// The operation's ID, if it was sent.
     pub op: Option<OpId>,
-    /// Its outcome.
     pub outcome: Outcome,
 }
 
-/// Stands in for [`World::advance`], so that the caller of a run can act between its events.
+/// A replacement for [`World::advance`], with which the caller of a run can act between the world's
+/// events.
 pub type Advance<'a> = dyn FnMut(&mut dyn World, Time) -> WorldEvent + 'a;
 
-/// A run under way.
+/// The state of a run in progress.
 pub struct Runner<'w> {
     pub world: &'w mut dyn World,
     advance_world: &'w mut Advance<'w>,
@@ -68,7 +69,7 @@ pub struct Runner<'w> {
     ends_at: Time,
     /// The seed of the run, which `streams` follow only after `reseed` if the script has that.
     pub seed: u64,
-    /// Pending branches, latest first.
+    /// The branches (`from` statements) that are not reached yet, with the latest first.
     pub branches: Vec<Branch>,
     pub cluster: Cluster,
     pub schedule: Schedule,
@@ -80,20 +81,20 @@ pub struct Runner<'w> {
     pub watches: Watches,
     /// The requests that `as=` has named.
     pub named: BTreeMap<String, OpId>,
-    /// `None` without `option audit`.
+    /// The state of `option audit`, if the scenario has it.
     pub audits: Option<Audits>,
     /// The host on which an offline tool runs, and the tool's result.
     pub tool: Option<(MemberIndex, Option<ToolExit>)>,
     pub history: History,
     pub omissions: Omissions,
-    /// The outcomes of the script's conditions so far.
+    /// The results of the scenario's statements and expectations so far.
     pub execution: Execution,
     /// How much the run keeps in memory.
     pub kept: MemoryUsage,
 }
 
 impl<'w> Runner<'w> {
-    /// A run without hosts.
+    /// A runner whose cluster has no hosts yet.
     pub fn new(
         world: &'w mut dyn World,
         advance_world: &'w mut Advance<'w>,
@@ -168,7 +169,7 @@ impl<'w> Runner<'w> {
         self.world.backups().ok_or(lacking)
     }
 
-    /// The world's part for applications on members' hosts.
+    /// The world's support for sidecars, which are applications on members' hosts.
     pub fn sidecars(&mut self) -> Result<&mut dyn Sidecars, WorldError> {
         let lacking = self.world.unsupported(Capability::Sidecars);
         self.world.sidecars().ok_or(lacking)
@@ -230,7 +231,7 @@ impl<'w> Runner<'w> {
         traffic.invoke_detached(via, call, timeout, &mut context)
     }
 
-    /// Lets time pass.
+    /// Lets time pass, and handles all events meanwhile.
     pub fn pass(&mut self, time: Duration) -> Result<(), Stop> {
         let until = self.world.now().after(time);
         while self.world.now() < until {
@@ -336,7 +337,8 @@ impl<'w> Runner<'w> {
         Ok(())
     }
 
-    /// Cuts a run short that has grown too large to be checked. A measurement may grow larger.
+    /// Ends a run early if its history has grown too large to be checked. A measured run has a
+    /// higher limit.
     fn limit_memory(&mut self) -> Result<(), Stop> {
         let limit = if self.history.load.is_paced { MEASURED_MAX_GB } else { KEPT_MAX_GB };
         if !self.kept.exceeds(limit) {
@@ -357,7 +359,8 @@ impl<'w> Runner<'w> {
         simulation.branch(number, kinds);
     }
 
-    /// Advances the world's time, taking due branches transparently to the caller.
+    /// Advances the world's time. At each due branch it reseeds the random streams, which the
+    /// caller does not notice.
     pub fn advance(&mut self, until: Time) -> WorldEvent {
         while let Some(branch) = self.branches.last() {
             let at = Time::ZERO.after(branch.at);
@@ -376,7 +379,8 @@ impl<'w> Runner<'w> {
         (self.advance_world)(self.world, until)
     }
 
-    /// Takes a reading for `Load::usage`, after so many of the earlier ones.
+    /// Records how busy the simulated hardware is, for a benchmark. Only the first `kept` earlier
+    /// readings of `Load::usage` remain.
     pub fn read_usage(&mut self, kept: usize) {
         let Some(simulation) = self.world.simulation().filter(|_| self.options.is_benchmark())
         else {
@@ -424,7 +428,8 @@ impl<'w> Runner<'w> {
         Ok(Ok(traffic.invoke(via, call, Some(timeout), &mut context)))
     }
 
-    /// Waits until a member is ready. If it is not, returns the result of a call to it.
+    /// Waits until a member is ready. Returns `None` then. If the member is down or does not become
+    /// ready in time, returns the failure that a call to it would have.
     pub fn dial(&mut self, via: MemberIndex, timeout: Duration) -> Result<Option<Ended>, Stop> {
         let until = self.world.now().after(timeout);
         let serves = self.pass_until(until, &mut |runner| {
@@ -440,7 +445,7 @@ impl<'w> Runner<'w> {
         Ok(None)
     }
 
-    /// Has the client keep the response to an operation that was just invoked.
+    /// Tells the client to keep the raw response to an operation that was just invoked.
     pub fn keep_response(&mut self, op: OpId, detail: Detail) {
         self.world.keep_response(op, &self.history.operations[op.0 as usize].call, detail);
     }
@@ -468,7 +473,7 @@ impl<'w> Runner<'w> {
         }
     }
 
-    /// Records an unmet expectation.
+    /// Records a failed expectation. `kind` is the name of its rule.
     pub fn unmet(&mut self, kind: &str, what: String) -> Stop {
         self.observe(Observed::Unmet(kind.to_owned()), what)
     }
@@ -478,7 +483,8 @@ impl<'w> Runner<'w> {
         self.observe_in(event, what, None)
     }
 
-    /// The same, with the operation that shows it, and from when.
+    /// Like [`Self::observe`]. `shown` is the operation that shows the deviation, and the time from
+    /// which it does.
     pub fn observe_in(
         &mut self,
         event: Observed,

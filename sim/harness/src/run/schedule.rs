@@ -1,8 +1,8 @@
 //! Schedules the faults of a `run` statement: its `at` lines and its nemeses.
 //!
-//! A nemesis repeatedly waits, begins a fault, and ends it later. Each fault is drawn from the
-//! nemesis' own stream and written to the plan as fully resolved `at` lines, so a replay draws
-//! nothing here. A fault that would outlast its `run` ends with it.
+//! A nemesis repeatedly waits, begins a fault, and ends it later. Each fault is generated from the
+//! nemesis' own random stream, and is written to the plan as fully resolved `at` lines. A replay
+//! therefore makes no random choice here. A fault that would outlast its `run` ends with the `run`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,8 +29,8 @@ use crate::faults::nemesis::view::{View, timing};
 use crate::faults::nemesis::{DrawFault, draw_fault};
 use crate::stop::Stop;
 
-/// How soon a nemesis tries again that has never found a target. Other faults may leave only short
-/// gaps, which its own pauses would miss.
+/// The retry interval of a nemesis that has not found a target yet. Other faults may leave only
+/// short gaps, which the nemesis would miss at its usual pace.
 const FIRST_RETRY: Duration = Duration::from_millis(20);
 
 /// The schedule of faults during a `run`.
@@ -41,11 +41,12 @@ pub struct Schedule {
     pending: BTreeMap<(Time, u32), Pending>,
     numbered: u32,
     nemeses: Vec<Running>,
-    /// The statement after this `run` is `heal`, which ends the faults that the `run` leaves.
+    /// Whether the statement after this `run` is `heal`. If so, faults may outlast the `run`.
     pub is_heal_next: bool,
-    /// The nemeses of earlier `run`s. Numbering continues, so that no two share a random stream.
+    /// The number of nemeses in earlier `run`s. The numbering continues, so that no two nemeses
+    /// share a random stream.
     earlier: usize,
-    /// What was done, as `at` lines for the plan, each with the statement behind it.
+    /// The injected faults as `at` lines for the plan, each with the statement that caused it.
     done: Vec<(Statement, Statement)>,
 }
 
@@ -54,9 +55,9 @@ enum Pending {
     Timed(Action),
     /// A nemesis begins a fault.
     Begin(usize),
-    /// The call that a nemesis has waited for was made by the application on this host.
+    /// The application on this host has made the call that a nemesis was waiting for.
     Called(usize, MemberIndex),
-    /// A part of a fault of this nemesis.
+    /// One action of a fault that this nemesis has generated.
     Part(usize, Action),
 }
 
@@ -64,10 +65,10 @@ enum Pending {
 struct Running {
     given: Statement,
     has_struck: bool,
-    /// Its next fault is due, and waits for an application's call.
+    /// Whether the nemesis' next fault is due, and only waits for an application's call.
     is_waiting: bool,
     name: &'static str,
-    /// How it draws its faults, unless it is built in.
+    /// The function that generates the faults. `None` for a built-in nemesis.
     own: Option<DrawFault>,
     settings: Settings,
     stream: Stream,
@@ -79,9 +80,11 @@ impl Schedule {
         self.pending.first_key_value().map_or(Time::NEVER, |((at, _), _)| *at)
     }
 
-    /// Notes an application's call, which has not been answered yet. `on=` names its `kind`.
+    /// Notes that an application has made a call, which may trigger a waiting nemesis. `kind` is
+    /// the call's kind, as `on=` names it.
     pub fn called(&mut self, host: MemberIndex, kind: &str, now: Time) {
-        // Some calls are let through, or the second of a sequence would never be hit.
+        // A third of the calls are let through. Otherwise the second call of a sequence would never
+        // be hit.
         let woken = self.nemeses.iter_mut().position(|nemesis| {
             nemesis.is_waiting
                 && awaited(&nemesis.settings).iter().any(|awaited| awaited == kind)
@@ -89,7 +92,8 @@ impl Schedule {
         });
         if let Some(index) = woken {
             self.nemeses[index].is_waiting = false;
-            // In a replay, an `at` line for this very instant might come before the call.
+            // The fault comes a nanosecond later, because a replay might execute an `at` line for
+            // this very instant before the call.
             self.push(now.after(Duration::from_nanos(1)), Pending::Called(index, host));
         }
     }
@@ -199,7 +203,8 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Performs an action that an application has asked for. Only a repair may be needless.
+/// Performs a fault that an application has asked for. A fault that is impossible counts as a
+/// failed expectation, but a repair may have nothing to do.
 pub fn do_asked(runner: &mut Runner<'_>, action: &Action) -> Result<(), Stop> {
     let now = runner.world.now();
     let asked = Statement::Do(action.clone());
@@ -221,7 +226,8 @@ fn do_fault(
     given: Statement,
 ) -> Result<bool, Stop> {
     let done = act(runner, action, Source::Schedule);
-    // What is possible at this moment depends on the seed.
+    // Whether a fault is possible at this moment depends on the seed, so an impossible one is only
+    // skipped.
     let done = if matches!(done, Err(Stop::Impossible(_))) { None } else { done? };
     let Some(done) = done else { return Ok(false) };
     let after = at.since(runner.schedule.began);
@@ -232,13 +238,15 @@ fn do_fault(
 fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<MemberIndex>) {
     let view = view(runner, caller);
     let nemesis = &mut runner.schedule.nemeses[index];
-    // The steps of a membership change need their time, and are no fault to be ended.
+    // A membership change is not shortened to fit the `run`. Its steps need their time, and leave
+    // no fault that must be ended.
     let must_end = !runner.schedule.is_heal_next && nemesis.name != "membership";
     let left = runner.schedule.ends.before(Duration::from_nanos(1)).since(at);
     let longest = if must_end { left } else { Duration::MAX };
     let settings = lasting_at_most(&nemesis.settings, longest);
     let mut parts = draw_fault(nemesis.name, nemesis.own, &settings, &view, &mut nemesis.stream);
-    // Not every fault is one that an application can have.
+    // Drop the fault if one of its actions cannot apply to the application or sidecar that it
+    // targets.
     let apps = view.named(&view.apps);
     let sidecars = view.named(&runner.cluster.select(|it| it.on.is_some()));
     let actions = || parts.iter().map(|(_, action)| action);
@@ -259,7 +267,8 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<M
     runner.schedule.push_begin(index, last);
 }
 
-/// The cluster state visible to a nemesis. One that has waited for a call sees only its `caller`.
+/// The cluster state visible to a nemesis. A nemesis that was triggered by a call sees only the
+/// application `caller`.
 fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     let leader = runner.control().leader();
     runner.control().note_joined();
@@ -304,7 +313,7 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     }
 }
 
-/// The settings with `for=` cut down to `longest`.
+/// The settings with `for=` limited to `longest`.
 fn lasting_at_most(settings: &Settings, longest: Duration) -> Settings {
     let limit = |(name, value): &(String, Value)| match value {
         Value::Span(low, high) if name == "for" => {

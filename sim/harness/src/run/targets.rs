@@ -43,7 +43,7 @@ impl Runner<'_> {
         self.resolve(targets, Source::Statement)
     }
 
-    /// Like `indices_of`, but the target of a scheduled fault may select nobody.
+    /// Like `indices_of`, but the target of a scheduled fault may select no member.
     pub fn resolve(
         &mut self,
         targets: &[Target],
@@ -52,7 +52,8 @@ impl Runner<'_> {
         let mut members = Vec::new();
         for target in targets {
             let selected = self.expand_target(target)?;
-            // What a scheduled fault finds depends on the seed: it gets a remark instead.
+            // What a scheduled fault finds depends on the seed, so it gets a remark instead of an
+            // error.
             if selected.is_empty() && source == Source::Statement {
                 return Err(selects_nobody(target));
             }
@@ -124,7 +125,7 @@ impl Runner<'_> {
         })
     }
 
-    /// The ends of the links between two sides, in one direction.
+    /// Resolves the two sides of a link statement to hosts and clients.
     pub fn ends(&mut self, sides: &Sides, source: Source) -> Result<(Vec<End>, Vec<End>), Stop> {
         let named = |side: &[Target]| -> Vec<Target> {
             let plain = |target: &&Target| !matches!(target, Target::Rest | Target::Clients);

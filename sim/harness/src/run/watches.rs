@@ -1,5 +1,5 @@
-//! The script's watches that stay open while it goes on: those with a name, and those of `at`
-//! lines.
+//! Manages the scenario's watches that stay open while it continues: named watches, and those of
+//! `at` lines.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use litemap::LiteMap;
 use super::runner::{Ended, Runner};
 use crate::stop::Stop;
 
-/// The number of the script's first stream. Those of workloads are below it.
+/// The number of the scenario's first watch stream. The streams of workloads have lower numbers.
 const FIRST_STREAM: u32 = 1 << 30;
 
-/// What the runner knows of those watches.
+/// The scenario's open watches and their streams.
 #[derive(Debug, Default)]
 pub struct Watches {
     named: LiteMap<String, OpId>,
-    /// When the others are closed.
+    /// When each watch without a name is closed.
     ends: BTreeSet<(Time, OpId)>,
     streams: Vec<String>,
 }
@@ -31,7 +31,8 @@ impl Watches {
         self.named.get(name).copied().ok_or_else(closed)
     }
 
-    /// Forgets the names, because all watches are closed. A closed watch must not seem quiet.
+    /// Forgets all names, because all watches are closed. A later expectation on a closed watch is
+    /// then an error, instead of passing because no events arrive.
     pub fn forget_names(&mut self) {
         self.named.clear();
     }
@@ -86,13 +87,13 @@ pub fn close_due(runner: &mut Runner<'_>) {
     }
 }
 
-/// How a watch has fared so far. To a script, it has failed if its member has canceled it or has
-/// never confirmed it, although its stream then ends well.
+/// The outcome of a watch so far. For a scenario, a watch has failed if the member has canceled it
+/// or has never confirmed it, even though its gRPC stream then ends without an error.
 pub fn result(history: &History, op: OpId) -> Ended {
     let mut messages = history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
     let canceled = messages.clone().find_map(|message| match message.compact_revision {
         0 => Some(message.cancel_reason.as_str()).filter(|reason| !reason.is_empty()),
-        // As etcd's client reports it.
+        // This is the error that etcd's Go client reports.
         _ => Some("etcdserver: mvcc: required revision has been compacted"),
     });
     let outcome = match (canceled, &history.operations[op.0 as usize].outcome, messages.next_back())

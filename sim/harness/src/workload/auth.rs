@@ -1,6 +1,6 @@
-//! `auth`: administrators change users, passwords, roles and grants, while workers log in as those
-//! users and use the keys. Grants and requests draw their ranges from a few keys, so they overlap,
-//! nest and adjoin.
+//! The `auth` workload. Administrators change users, passwords, roles and grants, while workers log
+//! in as those users and access keys. Grants and requests take their ranges from a few keys, so the
+//! ranges overlap, nest and adjoin.
 //!
 //! Administrators use the scenario's login, which must be root. Each worker logs in separately.
 
@@ -41,24 +41,26 @@ pub const ENTRY: Entry = Entry {
     ],
 };
 
-/// The first slots. Two, so that changes race.
+/// The number of administrators, who have the first slots. There are two so that their changes
+/// race.
 const ADMINISTRATORS: usize = 2;
 /// The number of users, and of roles.
 const NAMES: u64 = 3;
 const PREFIX: &str = "u";
 const KEYS: u64 = 6;
-/// Go sorts more grants than twelve unstably, and etcd's answers would then be unpredictable.
+/// The limit on a role's grants. Go's sort is unstable for more than twelve elements, which would
+/// make etcd's responses unpredictable.
 const GRANTS_MAX: usize = 8;
 /// How long a watch stays open.
 const OPEN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// The workload. Slots are the administrators, then the workers.
 pub struct AuthWorkload {
-    /// The administrators' next requests, at first those that create users and roles.
+    /// The administrators' queued requests. At first these create the users and roles.
     setup: VecDeque<AuthCall>,
-    /// By user, how many passwords were chosen after the first.
+    /// How often each user's password was changed.
     passwords: [u64; NAMES as usize],
-    /// By role, the ranges that it may have been granted.
+    /// The ranges that each role may have been granted.
     grants: [Vec<(Blob, Blob)>; NAMES as usize],
     workers: Vec<Worker>,
     administrator_pace: Pace,
@@ -84,7 +86,7 @@ fn key(number: u64) -> Blob {
     Blob::text(&format!("{PREFIX}{number}"))
 }
 
-/// One key, or a range of them.
+/// A random key or range, as `key` and `range_end`.
 fn span(stream: &mut Stream) -> (Blob, Blob) {
     let first = stream.below(KEYS);
     let end = match stream.below(5) {
@@ -95,7 +97,7 @@ fn span(stream: &mut Stream) -> (Blob, Blob) {
     (key(first), end)
 }
 
-/// A transaction with few parts, so that often only one of them lacks permission.
+/// A random transaction. It has few parts, so that often only one of them lacks permission.
 fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
     let [success, failure] = [(); 2].map(|()| {
         let (key, range_end) = span(stream);
@@ -139,7 +141,8 @@ impl AuthWorkload {
         }
     }
 
-    /// An administrator's request. Some name what does not exist, or exists already.
+    /// A random request of an administrator. Some are invalid, because they name something that
+    /// does not exist or exists already.
     fn change(&mut self, stream: &mut Stream) -> AuthCall {
         let of_user = stream.below(NAMES);
         let of_role = stream.below(NAMES);
@@ -170,7 +173,7 @@ impl AuthWorkload {
             73..75 => AuthCall::UserDelete { user },
             75..80 => AuthCall::UserAdd { user, password: format!("word{password}") },
             80..83 => {
-                // This changes every user who has the role.
+                // Deleting a role changes every user who has it, so all users are read next.
                 self.setup.extend((0..NAMES).map(|it| AuthCall::UserGet { user: self::user(it) }));
                 self.setup.push_back(AuthCall::RoleAdd { role: role.clone() });
                 AuthCall::RoleDelete { role }
@@ -206,7 +209,7 @@ impl AuthWorkload {
             60..70 => Call::DeleteRange(DeleteRange { key, range_end, prev_kv }),
             70..90 => Call::Txn(Box::new(txn(&mut put, stream))),
             90..95 => Call::Watch(Watch { key, range_end: read_end, ..Watch::default() }),
-            // Only root may.
+            // Only root may make the following calls, so a worker must be refused.
             95 => Call::HashKv { revision: 0 },
             96 => Call::Defragment,
             _ => {
@@ -271,7 +274,8 @@ impl Workload for AuthWorkload {
 
         worker.needs_login = match operation.call {
             Call::Authenticate { .. } => !outcome.is_ok() && !outcome.failed_with("is not enabled"),
-            // It tries other members with the same token first: one of them may still accept it.
+            // After a rejected token, a worker often tries it again first, because another member
+            // may still accept it.
             _ => outcome.failed_with("invalid auth token") && clients.stream(slot).one_in(3),
         };
         match clients.stream(slot).below(60) {

@@ -6,13 +6,13 @@ use detsim_record::Blob;
 
 use super::parameter;
 
-/// Lease ids of one prefix.
+/// The size of the range of lease IDs that each prefix has.
 const LEASES_PER_PREFIX: i64 = 1_000_000_000_000;
-/// Lease ids of one slot.
+/// The size of the range of lease IDs that each slot has.
 const LEASES_PER_SLOT: i64 = 1_000_000;
 
-/// Bounds a run's memory, in which logs, databases, buffers and the history hold some twenty copies
-/// of each value.
+/// This parameter bounds a run's memory. Logs, databases, buffers and the history together hold
+/// about twenty copies of each value.
 pub const PADDING: Parameter = parameter(
     "padding",
     ValueType::Size,
@@ -31,7 +31,7 @@ pub struct ValueGenerator {
     name: String,
     values: u64,
     next_lease: i64,
-    /// What is left of its share of `PADDING`.
+    /// What is left of this slot's share of `PADDING`.
     padding_bytes: usize,
 }
 
@@ -44,7 +44,7 @@ impl ValueGenerator {
         ValueGenerator { name, values: 0, next_lease, padding_bytes: usize::MAX }
     }
 
-    /// Limits it to the share of `PADDING` that each of so many `slots` has.
+    /// Limits the generator's padding to an equal share of `PADDING` among `slots` slots.
     pub fn padded(self, settings: &Settings, slots: usize) -> ValueGenerator {
         match settings.number(PADDING.name).expect("every parameter is set") {
             0 => self,

@@ -1,5 +1,5 @@
-//! `kv`: plain puts and gets, for measurements. With a rate, it is an open loop. With a number of
-//! clients, it is the closed loop of etcd's own `benchmark`.
+//! The `kv` workload: plain puts and gets, for measurements. With a rate, it is an open loop. With
+//! a number of clients, it is a closed loop like etcd's own `benchmark` tool.
 
 use std::time::Duration;
 
@@ -44,12 +44,13 @@ pub const ENTRY: Entry = Entry {
     ],
 };
 
-/// A client of a closed loop pauses after an error, which may take no time at all.
+/// The pause of a closed loop's client after an error. Without it, errors that take no simulated
+/// time would loop forever.
 const BACKOFF: Duration = Duration::from_millis(25);
 
-/// The workload.
+/// The state of the `kv` workload.
 pub struct Kv {
-    /// `None` for a closed loop.
+    /// The requests per second before and after a ramp, or `None` for a closed loop.
     rates: Option<(u64, u64)>,
     clients: usize,
     via: Option<MemberIndex>,
@@ -59,7 +60,7 @@ pub struct Kv {
     key_bytes: usize,
     value_bytes: usize,
     values: ValueGenerator,
-    /// Requests go to the members in turn.
+    /// The number of requests so far, by which they are sent to the members in turn.
     sent: usize,
 }
 

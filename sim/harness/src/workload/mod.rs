@@ -1,13 +1,13 @@
-//! Workloads: deterministic client state machines that invoke operations and react to completions
-//! and timers.
+//! Workloads are deterministic state machines of clients. They invoke operations, and react to
+//! completions and timers.
 //!
-//! A workload has slots, numbered from 0. Each is one client session with its own random stream and
-//! at most one operation in flight. After an unknown outcome, the slot's logical client is
-//! transparently replaced by a new one. There are no hidden retries: every attempt is an operation
-//! in the history.
+//! A workload has slots, numbered from 0. Each slot is one client session, with its own random
+//! stream and at most one operation in flight. After an unknown outcome, the runner gives the slot
+//! a new client ID, as Jepsen does. There are no hidden retries: every attempt is an operation in
+//! the history.
 //!
-//! To add a workload: a file beside this one and a line in `BUILT_IN`; or, from another crate,
-//! `Registry::with_workload`.
+//! To add a workload, put a file beside this one and add a line to `BUILT_IN`. Another crate can
+//! call `Registry::with_workload` instead.
 
 mod auth;
 mod concurrency;
@@ -66,7 +66,7 @@ pub const BUILT_IN: &[(Entry, Build)] = &[
     (transactions::WR, |it| Box::new(transactions::Transactions::wr(it))),
 ];
 
-/// Their entries, for the parser.
+/// The names and parameters of the built-in workloads, for the parser.
 pub const KINDS: &[Entry] = &{
     let mut entries = [BUILT_IN[0].0; BUILT_IN.len()];
     let mut at = 0;
@@ -77,13 +77,13 @@ pub const KINDS: &[Entry] = &{
     entries
 };
 
-/// What a workload can do, handed to each of its methods.
+/// The interface through which a workload sends requests and sets timers.
 pub trait Clients {
-    /// The time.
+    /// The current time of the run.
     fn now(&self) -> Time;
     /// The number of members. Requests may go to any index below it.
     fn members(&self) -> usize;
-    /// The member that a number stands for, counting round the members.
+    /// The member with the index `number`, modulo the number of members.
     fn member(&self, number: usize) -> MemberIndex {
         MemberIndex(number % self.members())
     }
@@ -96,8 +96,8 @@ pub trait Clients {
     fn close(&mut self, slot: usize);
     /// Schedules `Workload::woken` for the slot. A slot has one timer; setting it again moves it.
     fn wake(&mut self, slot: usize, at: Time);
-    /// Wakes the slot for its next request, after 0.5 to 1.5 times `mean`. In a measured run, that
-    /// counts from when the last request was due, and not from its answer.
+    /// Wakes the slot for its next request after 0.5 to 1.5 times `mean`. In a measured run, the
+    /// pause counts from when the last request was due instead of from its response.
     fn rest(&mut self, slot: usize, mean: Duration) {
         let after = self.stream(slot).duration(mean / 2, mean * 3 / 2);
         self.wake(slot, self.now().after(after));
@@ -107,31 +107,31 @@ pub trait Clients {
 /// A setting that the runner adds: how many workloads of the same kind have begun before.
 pub const ROUND: &str = "round";
 
-/// Another: the index of the member that the `via=` of `kv` selects.
+/// A setting that the runner adds for `kv`: the index of the member that `via=` selects.
 pub const VIA_INDEX: &str = "via-index";
 
-/// A workload.
+/// A set of simulated clients. The runner calls these methods as events occur.
 pub trait Workload {
-    /// How many slots it has.
+    /// The number of the workload's slots.
     fn slots(&self) -> usize;
 
-    /// Its requests per second, before and after a ramp, if it can be an open loop: `woken` sends
-    /// exactly one request, for any slot, even beyond `slots`. A measured run then wakes a free
-    /// slot whenever a request is due.
+    /// The requests per second before and after a ramp, if the workload can run as an open loop. A
+    /// measured run then wakes a free slot whenever a request is due. For that, `woken` must send
+    /// exactly one request, and must accept slot numbers beyond `slots`.
     fn rates(&self) -> Option<(u64, u64)> {
         None
     }
 
-    /// When its clients give up on a request, if that is sooner than for other clients.
+    /// The timeout of this workload's requests, if it is shorter than that of other clients.
     fn timeout(&self) -> Option<Duration> {
         None
     }
 
     /// Starts the workload.
     fn begin(&mut self, clients: &mut dyn Clients);
-    /// A slot's timer fired.
+    /// Called when a slot's timer has fired.
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients);
-    /// A slot's operation completed.
+    /// Called when a slot's operation has completed.
     fn completed(
         &mut self,
         slot: usize,
@@ -139,11 +139,12 @@ pub trait Workload {
         outcome: &Outcome,
         clients: &mut dyn Clients,
     );
-    /// A message arrived on a slot's watch.
+    /// Called when a message has arrived on a slot's watch.
     fn watched(&mut self, _slot: usize, _message: &WatchMessage, _clients: &mut dyn Clients) {}
-    /// A thread of a member has begun to stall, so that a request sent now may overtake it.
+    /// Called when a thread of a member has begun to stall. A request that is sent now may overtake
+    /// that thread.
     fn stalled(&mut self, _member: MemberIndex, _clients: &mut dyn Clients) {}
-    /// The workload is stopping: after this call, invocations are ignored and timers no longer
+    /// Called when the workload must stop. Afterwards, invocations are ignored and timers no longer
     /// fire. The runner closes open watches once all other operations have completed and the
     /// watches have had time to deliver.
     fn settle(&mut self, _clients: &mut dyn Clients) {}
@@ -184,7 +185,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// For each of `clients` clients.
+    /// The pace of one of `clients` clients that together send `per_second` requests per second.
     pub fn new(per_second: u64, clients: usize) -> Pace {
         let nanos = 1_000_000_000 * clients.max(1) as u64 / per_second.max(1);
         Pace { mean: Duration::from_nanos(nanos.max(2)) }

@@ -23,7 +23,7 @@ pub const ENTRY: Entry = Entry {
     )],
 };
 
-/// What each slot asks for.
+/// The HTTP paths that each slot requests.
 const PATHS: [&[&str]; 2] = [
     &["/metrics"],
     &[
@@ -37,7 +37,7 @@ const PATHS: [&[&str]; 2] = [
     ],
 ];
 
-/// The workload.
+/// The state of the `monitor` workload.
 pub struct Monitor {
     pause: (Duration, Duration),
     /// How many requests each slot has made.
@@ -71,7 +71,8 @@ impl Workload for Monitor {
     }
 }
 
-/// Scrapes the metrics of each of so many members once a second, for the alerts of a benchmark.
+/// A workload that scrapes every member's metrics once a second, for the alerts of a benchmark. The
+/// field is the number of members.
 pub struct Scraper(pub usize);
 
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use super::parameter;
 /// `key` and `range_end` of a request.
 pub type Span = (Blob, Blob);
 
-/// The keys.
+/// The keys of one workload.
 #[derive(Clone, Debug, Default)]
 pub struct Pool {
     prefix: String,

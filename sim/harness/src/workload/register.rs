@@ -45,7 +45,7 @@ pub const ENTRY: Entry = Entry {
     ],
 };
 
-/// The workload.
+/// The state of the `register` workload.
 pub struct Register {
     clients: usize,
     keys: Pool,
@@ -56,7 +56,7 @@ pub struct Register {
 
     /// The source of each slot's unique values.
     values: Vec<ValueGenerator>,
-    /// The value that a slot saw last, by key.
+    /// For each slot, the value of each key when the slot last read it.
     seen: Vec<BTreeMap<Blob, Blob>>,
 }
 
@@ -94,7 +94,8 @@ impl Register {
         }
     }
 
-    /// If the key holds what the slot saw last, write something new, else read.
+    /// A compare-and-swap: writes a new value if the key is as the slot last saw it, and otherwise
+    /// reads the key.
     fn swap(&mut self, slot: usize, key: Blob) -> Call {
         let target = match self.seen[slot].get(&key) {
             Some(value) => Target::Value(value.clone()),

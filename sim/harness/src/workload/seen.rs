@@ -26,7 +26,8 @@ impl Seen {
         self.kvs.get(key).map(|version| &version.value)
     }
 
-    /// The condition that the key is as it was seen: modified at that revision, or absent.
+    /// The condition that the key is unchanged since the slot last saw it. An unseen key must be
+    /// absent.
     pub fn guard(&self, key: &Blob) -> Compare {
         let modified = self.kvs.get(key).map_or(0, |version| version.modified);
         Compare::equal(key.clone(), Target::Mod(modified))

@@ -1,8 +1,8 @@
-//! A test harness for workloads. A single model answers all calls, expires leases and delivers
-//! watch events. Optionally, some calls fail or time out.
+//! A fake cluster for unit tests of workloads and checkers. One model of etcd serves all calls,
+//! expires leases and delivers watch events. Optionally, some calls fail or time out.
 //!
-//! Operations take effect at a drawn moment between invocation and completion, so that the calls of
-//! several slots interleave.
+//! Each operation takes effect at a random moment between its invocation and its completion, so
+//! that the calls of several slots interleave.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,13 +33,13 @@ enum Due {
     Break(OpId),
 }
 
-/// An open watch; `next` is its first unprocessed revision.
+/// An open watch. `next` is the first revision that it has not processed.
 struct Open {
     watch: Watch,
     next: i64,
 }
 
-/// The harness state.
+/// The state of the fake cluster and its clients.
 struct Fixture {
     now: Time,
     due: BTreeMap<(Time, u64), Due>,
@@ -62,7 +62,7 @@ struct Fixture {
 pub struct Play {
     /// The recorded history.
     pub history: History,
-    /// The final state.
+    /// The final state of the model.
     pub model: Model,
 }
 
@@ -228,7 +228,7 @@ impl Fixture {
         let is_over = |(id, end): (&i64, &Time)| (*end <= self.now).then_some(*id);
         for id in self.leases.iter().filter_map(is_over).collect::<Vec<i64>>() {
             self.leases.remove(&id);
-            // It may have been revoked already.
+            // The lease may have been revoked already.
             let _ = self.model.apply(&Call::LeaseRevoke { id });
         }
     }

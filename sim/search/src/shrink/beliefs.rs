@@ -1,33 +1,33 @@
 //! Decides which edits of a script to try together, by probabilistic delta debugging (Wang et al.,
 //! ESEC/FSE 2021).
 //!
-//! Each edit has a risk: the probability that the failure needs what the edit takes away. The next
-//! group is the one with the greatest expected gain. If its run passes, the risks of its edits rise
-//! by Bayes' rule. A race can pass by chance, so such a run proves less, and its edits are tried
-//! again.
+//! Each edit has a risk, which is the probability that the failure needs what the edit removes. The
+//! next group of edits is the one with the greatest expected gain. If the run with that group
+//! passes, the risks of its edits rise by Bayes' rule. A race can pass by chance, so for races a
+//! passing run proves less, and its edits are tried again.
 
 use std::collections::BTreeSet;
 
-/// An edit is given up at this risk, once it has been tried without any other doubtful one.
+/// An edit is abandoned when its risk reaches this value, provided that it has been tried alone.
 const CERTAIN: f64 = 0.8;
 
-/// What is assumed of an edit before any run.
+/// The assumptions about an edit before any run.
 #[derive(Clone, Copy, Debug)]
 pub struct Prior {
-    /// The probability that it loses the failure, above 0.
+    /// The probability that the edit makes the failure disappear. It must be above 0.
     pub risk: f64,
-    /// What it is worth. Removing a line is worth 1.
+    /// The value of the edit, where removing one line is worth 1.
     pub gain: f64,
 }
 
-/// What the runs so far say about some edits, which are known by their indices.
+/// What the runs so far say about some edits, which are identified by their indices.
 #[derive(Clone, Debug)]
 pub struct Beliefs {
     priors: Vec<Prior>,
     /// The edits that have kept the failure.
     pub accepted: BTreeSet<usize>,
-    /// The groups whose runs have passed, without the edits that were accepted since. Each has the
-    /// probability with which its run would have failed if all its edits were harmless.
+    /// The groups of edits whose runs have passed, without the edits that were accepted since. Each
+    /// has the probability that its run would have failed if all its edits were harmless.
     passed: Vec<(BTreeSet<usize>, f64)>,
 }
 
@@ -49,13 +49,13 @@ impl Beliefs {
         self.passed.push((group, chance_to_fail));
     }
 
-    /// How many runs have passed with just these doubtful edits.
+    /// The number of passing runs that had exactly these edits, apart from the accepted ones.
     pub fn rejections(&self, group: &BTreeSet<usize>) -> usize {
         self.passed.iter().filter(|(suspects, _)| suspects == group).count()
     }
 
-    /// The risk of each edit. Small groups are weighed first, because an edit that is known to lose
-    /// the failure explains why a larger group has passed.
+    /// The current risk of each edit. Small groups are evaluated first, because an edit that is
+    /// known to remove the failure explains why a larger group has passed.
     fn risks(&self) -> Vec<f64> {
         let mut risks = Vec::from_iter(self.priors.iter().map(|prior| prior.risk));
         let mut passed = Vec::from_iter(&self.passed);
@@ -69,14 +69,15 @@ impl Beliefs {
         risks
     }
 
-    /// The edits to try next; `None` if each is accepted or given up.
+    /// The edits to try next. `None` if every edit is accepted or abandoned.
     pub fn next(&self) -> Option<BTreeSet<usize>> {
         let risks = self.risks();
         let is_open = |edit: &usize| {
             !self.accepted.contains(edit)
                 && (risks[*edit] < CERTAIN || self.rejections(&BTreeSet::from([*edit])) == 0)
         };
-        // Among equals, later lines come first, because earlier ones cannot depend on them.
+        // Among equally good edits, those of later lines come first, because earlier lines cannot
+        // depend on them.
         let mut open = Vec::from_iter((0..risks.len()).rev().filter(is_open));
         let price = |edit: &usize| risks[*edit] / self.priors[*edit].gain;
         open.sort_by(|one, other| price(one).total_cmp(&price(other)));

@@ -1,5 +1,5 @@
-//! The ways in which a script can become smaller. Any set of a script's edits can be applied
-//! together, because each refers to the script as it was.
+//! The ways in which a script can become smaller. Any set of edits can be applied together, because
+//! each edit refers to the script before any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,10 +12,10 @@ use detsim_language::value::{Value, ValueType};
 use super::beliefs::Prior;
 use super::lines::{Line, Lines, Role};
 
-/// Settings that are never shrunk. They define the guarantees checked, the programs under test, or
-/// the revision at which a restored cluster continues. Without one of them a run could
-/// fail in the same way for another reason: a restore without its bump takes revisions back.
-/// Each kind of fault may add settings of its own.
+/// Settings that are never shrunk. They define the guarantees that are checked, the programs under
+/// test, or the revision at which a restored cluster continues. Without one of them, a run could
+/// fail in the same way for another reason. For example, a restore without `bump-revision=` makes
+/// revisions go backwards. Each kind of fault may add settings of its own.
 const KEPT: [&str; 11] = [
     NO_COMPACTIONS,
     "cmd=",
@@ -30,16 +30,17 @@ const KEPT: [&str; 11] = [
     "mark-compacted",
 ];
 
-/// Settings that are kept unless the failure is a violation of safety, which has no deadline.
+/// Settings of deadlines. They may be shrunk only for a safety violation, which does not depend on
+/// any deadline.
 const DEADLINES: [&str; 3] = ["recovery=", "within=", "client-timeout="];
 
-/// Without this word, a workload would compact again.
+/// This setting must stay, because a workload compacts by default.
 const NO_COMPACTIONS: &str = "compactions=0%";
 
 /// Settings whose values are lists of independent items.
 const LISTS: [&str; 3] = ["go-variables=", "feature-gates=", "places="];
 
-/// Settings of requests and stalls that say nothing simpler with a smaller number.
+/// Settings of requests and stalls that do not become simpler with a smaller number.
 const NO_AMOUNTS: [&str; 5] = ["lease=", "rev=", "ttl=", "timeout=", "longest="];
 
 /// The flags on which the times of all faults and requests rely.
@@ -55,7 +56,8 @@ const SETUP: [&str; 3] = ["option", "cluster", "member"];
 const OPPOSITES: [(&[&str], &[&str]); 2] =
     [(&["kill", "stop", "power-loss"], &["start"]), (&["pause"], &["resume"])];
 
-/// A gap that does not matter becomes this long, which keeps requests in their order.
+/// An unimportant gap between lines is shortened to this, which still keeps requests in their
+/// order.
 const GAP_MIN: Duration = Duration::from_millis(10);
 
 /// One way to make a script smaller. Lines and words are given by their indices.
@@ -69,21 +71,21 @@ pub enum Edit {
     Replace(usize, usize, String),
     /// Changes the time that passes before a line.
     Gap(usize, Duration),
-    /// Removes this setting from all `SETUP` lines, or this item from all `LISTS`.
+    /// Removes this setting from all `SETUP` lines, or this item from all `LISTS` settings.
     Setting(String),
     /// Removes a member, and the lines that are invalid without it.
     Member(String),
 }
 
-/// Edits, each with what is assumed of it.
+/// Edits, each with its prior risk and gain.
 pub type Edits = Vec<(Edit, Prior)>;
 
 fn edit(edit: Edit, risk: f64, gain: f64) -> (Edit, Prior) {
     (edit, Prior { risk, gain })
 }
 
-/// The edits that make runs cheaper: those of whole lines, of members and of the load.
-/// `is_first` says that nothing has been tried yet, so that most lines can probably go.
+/// The edits that make runs cheaper: they remove whole lines or members, or lower the load.
+/// `is_first` says that nothing has been tried yet, so that most lines are probably unnecessary.
 pub fn coarse(lines: &Lines, is_first: bool) -> Edits {
     let mut kinds: BTreeMap<&str, f64> = BTreeMap::new();
     lines.all.iter().for_each(|line| *kinds.entry(line.keyword()).or_default() += 1.0);
@@ -129,8 +131,8 @@ pub fn settings(lines: &Lines, is_first: bool, keeps_deadlines: bool) -> Edits {
     all.into_iter().map(|word| edit(Edit::Setting(word.to_owned()), risk(word), 0.3)).collect()
 }
 
-/// The edits that make a script easier to read: those of single words, numbers and times. Milder
-/// edits of one place come first, so that a stronger one overrides them.
+/// The edits that make a script easier to read: they remove words, or simplify numbers and times.
+/// For each word, milder edits come first, so that a stronger one overrides them.
 pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
     let mut edits = Vec::new();
     for (index, line) in free(lines).filter(|(_, line)| line.keyword() != "check") {
@@ -147,7 +149,7 @@ pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
             let divisors = divisors.filter(|_| is_amount);
             let mut less = Vec::from_iter(divisors.filter_map(|divisor| smaller(word, divisor)));
             less.dedup();
-            // A compaction that stays is named as a cause.
+            // Try to turn compactions off, because any that remains would be reported as a cause.
             less.extend(word.starts_with("compactions=").then(|| NO_COMPACTIONS.to_owned()));
             let replace = |less| edit(Edit::Replace(index, span.start, less), 0.25, 0.3);
             edits.extend(less.into_iter().map(replace));
@@ -164,7 +166,7 @@ pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
         gaps.retain(|(other, _)| *other != gap);
         edits.extend(gaps.into_iter().map(|(gap, risk)| edit(Edit::Gap(index, gap), risk, 0.5)));
     }
-    // An edit that the parser refuses would spoil each group that it is in.
+    // An edit that the parser rejects would invalidate every group that contains it.
     edits.retain(|(edit, _)| apply(lines, &[edit]).script(0).is_some());
     edits
 }
@@ -179,10 +181,11 @@ fn is_kept(word: &str, keeps_deadlines: bool) -> bool {
     is_unshrinkable(word) || kept.any(|kept| word.starts_with(kept))
 }
 
-/// Each word after a line's keyword, and each request and comparison of a transaction.
+/// The spans of words that can be removed from a line: each word after the keyword, and each
+/// request or comparison of a transaction.
 fn removable(line: &Line) -> Vec<Range<usize>> {
     let words = line.keyword_index() + 1..line.words.len();
-    // Without its key or its value, a request would take the next word for that.
+    // A request's key and value must stay, or the next word would be parsed in their place.
     let is_argument = |at: &usize| {
         ["put", "get", "delete", "watch"].contains(&line.words[at - 1].as_str())
             || *at > 1 && line.words[at - 2] == "put"
@@ -228,7 +231,7 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
     };
     gone.extend((0..lines.all.len()).filter(|index| is_bare(&lines.all[*index])));
     remove_lines(&mut lines, &gone);
-    // A line without one of its members may be invalid, and so may others without that line.
+    // A line may be invalid without a removed member, and removing that line may invalidate others.
     while !members.is_empty()
         && let Err(errors) = parse("", &lines.text(), lines.vocabulary)
     {
@@ -241,8 +244,9 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
     lines
 }
 
-/// A member that is not killed cannot be started, and one that is not started cannot be killed. So
-/// the members of a line that goes also leave the next line that does the opposite to them.
+/// Keeps `kill` and `start` lines paired when the line at `index` is removed. A member that was not
+/// killed cannot be started, and vice versa. So the removed line's members are also removed from
+/// the next line that does the opposite to them.
 fn cancel_opposite(lines: &mut Lines, index: usize) {
     let removed = lines.all[index].clone();
     let mut pairs = OPPOSITES.into_iter().flat_map(|(down, up)| [(down, up), (up, down)]);
@@ -277,7 +281,7 @@ fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&
         let is_gone = word.is_empty()
             || is_setup && settings.contains(word.as_str())
             || members.contains(word.strip_prefix("via=").unwrap_or(&word));
-        // A transaction that has lost a request has an `and` too many.
+        // Removing a request from a transaction leaves a superfluous `and`.
         let follows = |words: &[&str]| kept.last().is_some_and(|it| words.contains(&it.as_str()));
         if is_gone || word == "and" && follows(&["if", "then", "else", "and"]) {
             continue;
@@ -296,7 +300,8 @@ fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&
     line.words = kept;
 }
 
-/// Removes lines. A request for the revision of one of them gets that of the write before it.
+/// Removes lines. A request that refers to the revision of a removed write then refers to the write
+/// before it.
 fn remove_lines(lines: &mut Lines, gone: &BTreeSet<usize>) {
     let mut renamed: BTreeMap<String, String> = BTreeMap::new();
     let mut previous = "1".to_owned();
@@ -329,7 +334,7 @@ fn parts(word: &str) -> (&str, &str) {
     word.split_at(at)
 }
 
-/// The items of a word that is one of the `LISTS`.
+/// The items of a setting that is one of the `LISTS`. Empty for any other word.
 fn items(word: &str) -> Vec<&str> {
     let (name, list) = parts(word);
     list.trim_matches('"').split(',').filter(|_| LISTS.contains(&name)).collect()
@@ -353,7 +358,7 @@ fn smaller(word: &str, divisor: u32) -> Option<String> {
     Some(format!("{name}{less}")).filter(|less| less != word)
 }
 
-/// A duration that is rounded up to so many significant digits.
+/// Rounds a duration up to `digits` significant digits.
 fn rounded(time: Duration, digits: u32) -> Duration {
     let nanos = time.as_nanos() as u64;
     let unit = 10_u64.pow((nanos.checked_ilog10().unwrap_or(0) + 1).saturating_sub(digits));

@@ -1,8 +1,9 @@
 //! Builds small scripts from the record of a failed run, as first guesses for shrinking.
 //!
-//! A workload draws other requests in each attempt, and meets the bug only by luck. But the record
-//! says which operations prove the failure, and which faults came before them. A guess replays
-//! the last part of the run, or all of it, with those operations and a sample of the others.
+//! A workload sends different requests in each attempt, and so hits the bug only by luck. But the
+//! record says which operations prove the failure, and which faults came before them. A guess
+//! replays the last part of the run, or all of it, with those operations and a sample of the
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -17,23 +18,24 @@ use super::lines::{Lines, Role, digest};
 use super::requests::{Writer, branches, is_rewritten};
 use crate::timeline::{Step, steps};
 
-/// How long before the first operation of the proof the guesses begin.
+/// How long before the first cited operation each guess begins.
 const LEADS: [Duration; 3] = [Duration::from_millis(500), Duration::from_secs(2), Duration::MAX];
 /// How many operations of a kind the guesses keep between two faults.
 const SAMPLES: [usize; 4] = [0, 1, 4, usize::MAX];
-/// A longer guess would take more attempts to shrink than the workloads.
+/// The most requests in a guess. A longer guess would take more attempts to shrink than the
+/// original workloads.
 const LINES_MAX: usize = 400;
 /// A request or a fault needs about this long to take effect.
 const MOMENT: Duration = Duration::from_millis(20);
-/// How many of the places at which threads stalled last are replayed.
+/// The number of most recent stall locations that a guess replays.
 const PLACES: usize = 8;
 
 /// A script that may fail as the run did.
 pub struct Guess {
     pub lines: Lines,
-    /// An estimate of its CPU time, in which a request counts 1.
+    /// An estimate of the guess' CPU time, in units of one request.
     pub cost: u64,
-    /// Whether its requests and faults overlap, so that its result can depend on the seed.
+    /// Whether requests and faults overlap, so that the result can depend on the seed.
     pub is_concurrent: bool,
 }
 
@@ -44,7 +46,7 @@ pub struct Evidence<'a> {
     steps: Vec<Step>,
     /// The operations that prove the primary finding and the earliest one.
     cited: Vec<&'a Operation>,
-    /// When the proof was complete.
+    /// When the last evidence for the failure had occurred.
     end: Time,
 }
 
@@ -70,7 +72,7 @@ impl<'a> Evidence<'a> {
     pub fn with_workloads(&self) -> Vec<Guess> {
         let guess = |from| {
             let during = |request: &&Operation| (from..=self.end).contains(&request.invoked);
-            // Requests that arrive together cost less.
+            // A workload's requests count half, because requests that arrive together cost less.
             let load = self.record.history.operations.iter().filter(during).count() as u64 / 2;
             let lines = self.timed(self.with_leaders(self.steps_from(from), from), from);
             Guess { cost: self.cost(&lines, from) + load, lines, is_concurrent: true }
@@ -128,8 +130,8 @@ impl<'a> Evidence<'a> {
         40 + lines.all.len() as u64 + 15 * restarts as u64 + self.end.since(from).as_secs() * 10
     }
 
-    /// The steps that have an effect between a time and the finding. Those that began earlier move
-    /// to that time, except for the start of the cluster.
+    /// The steps that have an effect between `from` and the finding. Steps that began earlier are
+    /// moved to `from`, except for the start of the cluster.
     fn steps_from(&self, from: Time) -> Vec<(Step, Role)> {
         let is_start = |step: &Step| matches!(step.statement, Statement::Do(Action::Start(_)));
         let start = self.steps.iter().position(is_start).unwrap_or_default();
@@ -167,7 +169,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// A step as it is replayed with explicit requests, if it is.
+    /// Adapts a step to a guess with explicit requests. Returns `None` if the guess omits the step.
     fn without_load(&self, (mut step, role): (Step, Role)) -> Option<(Step, Role)> {
         match &mut step.statement {
             Statement::Workload(_) => return None,
@@ -176,7 +178,8 @@ impl<'a> Evidence<'a> {
             Statement::Operation(operation) if step.is_scheduled => {
                 operation.expect = vec![Answer::Any]
             }
-            // A trigger counts events, of which there are fewer now. Its crash takes its place.
+            // A crash point counts events, and the guess has fewer. So it is replaced with the
+            // crash that it caused.
             Statement::Do(Action::KillAt(targets, point)) => {
                 let mut faults = self.record.history.facts().faults.lasting.iter();
                 let crashed =
@@ -190,8 +193,8 @@ impl<'a> Evidence<'a> {
         Some((step, role))
     }
 
-    /// Adds a transfer to each leader before the first fault of its term. Another seed would elect
-    /// another member, and the faults would miss it.
+    /// Adds a leadership transfer to each of the run's leaders, before the first fault of its term.
+    /// Another seed would elect another member, and the faults would then miss the leader.
     fn with_leaders(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Vec<(Step, Role)> {
         let history = &self.record.history;
         let leaderships = history.facts().leaderships(&self.record.internals.raft);
@@ -208,9 +211,11 @@ impl<'a> Evidence<'a> {
         steps
     }
 
-    /// The cited operations, and the last `count` of each kind before each fault and each cited
-    /// operation. Reads are kept only if they are like the cited ones, and a write to the keys of
-    /// those is kept even if `count` is 0.
+    /// Selects the operations of a guess: the cited ones, and the last `count` of each kind before
+    /// each fault and before each cited operation.
+    ///
+    /// A read is kept only if a cited operation has the same kind, member and keys. One write to
+    /// the cited keys is kept even if `count` is 0.
     fn sample(&self, faults: &[(Step, Role)], from: Time, count: usize) -> BTreeSet<OpId> {
         let faults = faults.iter().filter(|(step, _)| is_fault(step)).map(|(step, _)| step.at);
         let cited = self.cited.iter().map(|operation| operation.invoked);
@@ -252,7 +257,8 @@ impl<'a> Evidence<'a> {
         chosen
     }
 
-    /// The requests for some operations, and for those to which they refer, in the history's order.
+    /// Converts the operations in `open` to requests, together with the operations that they refer
+    /// to. The result is in the history's order.
     fn write(
         &self,
         writer: &mut Writer<'_>,
@@ -272,11 +278,12 @@ impl<'a> Evidence<'a> {
         written.into_values().flat_map(each).collect()
     }
 
-    /// A script that takes the steps at their times, from `from` on. It waits for earlier ones.
+    /// A script that performs the steps at their original times, from `from` on. Earlier steps are
+    /// performed first, one after the other.
     fn timed(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
         steps.sort_by_key(|(step, _)| step.at);
         let mut statements = Vec::new();
-        // The time at which the next `run` begins, and the time of its last `at` line.
+        // `clock` is when the next `run` begins, and `last` is the time of its last `at` line.
         let mut clock = from;
         let mut last = None;
         let run = |clock: Time, last: Option<Time>, until: Time| {
@@ -302,8 +309,9 @@ impl<'a> Evidence<'a> {
         self.checked(statements)
     }
 
-    /// A script that takes one step after the other, and waits only around faults. It has no
-    /// stalls, which matter only to a race. At its end, `converge` compares the members.
+    /// A script that performs one step after the other, and waits only around faults. It omits
+    /// stalls, which matter only to a race. If it covers the whole run, it ends with `converge`,
+    /// which compares the members.
     fn in_order(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
         steps.retain(|(step, _)| !matches!(step.statement, Statement::Do(Action::Stall(..))));
         steps.sort_by_key(|(step, _)| step.at);
@@ -329,9 +337,9 @@ impl<'a> Evidence<'a> {
         self.checked(statements)
     }
 
-    /// These statements, with the run's checks at their end. For a violation of
-    /// safety, only the checkers that found something remain. A run then ends with its last line,
-    /// and does not wait for the cluster to recover.
+    /// Appends the run's checks to these statements. For a safety violation, only the checkers that
+    /// found something are kept. A run then ends with its last line, and does not wait for the
+    /// cluster to recover.
     fn checked(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
         let found = self.record.findings.iter().filter(|it| it.severity == Severity::Safety);
         let found = BTreeSet::from_iter(found.map(|finding| &finding.checker));
@@ -354,7 +362,8 @@ fn is_fault(step: &Step) -> bool {
     matches!(&step.statement, Statement::Do(action) if !matches!(action, Action::Stall(..)))
 }
 
-/// The time that places an operation best among operations that do not overlap.
+/// The time by which an operation is ordered in a sequential guess: its completion if it succeeded,
+/// and otherwise its invocation.
 fn time_of_effect(operation: &Operation) -> Time {
     let is_answered = operation.reply().is_some() && !matches!(operation.call, Call::Watch(_));
     if is_answered { operation.completed } else { operation.invoked }
@@ -379,7 +388,8 @@ fn key_ranges(operation: &Operation) -> Vec<(Blob, Blob)> {
     ranges.collect()
 }
 
-/// The lines of source at which threads stalled before a run's finding, the last to end first.
+/// The source lines at which threads stalled before a run's finding, with the most recent stall
+/// first.
 pub fn latest_places(record: &RunRecord) -> Vec<String> {
     let found = record.primary().map_or(Time::NEVER, |it| it.at);
     let mut seen = BTreeSet::new();

@@ -10,19 +10,20 @@ use detsim_language::ast::Statement;
 use detsim_language::value::{Settings, Value, ValueType, show_duration};
 use detsim_language::{Script, Vocabulary, parse, refuse_idle};
 
-/// What is known of a line beside its words.
+/// How important a line is believed to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     Ordinary,
-    /// A finding cites its request, so the failure probably needs it.
+    /// A finding cites the line's request, so the failure probably needs it.
     Cited,
-    /// An unmet expectation may depend on it, so it stays as it is.
+    /// The failed expectation may depend on the line, so it is not changed.
     Needed,
-    /// The user has pinned it.
+    /// The user has marked the line with `# pin`.
     Pinned,
 }
 
-/// A statement in its canonical form. Its `; expect` with all conditions is one word.
+/// A statement in its canonical form, split into words. A trailing `; expect ...` counts as one
+/// word.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
     pub words: Vec<String>,
@@ -53,12 +54,12 @@ impl Line {
         Line { words, role }
     }
 
-    /// The index of its keyword, which in an `at` line follows the time.
+    /// The index of the line's keyword, which in an `at` line follows the time.
     pub fn keyword_index(&self) -> usize {
         if self.words[0] == "at" { 2 } else { 0 }
     }
 
-    /// The word that says what it does, such as `kill` in `at 2s kill n1`.
+    /// The word that says what the line does, such as `kill` in `at 2s kill n1`.
     pub fn keyword(&self) -> &str {
         self.words.get(self.keyword_index()).map_or("", String::as_str)
     }
@@ -67,13 +68,14 @@ impl Line {
         self.role >= Role::Needed
     }
 
-    /// The name that it gives to the revision in its response.
+    /// The name that the line gives to the revision of its response, with `as=`.
     pub fn revision_name(&self) -> Option<&str> {
         let name = self.words.iter().find_map(|word| word.strip_prefix("as="));
         name.filter(|_| self.keyword() != "watch")
     }
 
-    /// The index of each word that asks for a revision, and the name in it, if it has one.
+    /// The words of the line that refer to a revision. Each is given as its index and the revision
+    /// without any offset.
     pub fn revisions(&self) -> impl Iterator<Item = (usize, &str)> {
         self.words.iter().enumerate().filter_map(|(index, word)| {
             let is_compacted = self.keyword() == "compact" && index == self.keyword_index() + 1;
@@ -91,7 +93,7 @@ impl Line {
     }
 }
 
-/// A script without its comments and its seed, which each attempt sets.
+/// A script without its comments and its seed. Each attempt sets its own seed.
 #[derive(Clone, Debug)]
 pub struct Lines {
     pub all: Vec<Line>,
@@ -140,7 +142,7 @@ impl Lines {
         self.all.iter().any(|line| line.keyword() == keyword)
     }
 
-    /// The lines as text, without the names of revisions that no request asks for.
+    /// The lines as text. An `as=` name that no request refers to is left out.
     pub fn text(&self) -> String {
         let asked = self.all.iter().flat_map(Line::revisions);
         let asked = BTreeSet::from_iter(asked.map(|(_, name)| name));
@@ -161,8 +163,9 @@ impl Lines {
         refuse_idle("", &script, self.vocabulary).is_ok().then_some(script)
     }
 
-    /// For each `at`, `run` and `wait` line, its index and the time since the line that is executed
-    /// before it. The `at` lines of a `run` come directly before it, in the order of their times.
+    /// The index of each `at`, `run` and `wait` line, with the time since the line that is executed
+    /// before it. The `at` lines of a `run` are listed directly before it, in the order of their
+    /// times.
     pub fn gaps(&self) -> Vec<(usize, Duration)> {
         let mut gaps = Vec::new();
         let mut scheduled = Vec::new();
@@ -197,8 +200,8 @@ impl Lines {
         }
     }
 
-    /// A copy in which all stalls are at these lines of source, and nowhere else. Without any such
-    /// line, they stay as they are.
+    /// A copy in which threads stall only at these source lines. If `places` is empty, the stalls
+    /// are unchanged.
     pub fn stalling_at(&self, places: &[String]) -> Lines {
         let sorted = Vec::from_iter(BTreeSet::from_iter(places).into_iter().cloned());
         let mut lines = self.clone();
@@ -227,7 +230,7 @@ impl Lines {
         stalls.map(|line| &mut line.words).filter(|words| words.iter().all(|it| it != "never"))
     }
 
-    /// A copy whose last `check` is that of another script.
+    /// A copy whose last `check` line is taken from another script.
     pub fn with_checks_of(&self, other: &Lines) -> Lines {
         let mut lines = self.clone();
         let own = lines.all.iter_mut().rfind(|line| line.keyword() == "check");

@@ -1,6 +1,8 @@
-//! How much acknowledged data a run's own faults destroy. Raft survives the loss of a minority's
-//! disks, and no server survives the loss of all: a smaller run that destroys more than the
-//! original loses writes whatever the server does, and no longer shows why the original did.
+//! Classifies how much acknowledged data a run's own faults destroy.
+//!
+//! Raft survives the loss of a minority's disks, and no server survives the loss of all disks. A
+//! smaller run that destroys more than the original would lose writes on any server, so it would no
+//! longer show the original bug.
 
 use std::collections::BTreeSet;
 
@@ -16,16 +18,16 @@ use detsim_record::{
 pub enum Loss {
     /// No voter lost its data.
     Nothing,
-    /// Every quorum still has a copy.
+    /// Every quorum still includes a member that has the write.
     Minority,
-    /// One member was forced to be a new cluster with the data that it had. What became of the
-    /// others' disks does not matter.
+    /// One member was started with `force-new-cluster` on its own data. The other disks then do not
+    /// matter.
     Forced,
-    /// A quorum has none, and later accepts a member that has one: two histories meet.
+    /// Some quorum lacks the write, and later accepts a member that has it, so two histories meet.
     Rejoined,
-    /// A quorum has none; a member that has one runs apart from it.
+    /// Some quorum lacks the write, and a member that has it runs outside that quorum.
     Apart,
-    /// A quorum has none; the members that have one never run again.
+    /// Some quorum lacks the write, and the members that have it never run again.
     Stranded,
     /// No copy is left.
     Everything,
@@ -45,7 +47,7 @@ impl Loss {
         times.map(|at| Loss::at(at, &losses, record, plan)).max().unwrap_or(Loss::Nothing)
     }
 
-    /// What is left at a time of the last write that was acknowledged before it.
+    /// What is left, at the time `at`, of the last write that was acknowledged before then.
     fn at(at: Time, losses: &[(Time, MemberIndex)], record: &RunRecord, plan: &Script) -> Loss {
         let operations = record.history.operations.iter();
         let writes = operations.filter(|it| it.reply().is_some() && !it.call.is_read());
@@ -78,8 +80,9 @@ impl Loss {
     }
 }
 
-/// When which member lost data. One that is added anew before its wipe has nothing to remember, and
-/// a restore begins another cluster.
+/// The times at which members lost data. A wipe does not count if the member was added again first,
+/// because a new member has no data to keep. A restore does not count, because it begins another
+/// cluster.
 fn losses(history: &History) -> Vec<(Time, MemberIndex)> {
     let Facts { processes, faults, .. } = history.facts();
     let emptied = processes.data_changes.iter().filter(|change| match change.data {
@@ -97,7 +100,7 @@ fn losses(history: &History) -> Vec<(Time, MemberIndex)> {
     emptied.map(|change| (change.at, change.host)).chain(unsynced).chain(damaged).collect()
 }
 
-/// Whether a member was added between this one's previous start and its wipe.
+/// Whether any member was added between the wiped member's previous start and its wipe.
 fn is_added_anew(wipe: &DataChange, history: &History) -> bool {
     let started = history.facts().processes.starts(wipe.host).rfind(|at| *at < wipe.at);
     history.operations.iter().any(|operation| {
@@ -107,8 +110,8 @@ fn is_added_anew(wipe: &DataChange, history: &History) -> bool {
     })
 }
 
-/// The members that a write reached, as far as the history tells: those that ran, and were neither
-/// paused nor cut off from the member that acknowledged it.
+/// The members that a write has reached, as far as the history shows. They were running, and
+/// neither paused nor partitioned from the member that acknowledged the write.
 fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
     let mut members = record.history.facts().processes.running(write.completed);
     for &LastingFault { ref fault, from, to, .. } in &record.history.facts().faults.lasting {
@@ -142,8 +145,8 @@ fn voters(at: Time, record: &RunRecord, plan: &Script) -> usize {
     })
 }
 
-/// When which member showed that a quorum accepts it: it became ready, or served a request that
-/// needs one.
+/// The times at which members showed that a quorum accepts them, by becoming ready or by serving a
+/// linearizable request.
 fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
     let served = record
         .history

@@ -1,15 +1,16 @@
-//! Shrinking: reduces a failing script as long as it fails for the same reason.
+//! Shrinks a failing script for as long as it fails for the same reason.
 //!
-//! It begins with guesses from the run's record (`evidence`), the cheapest first. The first guess
-//! that fails then loses lines, words and time (`edits`), in the order that `beliefs` chooses.
+//! Shrinking begins with guesses from the run's record (`evidence`), the cheapest first. It then
+//! removes lines, words and time (`edits`) from the first guess that fails, in the order that
+//! `beliefs` chooses.
 //!
 //! Any edit perturbs a run, so a race can vanish or return by chance. Each version of the script is
-//! therefore also run with other seeds. That says how much a passing run proves, and whether an
-//! edit has made the failure depend on one seed, in which case it is taken back.
+//! therefore also run with other seeds. That shows how much a passing run proves. It also shows
+//! whether an edit has made the failure depend on one seed, in which case the edit is undone.
 //!
 //! This module runs nothing: a `Judge` decides whether an attempt reproduces the failure. The same
-//! rule can often be broken for a trivial reason, such as the only disk being wiped. A judge
-//! therefore also asks `Cause` whether an attempt is any harder on the cluster.
+//! rule can often be violated for a trivial reason, such as a wipe of the only disk. So a `Judge`
+//! also asks `Cause` whether the attempt is any harder on the cluster than the original.
 
 mod beliefs;
 mod edits;
@@ -36,27 +37,31 @@ use unmet::Unmet;
 
 /// The number of other seeds with which the result is run, to say how often it fails.
 pub const SAMPLE: u64 = 8;
-/// The other seeds of the search. The result is counted with seeds that it was not fitted to.
+/// The additional seeds that are used during the search. They differ from the `SAMPLE` seeds, so
+/// that the reported failure rate is not biased.
 const SEEDS: [u64; 5] = [101, 102, 103, 104, 105];
-/// Edits are taken back if the script then fails with less than this share of them.
+/// Edits are undone if the script then fails with less than this share of the `SEEDS`.
 const RELIABLE: f64 = 0.8;
-/// A script that fails with a greater share is not made longer in order to fail more often.
+/// A script that fails with more than this share of the seeds is not lengthened to make it fail
+/// more often.
 const MOSTLY: f64 = 0.6;
-/// The number of attempts that are prepared together, for the case that all of them pass.
+/// The number of attempts that are prepared at once. Each assumes that the earlier ones pass.
 const TOGETHER: usize = 4;
-/// With more lines than this, a result with explicit requests is compared with one with workloads.
+/// If a result with explicit requests has more lines than this, a result with workloads is tried
+/// too.
 const SHORT: usize = 20;
-/// A workload hides what its clients do, so it counts as this many more lines.
+/// A script with a workload counts as this many lines longer, because the workload hides what its
+/// clients do.
 const WORKLOAD_LINES: usize = 6;
-/// How many chances a run gives to a race that fails with few seeds.
+/// How often a script's body is repeated to amplify a race that fails with few seeds.
 const ROUNDS: u64 = 8;
 
 /// A run to try.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    /// The script.
+    /// The script to run.
     pub script: Script,
-    /// The seed.
+    /// The seed to run it with.
     pub seed: u64,
     /// The attempt counts only if it has at most this many client operations.
     pub operations_max: u64,
@@ -75,12 +80,14 @@ pub trait Judge {
     fn now_has(&mut self, lines: usize);
 }
 
-/// What a smaller run must share with a failed one, beyond the rule, to fail for the same reason.
+/// The circumstances of a failure. A smaller run fails for the same reason only if it shares these,
+/// as well as the violated rule.
 #[derive(Clone, Debug)]
 pub struct Cause {
     loss: Loss,
     unmet: Option<Unmet>,
-    /// An application has not recovered from some fault. Without one, it would only lack its input.
+    /// Whether an application has failed to recover from a fault. Without any fault, the same
+    /// finding could mean that the application merely lacks its input.
     is_lapse_after_fault: bool,
     vocabulary: Vocabulary,
 }
@@ -105,7 +112,8 @@ impl Cause {
         self.loss
     }
 
-    /// Whether another run, which violates the same rule, gives the cluster no better excuse.
+    /// Whether another run that violates the same rule is at most as hard on the cluster, and so
+    /// has the same cause.
     pub fn is_kept_by(&self, record: &RunRecord) -> bool {
         let other = Cause::of(record, self.vocabulary);
         let mut unmet = self.unmet.iter();
@@ -122,17 +130,17 @@ fn plan_of(record: &RunRecord, vocabulary: Vocabulary) -> Script {
 /// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The script, with its seed.
+    /// The smallest script that still fails, including its seed.
     pub script: Script,
-    /// The record of its run.
+    /// The record of that script's run.
     pub record: RunRecord,
-    /// Its members, faults and operations.
+    /// A summary of the script's members, faults and operations, from [`needs`].
     pub ingredients: String,
-    /// Whether removing each of them was tried, and lost the failure.
+    /// Whether the removal of every line was tried, and made the failure disappear.
     pub is_minimal: bool,
-    /// How many of `SAMPLE` other seeds reproduce the failure; `None` if time ran out.
+    /// How many of `SAMPLE` other seeds reproduce the failure. `None` if time ran out.
     pub often: Option<u64>,
-    /// Time ran out before every edit was tried.
+    /// Whether time ran out before every edit was tried.
     pub is_unfinished: bool,
 }
 
@@ -176,12 +184,12 @@ struct Version {
     lines: Lines,
     /// The record of a failing run, which has the seed.
     record: RunRecord,
-    /// Whether it fails with each of the `SEEDS` that were tried.
+    /// Whether the script fails with each of the `SEEDS` that were tried.
     fails: Vec<bool>,
 }
 
 impl Version {
-    /// The share of other seeds with which it fails.
+    /// The share of the other seeds with which the script fails.
     fn rate(&self) -> f64 {
         self.fails.iter().filter(|fails| **fails).count() as f64 / self.fails.len().max(1) as f64
     }
@@ -191,7 +199,7 @@ impl Version {
         self.rate() < 0.5
     }
 
-    /// How much there is to read, in lines.
+    /// The length of the script in lines, with a penalty for workloads.
     fn length(&self) -> usize {
         self.lines.all.len() + if self.lines.has("workload") { WORKLOAD_LINES } else { 0 }
     }
@@ -204,7 +212,8 @@ struct Shrinker<'a> {
     original: Lines,
     /// Whether the failure is about time, so that its deadlines must not change.
     keeps_deadlines: bool,
-    /// The attempts that did not reproduce it, by their digests and seeds.
+    /// The attempts that did not reproduce the failure, each as the digest of its text and its
+    /// seed.
     passed: BTreeSet<(u64, u64)>,
 }
 
@@ -240,7 +249,7 @@ impl Shrinker<'_> {
         };
         let Some(other) = self.guess(guesses, small.record.seed) else { return small };
         let other = self.reduce(other);
-        // Without time, other seeds were not tried.
+        // If time has run out, other seeds were not tried, so the failure rates mean nothing.
         let has_time = self.judge.has_time();
         std::cmp::min_by_key(other, small, |it| (it.is_rare() && has_time, it.length()))
     }
@@ -253,7 +262,8 @@ impl Shrinker<'_> {
 
     /// The cheapest guess that fails with several seeds, or else the one that fails most often.
     fn guess(&mut self, guesses: Vec<Guess>, seed: u64) -> Option<Version> {
-        // A guess that depends on luck gets more seeds, as far as that costs less than the next.
+        // A guess that depends on luck is also tried with longer stalls and another seed, at twice
+        // its cost.
         let mut tries = Vec::new();
         for Guess { lines, cost, is_concurrent } in guesses {
             if is_concurrent {
@@ -297,7 +307,8 @@ impl Shrinker<'_> {
         version
     }
 
-    /// Replaces samples of sites with the lines of source at which threads stalled last.
+    /// Replaces random samples of stall locations with the source lines at which threads stalled
+    /// last.
     fn narrow_stalls(&mut self, version: Version) -> Version {
         let places = evidence::latest_places(&version.record);
         let is_narrow = version.lines.text().contains("places=");
@@ -310,7 +321,8 @@ impl Shrinker<'_> {
         narrow.filter(|narrow| narrow.is_rare() <= version.is_rare()).unwrap_or(version)
     }
 
-    /// A changed script in place of one that often passes, if that fails with more of these seeds.
+    /// Applies `change` to a script that often passes, and keeps the result if it fails with more
+    /// of these seeds.
     fn amplified(
         &mut self,
         version: Version,
@@ -326,16 +338,17 @@ impl Shrinker<'_> {
         changed.filter(|it| it.rate() > version.rate() && self.judge.has_time()).unwrap_or(version)
     }
 
-    /// Applies as many edits as keep the failure. If the result fails with fewer seeds, this takes
-    /// back the edits on which one of the lost seeds depends.
+    /// Applies as many edits as keep the failure. If the result then fails with fewer seeds, this
+    /// undoes the edits on which one of the lost seeds depends.
     fn edit(&mut self, base: Version, edits: Edits) -> Version {
-        // The first try has the seed that failed, so it does better than other seeds.
+        // The first try uses the seed that has failed, so it is more likely to fail than other
+        // seeds.
         let chance = (1.0 + 3.0 * base.rate()).max(2.0) / 4.0;
         let (mut small, mut applied) = self.search(&base, edits, base.record.seed, chance);
         while !base.is_rare() && small.rate() < RELIABLE.min(base.rate()) {
             let mut outcomes = base.fails.iter().zip(&small.fails);
             let Some(lost) = outcomes.position(|(before, now)| before > now) else { break };
-            // Probably a single edit is to blame.
+            // Scale the risks down, because probably only one edit is to blame.
             let total: f64 = applied.iter().map(|(_, prior)| prior.risk).sum();
             applied.iter_mut().for_each(|(_, prior)| prior.risk /= total.max(1.0));
             let (safer, fewer) = self.search(&base, applied, SEEDS[lost], 1.0);
@@ -348,9 +361,9 @@ impl Shrinker<'_> {
         small
     }
 
-    /// Tries edits with a seed, and again with other seeds as far as a passing run leaves doubt.
-    /// `chance` is the probability that a harmless edit keeps the failure. Returns the result, and
-    /// the edits that lead to it.
+    /// Tries groups of edits with `seed`. If a passing run is inconclusive, the group is tried
+    /// again with other seeds. `chance` is the probability that the run still fails after a
+    /// harmless edit. Returns the smallest version, and the edits that lead to it.
     fn search(&mut self, base: &Version, edits: Edits, seed: u64, chance: f64) -> (Version, Edits) {
         let mut beliefs = Beliefs::new(edits.iter().map(|(_, prior)| *prior).collect());
         let mut current = base.clone();
@@ -372,7 +385,8 @@ impl Shrinker<'_> {
                 let is_valid = self.is_valid(&lines);
                 let tries = beliefs.rejections(&group) as u64;
                 let seed = if tries == 0 { seed } else { SEEDS[SEEDS.len() - 1] + tries };
-                // A request that shows the failure is not given up for a less telling finding.
+                // A cited request may be removed only if the signature stays the same. Otherwise a
+                // less informative finding could replace the original.
                 let has_lost_proof = lines.cited() < current.lines.cited();
                 let signature = has_lost_proof.then(|| current.record.signature.clone());
                 if let Some((attempt, lines)) = self.attempt(lines, seed) {
@@ -401,7 +415,8 @@ impl Shrinker<'_> {
         lines.keeps_pins_of(&self.original) && lines.script(0).is_some()
     }
 
-    /// An attempt with its lines; `None` if they are invalid, or have passed with this seed.
+    /// Prepares an attempt. Returns `None` if the lines are invalid, or have already passed with
+    /// this seed.
     fn attempt(&self, lines: Lines, seed: u64) -> Option<(Attempt, Lines)> {
         let is_new = !self.passed.contains(&(digest(&lines.text()), seed));
         (is_new && lines.keeps_pins_of(&self.original)).then_some(())?;
@@ -426,7 +441,8 @@ impl Shrinker<'_> {
         Some((index, Version { lines: lines.swap_remove(index), record, fails: Vec::new() }))
     }
 
-    /// A version that was run with other seeds. If the first three agree, they are enough.
+    /// Runs a version with the `SEEDS`, unless that was done before. If the first three agree, the
+    /// rest are skipped.
     fn sampled(&mut self, mut version: Version) -> Version {
         if version.fails.is_empty() {
             version.fails = self.run_with(&version.lines, &SEEDS[..3]).0;

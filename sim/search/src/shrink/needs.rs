@@ -11,8 +11,8 @@ use detsim_record::words::counted;
 
 use super::plan_of;
 
-/// `3 members, 1 partition, 2 kills (n1 n2), 1 disk wipe (n1), 4 operations`: the faults of the
-/// run's plan, in the order in which they first occur.
+/// Lists the ingredients of a run's plan, with the faults in the order of their first occurrence.
+/// For example: `3 members, 1 partition, 2 kills (n1 n2), 1 disk wipe (n1), 4 operations`.
 pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
     let plan = plan_of(record, vocabulary);
     let executed = plan.statements().take(stopped_at(&plan).unwrap_or(usize::MAX));
@@ -39,7 +39,8 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
     let requests =
         count(|it| matches!(it, Statement::Operation(_) | Statement::At(_, Action::Ask(_))));
     let workloads = count(|it| matches!(it, Statement::Workload(_)));
-    // How many requests of a workload matter was not tested.
+    // A workload is counted as a whole, because shrinking has not tested which of its requests
+    // matter.
     parts.extend((workloads > 0).then(|| counted(workloads, "workloads")));
     parts.extend((requests > 0).then(|| counted(requests, "operations")));
     parts.join(", ")
@@ -52,7 +53,7 @@ fn faults(statement: &Statement) -> Vec<(String, Vec<Target>)> {
         Statement::Do(action) | Statement::At(_, action) => {
             let mut action = action.clone();
             if let Action::Start(start) | Action::Restart(start) = &mut action {
-                // Shrinking never tries to do without these.
+                // Shrinking never tries to remove these flags, so they are not known to be needed.
                 start.flags.retain(|flag| !is_unshrinkable(flag.to_string().trim_start()));
             }
             faults_of(&action)

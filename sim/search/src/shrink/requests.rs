@@ -1,4 +1,4 @@
-//! Writes the operations of a history as the requests of a script.
+//! Converts the operations of a history to the requests of a script.
 //!
 //! A request must keep its meaning when others are left out. So a transaction becomes the branch
 //! that it took, and a revision is named after the write that created it.
@@ -13,12 +13,13 @@ use detsim_record::{
     TxnOpReply, TxnReply, Watch,
 };
 
-/// A value of more bytes than this is written as its beginning and its size.
+/// A longer value is written as its beginning and its size.
 const VALUE_MAX: usize = 32;
 /// A request that took longer than this gets a timeout of its own.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// Whether a script's request is one that [`Writer`] writes anew from the history.
+/// Whether [`Writer`] recreates this kind of request from the history, so that the script's own
+/// copy must be dropped.
 pub fn is_rewritten(request: &Request) -> bool {
     use Request::*;
     matches!(
@@ -45,7 +46,8 @@ pub fn is_rewritten(request: &Request) -> bool {
     )
 }
 
-/// What an operation has done with keys. A transaction without a response has two alternatives.
+/// The key-value requests that an operation has executed. A transaction without a response may have
+/// taken either branch, and so can yield two lists.
 pub fn branches(operation: &Operation) -> Vec<Vec<TxnOp>> {
     match (&operation.call, operation.body()) {
         (Call::Range(range), _) => vec![vec![TxnOp::Range(range.clone())]],
@@ -76,14 +78,15 @@ fn taken(txn: &Txn, reply: &TxnReply) -> Vec<TxnOp> {
     executed.collect()
 }
 
-/// Writes the operations of one history.
+/// Converts the operations of one history to requests.
 pub struct Writer<'a> {
     history: &'a History,
     /// The write that created each revision.
     creators: BTreeMap<i64, &'a Operation>,
     /// The operations that granted and revoked each lease.
     leases: BTreeMap<i64, Vec<OpId>>,
-    /// The operations to which those that were written refer. The caller takes them from here.
+    /// The operations that the converted requests refer to. The caller must take and convert them
+    /// too.
     pub referred: BTreeSet<OpId>,
 }
 
@@ -100,7 +103,7 @@ impl<'a> Writer<'a> {
                 _ => {}
             }
             if is_write(operation) {
-                // A later write with the same revision has changed nothing.
+                // Of several writes with the same revision, the later ones have changed nothing.
                 let creator = creators.entry(reply.header.revision).or_insert(operation);
                 *creator = std::cmp::min_by_key(*creator, operation, |write| write.completed);
             }
@@ -108,8 +111,8 @@ impl<'a> Writer<'a> {
         Writer { history, creators, leases, referred: BTreeSet::new() }
     }
 
-    /// The requests for an operation, which accept any response. There are none if a script cannot
-    /// express it.
+    /// The requests for an operation, which accept any response. The result is empty if a script
+    /// cannot express the operation.
     pub fn write(&mut self, operation: &Operation) -> Vec<ast::Operation> {
         let mut requests = Vec::from_iter(self.without_keys(operation));
         for branch in branches(operation) {
@@ -126,7 +129,7 @@ impl<'a> Writer<'a> {
         let timeout = match operation.outcome {
             _ if matches!(operation.call, Call::Watch(_)) => None,
             Some(Outcome::Unknown(_)) => Some(took),
-            // Its client may have had more patience than the script's.
+            // The original client may have had a longer timeout than the script's.
             _ => (took > SLOW).then(|| 2 * took),
         };
         let name = is_write(operation).then(|| format!("write{}", operation.id.0));
@@ -137,7 +140,7 @@ impl<'a> Writer<'a> {
         requests.into_iter().map(with_settings).collect()
     }
 
-    /// The request for an operation that is not one of its `branches`.
+    /// The request for an operation that is not a key-value request.
     fn without_keys(&mut self, operation: &Operation) -> Option<Request> {
         Some(match operation.call {
             Call::Watch(ref watch) => self.watch(watch, operation)?,
@@ -216,8 +219,9 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Names a revision after the last write up to it that had been answered before an operation.
-    /// What the operation gets there also depends on the last compaction.
+    /// Expresses a revision relative to the newest write at or below it that completed before
+    /// `operation`. The last compaction is referred to as well, because it decides whether that
+    /// revision can be read.
     fn revision(&mut self, number: i64, operation: &Operation) -> Revision {
         let mut writes = self.creators.range(..=number).rev().map(|(_, write)| write);
         let Some(write) = writes.find(|write| write.precedes(operation)) else {
@@ -241,7 +245,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Whether an operation has put or deleted keys, and was answered.
+/// Whether an operation has successfully executed a put or a delete.
 fn is_write(operation: &Operation) -> bool {
     let mut requests = branches(operation).into_iter().flatten();
     operation.reply().is_some() && requests.any(|request| !matches!(request, TxnOp::Range(_)))

@@ -1,4 +1,5 @@
-//! Tests of shrinking, with a fake judge that looks for required words, and of what keeps a cause.
+//! Tests of shrinking, with a fake `Judge` that looks for required words, and tests of when a
+//! smaller run has the same cause.
 
 use detsim_harness::run::VOCABULARY;
 use detsim_record::{Evidence, ThreadStall, Time};
@@ -10,9 +11,9 @@ use super::*;
 #[derive(Default)]
 struct Words {
     needed: &'static [&'static str],
-    /// Without this word, it fails only with the original seed.
+    /// Without this word, the script fails only with the original seed.
     for_other_seeds: &'static str,
-    /// If this is not 0, it passes by chance in one of so many runs.
+    /// If this is not 0, the script passes by chance in one of this many runs.
     passes_one_in: u64,
     runs: u64,
 }

@@ -1,7 +1,9 @@
-//! Shrinking for an unmet expectation. A checker's finding is wrong in any run, but an expectation
-//! is right only in its own script: `get k; expect value=v` also fails without the `put`, and
-//! `expect leader` without the `heal`. So the lines that it depends on stay, and a smaller run must
-//! leave the cluster no worse off when it is judged.
+//! Shrinking for a failed expectation.
+//!
+//! A checker's finding is a bug in any run, but an expectation makes sense only in its own script.
+//! For example, `get k; expect value=v` also fails without the `put`, and `expect leader` fails
+//! without the `heal`. So the lines that the expectation depends on are kept, and the cluster of a
+//! smaller run must be no worse off when the expectation is checked.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,13 +17,14 @@ use detsim_record::{
     Call, FaultKind, LastingFault, LinkEnd, Outcome, PerMember, RunRecord, Time, Verdict,
 };
 
-/// A cluster that has had this long since its last fault gains nothing from more time.
+/// A cluster is assumed to have fully recovered this long after its last fault.
 const RECOVERED: Duration = Duration::from_secs(10);
-/// A smaller run may give the cluster this much less time: that of the requests left out.
+/// A smaller run may give the cluster this much less time to recover, because omitted requests took
+/// time too.
 const SLACK: Duration = Duration::from_millis(200);
 
-/// The indices of the plan's statements that its unmet expectation depends on, itself included. If
-/// no single statement was unmet, as with `expect finding`, these are all.
+/// The indices of the plan's statements that its failed expectation depends on, including the
+/// expectation. If no single statement failed, as with `expect finding`, all indices are returned.
 pub fn needed(plan: &Script) -> BTreeSet<usize> {
     let statements: Vec<&Statement> = plan.statements().map(|(_, statement)| statement).collect();
     let Some(at) = failed_at(plan).filter(|at| *at < statements.len()) else {
@@ -33,7 +36,7 @@ pub fn needed(plan: &Script) -> BTreeSet<usize> {
         |statement: &&Statement| matches!(request(statement), Some(Request::LeaseGrant { .. }));
     let has_leases = earlier.iter().any(grants);
     let is_needed = |statement: &Statement| match statement {
-        // Leases expire meanwhile.
+        // Waits are needed, because leases expire during them.
         Statement::Wait(_) | Statement::Run(_) if has_leases => true,
         _ if request(statement).is_some_and(is_passing_read) => false,
         _ => depends_on(unmet, statement),
@@ -41,7 +44,7 @@ pub fn needed(plan: &Script) -> BTreeSet<usize> {
     (0..at).filter(|at| is_needed(earlier[*at])).chain([at]).collect()
 }
 
-/// Whether a request leaves nothing behind that a later line could refer to.
+/// Whether a request is a read that no later line can depend on.
 fn is_passing_read(request: &Request) -> bool {
     matches!(request, Request::Get { .. } | Request::Watch { end: WatchEnd::After(_), .. })
 }
@@ -77,12 +80,12 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
             | Expect::TermBelow(_)
             | Expect::ReadsSucceed,
         ) => sets_up,
-        // A budget is for a given cluster under a given load.
+        // A performance expectation applies to a given cluster under a given load.
         Statement::Expect(Expect::Performance(_)) => matches!(
             earlier,
             Statement::Option(_) | Statement::Cluster { .. } | Statement::Workload(_)
         ),
-        // These expect what only faults and flags bring about.
+        // These expectations depend on faults and flags, but not on the load.
         Statement::Expect(
             Expect::Leader { .. }
             | Expect::NoLeader { .. }
@@ -93,9 +96,9 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
     }
 }
 
-/// Whether an answer may be one that a healthy cluster does not give by itself.
+/// Whether an expected response may be one that a healthy cluster would not give.
 fn is_trouble(answer: &Answer) -> bool {
-    // A field or a metric may tell of anything that has happened.
+    // A field or a metric can reflect anything that has happened, so these count too.
     use Answer::{Alarm, Code, Error, Fail, Field, Metric, NoMetric, Unknown};
     matches!(
         answer,
@@ -130,23 +133,24 @@ fn sees(operation: &Operation, write: &Statement) -> bool {
     }
 }
 
-/// An unmet expectation, and the state of the cluster when it was judged.
+/// A failed expectation, and the state of the cluster when it was checked.
 #[derive(Clone, Debug)]
 pub struct Unmet {
     statement: Option<Statement>,
-    /// For a request: what was expected and what was found.
+    /// The response that was found, if the expectation was about a request.
     answer: Option<String>,
-    /// `None` for a wrong answer to a linearizable request, which no fault excuses.
+    /// `None` for a wrong response to a linearizable request, which no fault excuses.
     strain: Option<Strain>,
 }
 
-/// What a cluster has to cope with at one moment.
+/// The faults that a cluster has to cope with at one moment.
 #[derive(Clone, Debug)]
 struct Strain {
     members: usize,
-    /// The active faults, each with a member or link; `None` for a member that is down.
+    /// The active faults, each with its member or link. The kind is `None` for a member that is
+    /// down.
     faults: BTreeSet<(Option<FaultKind>, String)>,
-    /// Whether any fault or process has ended before.
+    /// Whether the cluster was disturbed at any earlier time.
     is_recovering: bool,
     /// The time since a fault or a process began or ended.
     undisturbed: Duration,
@@ -154,7 +158,7 @@ struct Strain {
 }
 
 impl Unmet {
-    /// `None` unless an expectation is the run's failure.
+    /// Returns `None` unless the run has failed because of an expectation.
     pub fn of(record: &RunRecord, plan: &Script) -> Option<Unmet> {
         let finding = record.findings.first().filter(|_| record.verdict == Verdict::Unmet)?;
         let statement = failed_at(plan).and_then(|at| plan.statements().nth(at));
@@ -177,7 +181,8 @@ impl Unmet {
         })
     }
 
-    /// Whether a smaller run misses the same expectation in the same way, with no better excuse.
+    /// Whether a smaller run fails the same expectation in the same way, under conditions that are
+    /// no harder.
     pub fn is_kept_by(&self, smaller: &Unmet) -> bool {
         let is_as_easy = match (&self.strain, &smaller.strain) {
             (Some(strain), Some(smaller)) => smaller.is_at_most(strain),
@@ -216,7 +221,7 @@ impl Strain {
 
     fn is_at_most(&self, other: &Strain) -> bool {
         let is_healthy = self.faults.is_empty() && !self.is_recovering;
-        // The same fault takes a greater share of a smaller cluster.
+        // The same fault hits a greater share of a smaller cluster, so the sizes must be equal.
         (is_healthy || self.members == other.members)
             && self.faults.is_subset(&other.faults)
             && self.undisturbed + SLACK >= other.undisturbed.min(RECOVERED)

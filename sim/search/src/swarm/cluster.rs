@@ -14,19 +14,20 @@ use super::profiles::{LOSSES, Part, ProfileLines};
 use super::timing::Timing;
 use super::{Drawn, Swarm, fault_phases, names, option, options, script};
 
-/// The faults last for at least so many election timeouts, so that several leaders are replaced.
+/// The fault phase lasts at least this many election timeouts, so that several leaders are
+/// replaced.
 const ELECTIONS_MIN: u32 = 6;
 
 /// A cluster whose size and settings are given.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The statements that configure and start it.
+    /// The statements that configure and start the cluster.
     pub setup: Vec<Statement>,
-    /// The number of its members.
+    /// The number of members.
     pub members: usize,
-    /// The longest election timeout among them.
+    /// The longest election timeout of any member.
     pub election: Duration,
-    /// How long it may take to serve again after the faults.
+    /// How long the cluster may take to serve again after the faults.
     pub recovery: Duration,
 }
 
@@ -35,7 +36,8 @@ impl Swarm {
     pub fn draw_for(&self, cluster: &Cluster, seed: u64) -> Drawn {
         let streams = &Streams::new(seed);
         let mut stream = streams.stream("swarm/cluster");
-        // A part with statements of its own would change the cluster, such as its users.
+        // A workload part with statements of its own is left out, because it would change the
+        // cluster, for example its users.
         let loads = self.scale.parts(Part::Workload).filter_map(|part| {
             let lines = self.fit_profile(Turn::alone(part, seed).expand()).ok()?;
             let is_plain = lines.scripted().next().is_none();

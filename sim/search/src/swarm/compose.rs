@@ -1,4 +1,4 @@
-//! Adapts parts, which know nothing of each other, to the scenario that they make up.
+//! Adapts independently written parts of profiles to the scenario that combines them.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use super::Swarm;
 use super::fit::Stage;
 use super::profiles::{ProfileLines, add_flag};
 
-/// The durations of a part's faults are meant for this election timeout. With another, they last
-/// between half and twice as long.
+/// The election timeout for which the parts' fault durations are written. With another timeout, the
+/// durations are scaled by a factor between 0.5 and 2.
 const ELECTION_MS: u64 = 500;
-/// How long a procedure waits for an answer that it depends on, whatever the clients' timeout is.
+/// The timeout of the requests that a procedure depends on, whatever the clients' timeout is.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Swarm {
-    /// Fits combined parts to their cluster, and to what a seed may cost.
+    /// Fits combined parts to the cluster's size and timing, and limits their request rates.
     pub(super) fn adapt(&self, given: &mut ProfileLines, stage: &Stage, election_ms: u64) {
         let halves = (election_ms * 2).div_ceil(ELECTION_MS).min(4) as u32;
         for nemesis in &mut given.nemeses {
@@ -37,13 +37,14 @@ impl Swarm {
             .for_each(|it| complete(it, stage.flags));
         await_logins(&mut given.procedure);
         if !given.procedure.is_empty() && given.has_fault_phase() {
-            // The faults would otherwise excuse, or even mend, what the procedure has broken.
+            // Check the cluster first. The faults would otherwise excuse, or even fix, what the
+            // procedure has broken.
             given.procedure.extend([Statement::Settle, Statement::Converge { within: None }]);
         }
     }
 }
 
-/// Lowers all rates in proportion, until they add up to no more than so many requests a second.
+/// Lowers all rates in proportion, until they add up to at most `most` requests per second.
 fn limit_rates(workloads: &mut [Named], most: u64) {
     let values = workloads.iter_mut().flat_map(|it| &mut it.settings.0);
     let rates = Vec::from_iter(values.filter_map(|(_, value)| match value {
@@ -54,7 +55,8 @@ fn limit_rates(workloads: &mut [Named], most: u64) {
     rates.into_iter().for_each(|rate| *rate = (*rate * most / sum).max(1));
 }
 
-/// Waits after each login. A member of etcd that has not applied it yet refuses its token.
+/// Adds a wait after each login. An etcd member that has not applied the login yet rejects its
+/// token.
 fn await_logins(statements: &mut Vec<Statement>) {
     for statement in std::mem::take(statements) {
         let is_login = matches!(
@@ -66,7 +68,7 @@ fn await_logins(statements: &mut Vec<Statement>) {
     }
 }
 
-/// Gives a procedure's requests their time, and its new members the flags of the cluster.
+/// Gives a procedure's request a long timeout, and gives a new member the cluster's flags.
 fn complete(statement: &mut Statement, cluster: &[Flag]) {
     match statement {
         Statement::Operation(it) if it.expect != [Answer::Any] => {

@@ -1,4 +1,4 @@
-//! Says what a generated scenario has: in its header, and in the statistics of a sweep.
+//! Describes a generated scenario, for its header comment and for the statistics of a sweep.
 
 use std::time::Duration;
 

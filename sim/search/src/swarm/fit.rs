@@ -31,16 +31,16 @@ pub(super) const OF_MEMBERS: [&str; 9] = [
     "renewals",
 ];
 
-/// What makes members compare hashes that they compute on demand.
+/// The flags and feature gates that make members compare hashes that they compute on demand.
 const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];
 
 const VERIFY: &str = "ETCD_VERIFY";
 
-/// Where drawn nemeses act.
+/// The cluster and the fault phase that nemeses must fit.
 pub(super) struct Stage<'a> {
     /// The number of members.
     pub members: usize,
-    /// Their flags.
+    /// The members' flags.
     pub flags: &'a [Flag],
     /// How long each phase of faults lasts.
     pub phase: Duration,
@@ -62,33 +62,37 @@ impl Swarm {
         option == "go-variables" && lacking.any(|it| value.to_string().contains(it.0))
     }
 
-    /// Whether the servers take a flag, and the checkers can allow for it. They learn of a
-    /// compaction that no client asked for only from the Raft log.
+    /// Whether the servers accept a flag, and the checkers can allow for it. Automatic compaction
+    /// needs a world that shows the Raft log, because the checkers cannot learn of such compactions
+    /// otherwise.
     pub(super) fn has_flag(&self, flag: &Flag) -> bool {
         let compacts = flag.name == "auto-compaction-retention" && flag.choices != ["0"];
         (self.takes)(flag) && (!compacts || self.shows_log())
     }
 
-    /// Half of the seeds that send bytes over simulated TCP have a window that fills up.
+    /// The option for a small TCP window that fills up. Half of the seeds that send bytes over
+    /// simulated TCP get it.
     pub(super) fn small_tcp_window(&self, streams: &Streams, has_bytes: bool) -> Option<Statement> {
         let can_fill = self.has(Capability::VirtualTime) && (has_bytes || !self.has_option("wire"));
         let is_drawn = can_fill && streams.stream("swarm/tcp-window").one_in(2);
         is_drawn.then(|| super::option("tcp-window", Value::Size(64 << 10)))
     }
 
-    /// All simulated worlds do.
+    /// Whether the world records the Raft log, as all simulated worlds do.
     fn shows_log(&self) -> bool {
         self.has(Capability::VirtualTime)
     }
 
-    /// What sweeps of other worlds or servers draw and this one does not, with the reasons.
+    /// The profiles, nemeses and limits that this sweep leaves out because of its world or its
+    /// servers. Each entry includes the reason.
     pub fn left_out(&self) -> Vec<String> {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let is_drawn =
             |profile: &SwarmProfile| self.scale.profiles().any(|it| it.name == profile.name);
         let long = built_in(|text| text.contains(" scale=long"));
         for profile in self.scale.profiles().chain(long.iter().filter(|it| !is_drawn(it))) {
-            // Some choices of a profile may fit where others do not.
+            // Several seeds are tried, because some choices of a profile may fit where others do
+            // not.
             let fit = |seed| self.fit_profile(Turn::alone(profile, seed).expand()).err();
             let why = Option::<Vec<_>>::from_iter((1..=8).map(fit)).and_then(|mut it| it.pop());
             let why = why.or((!is_drawn(profile))
@@ -146,8 +150,9 @@ impl Swarm {
         entry.needs.iter().all(|need| self.has(*need))
     }
 
-    /// What remains of a profile, or why nothing does. Its scripted lines depend on each other and
-    /// on its flags, so they must all be possible.
+    /// Removes from a profile what the world or the servers do not support. Fails with the reason
+    /// if the profile cannot run at all. Its scripted lines depend on each other and on its flags,
+    /// so they must all be possible.
     pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Result<ProfileLines, String> {
         given.flags.retain(|it| self.has(Capability::RealProcesses) || it.name != VERIFY);
         let later = given.procedure.iter().chain(&given.acts).flat_map(|it| match it {
@@ -181,7 +186,8 @@ impl Swarm {
         Ok(given)
     }
 
-    /// A statement without the settings that the world lacks; nothing if that leaves no sense.
+    /// Removes from a statement the settings that the world lacks. Returns `None` if nothing useful
+    /// remains.
     pub(super) fn fit(&self, statement: Statement) -> Option<Statement> {
         match statement {
             Statement::Option(Settings(mut options)) => {
@@ -200,7 +206,8 @@ impl Swarm {
         self.scale.saves_requests && !self.has(Capability::Detcd)
     }
 
-    /// Turns on etcd's own checks, as far as they are reliable in such a run.
+    /// The variable `ETCD_VERIFY`, which turns on those of etcd's own checks that are reliable in
+    /// this run.
     pub(super) fn verification(
         &self,
         flags: &[Flag],
@@ -226,7 +233,8 @@ impl Swarm {
         let checks_wal = !breaks_disks && !grows && !has("wal-dir");
         let asserts = !flags.contains(&Flag::new("snapshot-catchup-entries", "1"));
         let checks = match (asserts, checks_wal) {
-            // All checks together take a quarter of the time.
+            // All checks together would take a quarter of the CPU time, so most seeds get only
+            // some.
             (true, true) => streams.stream("swarm/verify").pick(&["all", "assert", "storage_wal"]),
             (true, false) => "assert",
             (false, true) => "storage_wal",
@@ -235,15 +243,17 @@ impl Swarm {
         Some(Flag::new(VERIFY, checks))
     }
 
-    /// A known defect of the servers that has this workaround, and is not to be reproduced.
+    /// A known bug of the servers that has this workaround, and that the sweep is not asked to
+    /// reproduce.
     fn avoided_by(&self, workaround: Workaround) -> Option<&'static Defect> {
         let reproduced = || self.reproduce.iter().flat_map(|names| names.split(','));
         let mut all = self.defects.iter().copied().filter(|it| it.workaround == Some(workaround));
         all.find(|it| !reproduced().any(|name| [it.name, Options::ALL].contains(&name)))
     }
 
-    /// Puts a key that stays, if the servers hash an empty store wrongly and anything `compares`
-    /// hashes. `converge` does so only after it has put a key of its own.
+    /// A put of a key that is never deleted. It is needed if the servers hash an empty store
+    /// wrongly and the run `compares` hashes. `converge` does not need it, because it puts a key of
+    /// its own first.
     pub(super) fn anchor(&self, compares: bool) -> Option<Statement> {
         let is_avoided = self.avoided_by(Workaround::Avoid(EMPTY_STORE)).is_some();
         let request = Request::Put {
@@ -260,14 +270,15 @@ impl Swarm {
         if !self.has(Capability::RangeStream) {
             unset(&mut workload, "streams");
         }
-        // Only the Raft log shows what a service has written.
+        // Only the Raft log shows what the lock and election services have written.
         if !self.shows_log() {
             unset(&mut workload, "service");
         }
         workload
     }
 
-    /// A nemesis that strikes in a phase of faults in this cluster, if there is such a variant.
+    /// Adapts a nemesis so that it injects at least one fault in this cluster and phase. Returns
+    /// `None` if that is impossible.
     pub(super) fn fit_stage(&self, nemesis: Named, stage: &Stage) -> Option<Named> {
         let mut nemesis =
             nemesis::feasible(self.fit_nemesis(nemesis)?, stage.members, SPARE, stage.flags)?;
@@ -284,7 +295,8 @@ impl Swarm {
         Some(nemesis)
     }
 
-    /// A nemesis with only the choices that are possible. A power loss becomes a kill.
+    /// Restricts a nemesis to the choices that the world supports. If the world cannot cut the
+    /// power, a power loss becomes a kill.
     pub(super) fn fit_nemesis(&self, mut nemesis: Named) -> Option<Named> {
         if nemesis.kind == "power-loss" && !self.has(Capability::PowerLoss) {
             "kill".clone_into(&mut nemesis.kind);
@@ -311,7 +323,7 @@ impl Swarm {
         self.can(entry).then_some(nemesis)
     }
 
-    /// Whether a nemesis may draw this word for a parameter.
+    /// Whether the world and the servers support this word as a value of a nemesis' parameter.
     fn can_choose(&self, parameter: &str, word: &str) -> bool {
         match parameter {
             "at" => meant(&CRASH_TRIGGERS, word).is_none_or(|it| self.has(it.capability())),
@@ -327,7 +339,7 @@ pub(super) fn compares_hashes(flags: &[String], nemeses: &[Named]) -> bool {
     flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls")
 }
 
-/// Makes all crashes of a built-in nemesis kills.
+/// Makes a built-in nemesis use kills instead of power losses.
 pub(super) fn without_power_loss(nemesis: &mut Named) {
     let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind);
     if entry.is_some_and(|it| it.parameters.iter().any(|it| it.name == "power")) {

@@ -1,10 +1,8 @@
-//! Goals: conditions that a good sweep sometimes reaches. A goal that no seed reaches is a coverage
-//! gap.
+//! Coverage goals are conditions that a good sweep sometimes reaches. A coverage goal that no seed
+//! reaches shows a gap in the tests. Coverage goals do not affect verdicts.
 //!
-//! Each goal finds, in a run's black-box or white-box record, the moment at which it was first
-//! reached. Goals do not affect verdicts.
-//!
-//! To add one, add a line to `GOALS` and a function of the run's `Evidence`.
+//! To add one, add an entry to `GOALS`. Its function returns the time at which a run first reached
+//! the condition.
 
 mod evidence;
 mod subjects;
@@ -21,14 +19,14 @@ use detsim_spec::exits;
 
 use self::evidence::Evidence;
 
-/// A condition that a sweep should reach.
+/// A coverage goal: a condition that some runs of a sweep should reach.
 #[derive(Clone, Copy, Debug)]
 pub struct Goal {
-    /// Its name.
+    /// The name, as profiles and reports use it.
     pub name: &'static str,
-    /// Its description.
+    /// A description of the condition.
     pub meaning: &'static str,
-    /// What a world needs to reach it, and to see that.
+    /// The capabilities that a world needs to reach the condition, and to observe it.
     pub needs: &'static [Capability],
     moment: fn(&Evidence<'_>) -> Option<Time>,
 }
@@ -38,12 +36,12 @@ impl Goal {
         Goal { needs, ..self }
     }
 
-    /// The same goal, if it takes the Raft log or other means of a simulated world.
+    /// Marks a coverage goal that needs a simulated world, for example for its Raft log.
     const fn simulated(self) -> Goal {
         self.needing(&[Capability::VirtualTime])
     }
 
-    /// The same goal, if only the members' internals show it.
+    /// Marks a coverage goal that only the members' internals show.
     const fn inside(self) -> Goal {
         self.needing(&[Capability::Internals])
     }
@@ -57,7 +55,8 @@ const fn goal(
     Goal { name, meaning, needs: &[], moment }
 }
 
-/// The goals of 0.2.0 that a state has replaced. Profiles may still name them.
+/// The coverage goals of 0.2.0 that are gone, each with the state that replaces it. Profiles may
+/// still name them.
 pub(super) const COVERED: [(&str, &str); 11] = [
     ("compaction-in-cut", "compaction"),
     ("conf-change", "membership-change"),
@@ -72,7 +71,7 @@ pub(super) const COVERED: [(&str, &str); 11] = [
     ("watched-across-snapshot", "snapshot-transfer"),
 ];
 
-/// All goals.
+/// All coverage goals.
 pub const GOALS: &[Goal] = &[
     goal("two-leaders", "two members acted as leader at once, in different terms", |run| {
         run.succession(|old, new| old.holds(new.from))
@@ -306,7 +305,8 @@ pub const GOALS: &[Goal] = &[
         .needing(&[Capability::Backups]),
 ];
 
-/// The goals that a run reached, in the table's order, each with its first moment.
+/// The coverage goals that a run has reached, in the order of [`GOALS`]. Each has the time at which
+/// it was first reached.
 pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     let evidence = Evidence::new(run);
     let is_opaque = run.internals.is_inferred
@@ -421,7 +421,7 @@ fn lease_expired_unrenewed(run: &Evidence<'_>) -> Option<Time> {
 }
 
 fn lease_takes_keys(run: &Evidence<'_>) -> Option<Time> {
-    // A revocation that takes keys with it is the only internal entry that moves the revision.
+    // The expiry of a lease with keys is the only internal entry that advances the revision.
     let expiries = run
         .record
         .internals

@@ -4,7 +4,7 @@
 
 use detsim_kernel::seed::{Draw, Streams};
 
-/// Go variables, each with the values that seeds give it. The comments have etcd's own.
+/// Go variables, each with the values that seeds give it. The comments state etcd's defaults.
 pub const LIMITS: &[(&str, &[u64])] = &[
     // 10,000 rows are copied in each transaction of a defragmentation.
     ("backend.defragLimit", &[3, 20]),
@@ -19,12 +19,12 @@ pub const LIMITS: &[(&str, &[u64])] = &[
     ("mvcc.restoreChunkKeys", &[3, 20]),
     // A watcher that catches up gets 1,000 revisions at a time.
     ("mvcc.watchBatchMaxRevs", &[30]),
-    // A segment has 64 MB.
+    // A WAL segment has 64 MB.
     ("wal.SegmentSizeBytes", &[8 << 10, 64 << 10]),
 ];
 
-/// The value of a seed's `option go-variables`, out of the variables that the servers have. A
-/// third of the seeds lower none.
+/// Chooses a seed's value of `option go-variables` from the variables that are `present` in the
+/// servers. A third of the seeds lower none.
 pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
     let drawn = LIMITS.iter().filter(|it| present.contains(&it.0)).filter_map(|(name, values)| {
         let mut stream = streams.stream(&format!("swarm/limit/{name}"));
@@ -34,7 +34,7 @@ pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
     (streams.stream("swarm/limits").below(3) > 0 && !drawn.is_empty()).then_some(drawn)
 }
 
-/// Several values of `option go-variables` as one. The first to set a variable wins.
+/// Merges several values of `option go-variables`. The first value that sets a variable wins.
 pub(super) fn joined<'a>(lists: impl Iterator<Item = &'a String>) -> Option<String> {
     let mut all = Vec::from_iter(lists.flat_map(|it| it.split(',')));
     all.sort_by_key(|it| it.split('=').next());

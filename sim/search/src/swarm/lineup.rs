@@ -1,8 +1,9 @@
 //! Decides which built-in profiles a seed combines. This depends only on the seed and the scale.
 //!
-//! Most seeds are plain chaos: three or five members, on which several families of faults act at
-//! once. The others begin with a scripted procedure, or have another size. Procedures and workloads
-//! take turns, so that each meets each. Every feature is drawn independently of the others.
+//! Most seeds have three or five members, on which several families of faults act at once. The
+//! other seeds begin with a scripted procedure, or have another cluster size. Procedures and
+//! workloads rotate, so that each procedure is combined with each workload. Every feature is chosen
+//! independently of the others.
 
 use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::choices::Pairs;
@@ -10,7 +11,7 @@ use detsim_language::choices::Pairs;
 use super::Scale;
 use super::profiles::{Part, SwarmProfile};
 
-/// What a seed is for.
+/// The kind of scenario that a seed gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// Overlapping faults on three or five members.
@@ -32,14 +33,15 @@ const ROTATION: [Kind; 25] = {
         Procedure, Chaos, Procedure, Chaos,
     ]
 };
-/// Pairs are covered within so many seeds, and then anew.
+/// The length of a series of seeds. Each series covers the pairs of parts anew.
 const SERIES: u64 = 500;
-/// The same for the choices within a profile that is drawn without regard to the others.
+/// The length of a series for the choices within a profile that is chosen independently of the
+/// others.
 const OWN_SERIES: u64 = 32;
-/// A feature's `turns=` counts in how many of so many seeds it is drawn.
+/// A feature with `turns=N` is chosen in N of this many seeds.
 const FEATURE_TURNS: u64 = 40;
 
-/// A profile, and which of its scripts a seed gets: see `Template::of_series`.
+/// A profile, and the variant of it that a seed gets. See `Template::of_series`.
 #[derive(Clone, Copy, Debug)]
 pub struct Turn<'a> {
     pub profile: &'a SwarmProfile,
@@ -49,7 +51,7 @@ pub struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// A seed's turn with a profile that any seed may get.
+    /// The variant that a seed gets of a profile that is not part of the rotation.
     pub fn alone(profile: &'a SwarmProfile, seed: u64) -> Turn<'a> {
         let series = seed.wrapping_sub(1) / OWN_SERIES;
         let nth = seed.wrapping_sub(1) % OWN_SERIES;
@@ -58,15 +60,16 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// What a seed combines.
+/// The profiles that one seed combines.
 #[derive(Debug, Default)]
 pub struct Lineup<'a> {
-    /// Its profiles other than faults. Earlier ones take precedence.
+    /// The profiles other than families of faults. Earlier ones take precedence.
     pub turns: Vec<Turn<'a>>,
     pub members: usize,
-    /// The families of faults, in the order in which it tries them. A world may lack some.
+    /// The families of faults, in the order in which they are tried. A world may not support all of
+    /// them.
     pub families: Vec<&'a SwarmProfile>,
-    /// How many of them act at the same time.
+    /// How many families of faults act at the same time.
     pub overlapping: usize,
 }
 
@@ -119,7 +122,7 @@ impl<'a> Lineup<'a> {
         families
     }
 
-    /// Whether a profile fits those that it has so far.
+    /// Whether a profile is compatible with the cluster's size and with the profiles chosen so far.
     fn admits(&self, other: &SwarmProfile) -> bool {
         (self.members == 0 || other.sizes[0] <= self.members)
             && self
@@ -132,8 +135,8 @@ impl<'a> Lineup<'a> {
 /// Hands out the procedures, starts and workloads to the seeds of a series.
 struct Rota<'a> {
     scale: &'a Scale,
-    /// It numbers the scale's profiles by their indices. The next number stands for no start, and
-    /// those after it for the sizes.
+    /// Tracks which pairs were combined. A profile is identified by its index in the scale. The
+    /// next number stands for "no start", and the numbers after it for the cluster sizes.
     pairs: Pairs,
     series: u64,
 }
@@ -161,7 +164,8 @@ impl<'a> Rota<'a> {
         lineup
     }
 
-    /// Adds the part whose turn it is. `none` has the number and the turns of adding nothing.
+    /// Adds the profile of this part whose turn it is. If adding none is an option, `none` has that
+    /// option's number and weight.
     fn add(&mut self, lineup: &mut Lineup<'a>, part: Option<Part>, none: Option<(usize, u32)>) {
         let all = self.scale.profiles().enumerate();
         let fitting = all.filter(|(_, profile)| profile.part == part && lineup.admits(profile));
@@ -173,7 +177,8 @@ impl<'a> Rota<'a> {
         let index = self.pairs.choose(&candidates);
         let Some(profile) = self.scale.profiles.get(index) else { return };
         let nth = self.pairs.count(index) - 1;
-        // The offset keeps the size from following a choice with as many alternatives.
+        // The offset keeps the size from being correlated with another choice that has as many
+        // alternatives.
         let size = (nth + nth / 4) as usize % profile.sizes.len();
         if lineup.members == 0 {
             lineup.members = profile.sizes[size];

@@ -1,9 +1,12 @@
-//! Swarm testing: each seed draws its own scenario, with cluster size, flags, links, workloads,
-//! faults and their rates. Each feature is enabled in only some seeds, so that none masks another.
+//! Swarm testing: each seed gets its own random scenario, with cluster size, flags, links,
+//! workloads, faults and their rates. Each feature is enabled in only some seeds, so that none
+//! masks another.
 //!
 //! The scenario is a function of the seed and the [`Swarm`], and each feature has its own random
-//! stream. Configurations are always survivable: timeouts fit the link latency, and recovery bounds
-//! fit the timeouts. This module runs nothing.
+//! stream. A correct cluster always survives the scenario: timeouts fit the link latency, and
+//! recovery deadlines fit the timeouts. This module runs nothing.
+//!
+//! Long because it assembles a whole scenario, with one step for each kind of statement.
 
 pub mod apps;
 mod cluster;
@@ -47,27 +50,29 @@ use self::profiles::{ProfileLines, Subject, SwarmProfile, add_flag};
 pub use self::scale::{LONG, SHORT, Scale};
 use self::timing::Timing;
 
-/// How many nemeses, by weight.
+/// The possible numbers of nemeses, each with its weight.
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
-/// How many workloads or nemeses are added to a profile's own, by weight.
+/// The possible numbers of workloads or nemeses that are added to a profile's own, each with its
+/// weight.
 const ADDITIONS: [(u64, usize); 2] = [(2, 0), (1, 1)];
 /// Profiles with a shorter or a longer fault phase get no extra workloads or nemeses.
 const BUSY: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
-/// Workloads that are not drawn like the others: `auth` needs the lines of a profile before it,
+/// Workloads that are not chosen at random like the others. `auth` needs the setup of a profile,
 /// `kv` is only for measurements, and `monitor` needs links that carry bytes.
 const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
 /// How many choices of a family of faults are tried before a seed takes the next family.
 const FAMILY_ATTEMPTS: u64 = 8;
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
-/// The share of 10,000 seeds with `option production`, among those whose profile allows it. That
+/// The share of seeds with `option production`, per 10,000 seeds whose profile allows it. That
 /// makes a quarter of all seeds.
 const PRODUCTION_PER_10K: u32 = 2_700;
 /// Clients' stream flow-control windows in bytes, by weight.
 const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
-/// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
+/// Client options that need links that carry bytes, each with its share per 10,000 such seeds.
 const CLIENT_OPTIONS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
-/// Where clients stop early, one seed in this many keeps a few until recovery is due.
+/// At a scale where clients stop early, one seed in this many keeps a light workload until the
+/// recovery deadline.
 const QUIET_CLIENTS_ONE_IN: u64 = 12;
 /// Feature gates that real servers get beside those in `FLAGS`, each in a quarter of the seeds.
 const GATES: [&str; 5] = [
@@ -87,7 +92,8 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("compaction-batch-limit", &["10", "100", "1000"]),
     ("compat-version", &["3.6"]),
     ("corrupt-check-time", &["1s", "10s"]),
-    // With the initial check, a member that restarts during a partition misses the other faults.
+    // The initial check is rare, because with it a member that restarts during a partition waits,
+    // and misses the other faults.
     ("feature-gates", &[HASH_CHECK, HASH_CHECK, "InitialCorruptCheck=false", ALL_CHECKS]),
     ("initial-election-tick-advance", &["false"]),
     ("max-request-bytes", &["98304"]),
@@ -108,37 +114,39 @@ const ALL_CHECKS: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
 pub struct Drawn {
     /// The script, including its seed.
     pub script: Script,
-    /// Its features, for sweep statistics: `3 members`, `workload mixed`, `nemesis kill`.
+    /// The scenario's features for the sweep's statistics, such as `3 members` or `nemesis kill`.
     pub features: Vec<String>,
-    /// The names of its profiles, each with its subject. It loses those that its world cannot run.
+    /// The names of the profiles that the scenario uses, each with what it is meant to reach.
+    /// Profiles that the world cannot run are omitted.
     pub profiles: Vec<(String, Subject)>,
 }
 
-/// What scenarios are drawn for.
+/// Generates scenarios for one world and its servers.
 #[derive(Clone)]
 pub struct Swarm {
-    /// How much they ask for.
+    /// The sizes and rates of the scenarios.
     pub scale: &'static Scale,
     /// The duration of the fault phase, unless a profile has its own.
     pub faults: Duration,
-    /// The known defects of the servers that are not worked around, as for `option reproduce=`.
+    /// The known bugs of the servers that are not worked around, as the value of `option
+    /// reproduce=`.
     pub reproduce: Option<String>,
     /// The `option accept=` of every scenario.
     pub accept: Option<String>,
-    /// All their known defects.
+    /// All known bugs of the servers.
     pub defects: Vec<&'static Defect>,
-    /// What their world can do.
+    /// What the world can do.
     pub capabilities: Capabilities,
-    /// Whether its servers take a flag.
+    /// Whether the servers accept a flag.
     pub takes: Arc<dyn Fn(&Flag) -> bool + Send + Sync>,
-    /// Whether they all have code that a `within=` names.
+    /// Whether all servers have the Go code that a stall's `within=` names.
     pub has_code: Arc<dyn Fn(&str) -> bool + Send + Sync>,
-    /// Those of `LIMITS` that can be lowered in them.
+    /// The variables of `LIMITS` that can be lowered in the servers.
     pub limits: Vec<&'static str>,
 }
 
 impl Swarm {
-    /// For a world whose servers take every flag.
+    /// A generator for a world whose servers accept every flag.
     pub fn new(scale: &'static Scale, capabilities: Capabilities) -> Swarm {
         Swarm {
             scale,
@@ -153,8 +161,8 @@ impl Swarm {
         }
     }
 
-    /// Generates the scenario of a seed, out of the built-in profiles whose turn it is, as far as
-    /// the world can run them.
+    /// Generates the scenario of a seed from the built-in profiles whose turn it is. Profiles that
+    /// the world cannot run are left out.
     pub fn draw(&self, seed: u64) -> Drawn {
         let streams = &Streams::new(seed);
         let Lineup { turns, members, families, overlapping } = Lineup::of(seed, self.scale);
@@ -177,8 +185,8 @@ impl Swarm {
         self.complete(seed, streams, &profiles, given)
     }
 
-    /// Nemeses of a family that the world has, and that the other parts allow. `None` if the
-    /// family's first choices have none.
+    /// Chooses nemeses of a family that the world supports and the other parts allow. Returns
+    /// `None` if none of the first `FAMILY_ATTEMPTS` variants qualifies.
     fn faults_of(
         &self,
         family: &SwarmProfile,
@@ -228,7 +236,7 @@ impl Swarm {
         all.into_iter().filter_map(|(name, value)| Some(option(name, value?))).collect()
     }
 
-    /// Draws everything that the profile leaves open.
+    /// Makes the random choices that the profiles leave open, and assembles the scenario.
     fn complete(
         &self,
         seed: u64,
@@ -268,7 +276,8 @@ impl Swarm {
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
         if flags.iter().any(enables_initial_check) {
-            // etcd answers no peer during its own check, so if all start at once, none does.
+            // etcd does not answer its peers during its own check. If all members start at once,
+            // each waits for all the others, so recovery needs more time.
             let is_detcd = self.capabilities.has(Capability::Detcd);
             let silent = if is_detcd { size / 2 } else { size + spares - 1 };
             let recovery = timing.recovery() + timing.corruption_check_delay(silent);
@@ -284,7 +293,8 @@ impl Swarm {
         let within = Some(Duration::from_secs(60));
         let anchor = self.anchor(compares_hashes(&flag_features, &nemeses));
         let is_prepared = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
-        // Only a seed that has nothing to prepare can have faults while the cluster forms.
+        // Half of the seeds with nothing to prepare skip this wait, so that faults also hit a
+        // cluster that is still forming.
         if self.scale.saves_requests
             || is_prepared
             || faults < *BUSY.start()
@@ -344,7 +354,7 @@ impl Swarm {
         statements
     }
 
-    /// The profile's workloads and nemeses, plus randomly drawn ones.
+    /// The profile's workloads and nemeses, together with some that are chosen at random.
     fn workloads_and_nemeses(
         &self,
         streams: &Streams,
@@ -425,7 +435,8 @@ impl Swarm {
         Settings(drawn.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))).collect())
     }
 
-    /// Whether the run makes the most of links that carry bytes, as those of real servers all do.
+    /// Whether the run can use HTTP features, which need links that carry encoded bytes. The links
+    /// of real servers always do, but only some of their seeds use the features.
     fn has_bytes(&self, streams: &Streams, build: &Settings, given: &ProfileLines) -> bool {
         let all = Settings(given.settings().chain(&build.0).cloned().collect());
         if !self.has_option("wire") {
@@ -437,8 +448,8 @@ impl Swarm {
         all.words("wire").first().is_none_or(|word| word == "bytes")
     }
 
-    /// What makes the most of the seeds that pay for bytes: options of the clients, and the
-    /// workload `monitor`.
+    /// The client options and the `monitor` workload for a seed whose links carry bytes. Such seeds
+    /// are expensive, so they should test all that needs bytes.
     fn over_bytes(&self, streams: &Streams) -> (Option<Statement>, Option<Named>) {
         let is_on = |(name, per_10k): &(&str, u32)| {
             streams.stream(&format!("swarm/{name}")).chance_per_10k(*per_10k)
@@ -452,8 +463,9 @@ impl Swarm {
         )
     }
 
-    /// The possible entries in a random order, with drawn parameters. Each entry draws its own
-    /// rank, so adding an entry changes only the seeds that pick it.
+    /// The entries that the world supports, in a random order and with random parameters. Each
+    /// entry's rank comes from its own random stream, so adding an entry changes only the seeds
+    /// that pick it.
     fn named<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
@@ -471,7 +483,8 @@ impl Swarm {
         })
     }
 
-    /// Randomly drawn flags that the servers take, overridden by the profile's.
+    /// The profile's flags, together with random flags that the servers accept. The profile's take
+    /// precedence.
     fn flags(&self, streams: &Streams, timing: &Timing, given: &ProfileLines) -> Vec<Flag> {
         let needs_newest = given.workloads.iter().any(|it| it.settings.has("streams"));
         let all = FLAGS.iter().chain(self.scale.more_flags);
@@ -501,12 +514,12 @@ fn enables_initial_check(flag: &Flag) -> bool {
     flag.choices.iter().any(|gates| gates.contains("InitialCorruptCheck=true"))
 }
 
-/// Whether members act as etcd 3.5, which has most of the flags that are drawn under other names.
+/// Whether members act as etcd 3.5, which has other names for most of the flags in `FLAGS`.
 fn has_old_flags(flags: &[Flag]) -> bool {
     flags.contains(&Flag::new("compat-version", "3.5"))
 }
 
-/// The first of them, by name.
+/// The first `count` workloads or nemeses, sorted by name.
 fn first(all: impl Iterator<Item = Named>, count: usize) -> Vec<Named> {
     let mut first: Vec<Named> = all.take(count).collect();
     first.sort_by(|one, other| one.kind.cmp(&other.kind));
@@ -555,7 +568,8 @@ fn fault_phases(
     statements
 }
 
-/// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
+/// The statements that crash and restart all members after recovery. Bad state on disk shows only
+/// at startup.
 fn final_restart(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Statement> {
     let possible: Vec<_> =
         scale.last_stops.iter().copied().filter(|it| !without.contains(&it.1)).collect();

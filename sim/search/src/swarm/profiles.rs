@@ -1,4 +1,4 @@
-//! Profiles: scenario files that fix a part of a generated scenario. Independent random draws
+//! Profiles are scenario files that fix a part of a generated scenario. Independent random choices
 //! rarely hit a bug that needs four features at once, so a profile asks for such a combination.
 //!
 //! Most built-in profiles are parts, of which a seed combines several. This module validates a
@@ -33,7 +33,7 @@ const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"
 
 const NO_PROFILE: &str = "expected `profile` as the first statement";
 
-/// In `without=`, this word stands for the nemeses that can destroy or remove a member for good.
+/// In `without=`, this word stands for the nemeses that can destroy or remove a member permanently.
 const MEMBER_LOSS: &str = "member-loss";
 pub(super) const LOSSES: [&str; 8] = [
     "membership",
@@ -43,11 +43,11 @@ pub(super) const LOSSES: [&str; 8] = [
     "roll-back",
     "lost-files",
     "read-only",
-    // Unsynced data is lost in a later power loss.
+    // Data whose sync has failed is lost in a later power loss.
     "sync-error",
 ];
 
-/// What a profile contributes to a scenario that several make up.
+/// What a profile contributes to a scenario that combines several profiles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The state in which the procedure begins.
@@ -73,7 +73,7 @@ const PARTS: [(&str, Part); 5] = [
 /// What a profile is meant to reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// A coverage goal or a state.
+    /// The name of a coverage goal or of a state.
     pub goal: Option<&'static str>,
     /// The end of the name of a Go function that a real etcd is meant to enter.
     pub enters: Option<String>,
@@ -82,30 +82,34 @@ pub struct Subject {
 /// A combination of features for a seed to focus on.
 #[derive(Debug)]
 pub struct SwarmProfile {
-    /// Its file's stem, with spaces for hyphens. Its random stream is derived from this name.
+    /// The stem of the profile's file, with spaces for hyphens. The profile's random stream is
+    /// derived from this name.
     pub name: String,
-    /// What it is meant to reach.
+    /// What the profile is meant to reach.
     pub subject: Subject,
-    /// `None` if it is combined with no other profile.
+    /// What the profile contributes. `None` if it is combined with no other profile.
     pub part: Option<Part>,
-    /// Its text.
+    /// The profile's text, with its random choices unresolved.
     pub template: Template,
-    /// The nemeses, the kinds of parts and the built-in profiles that must not be added to it.
+    /// The nemeses, the kinds of parts and the built-in profiles that must not be combined with
+    /// this one.
     pub(super) without: Vec<&'static str>,
 
-    /// If it has applications: what they do without faults, once that is known.
+    /// What the profile's applications do without faults, once that is known. `None` if it has no
+    /// applications.
     pub baseline: Option<OnceLock<Baseline>>,
-    /// Some seeds restore the cluster under its applications.
+    /// Whether some seeds restore the cluster from a snapshot while the applications run.
     pub(super) restores: bool,
-    /// No seed lowers etcd's limits for it.
+    /// Whether seeds must leave etcd's internal `LIMITS` unchanged.
     pub(super) keeps_limits: bool,
-    /// Its share of the seeds, among the parts of its kind.
+    /// The profile's weight among the parts of its kind.
     pub(super) turns: u32,
-    /// The sizes of its cluster. Other parts than procedures have one, which is the least.
+    /// The possible sizes of the cluster. A part other than a procedure has one size, which is a
+    /// minimum.
     pub(super) sizes: Vec<usize>,
-    /// The values that it may give each flag, each feature gate and the clients' timeout.
+    /// The values that the profile may give each flag, each feature gate and the client timeout.
     flags: BTreeMap<String, BTreeSet<String>>,
-    /// The nemeses that it may have.
+    /// The nemeses that the profile may have.
     nemeses: BTreeSet<String>,
 }
 
@@ -113,7 +117,7 @@ pub struct SwarmProfile {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ProfileLines {
     pub members: Vec<String>,
-    /// Later options override earlier ones.
+    /// The `option` statements. Later ones override earlier ones.
     pub options: Vec<Statement>,
     /// What the world must have, beyond what the statements show.
     pub needs: Vec<Capability>,
@@ -121,7 +125,7 @@ pub(super) struct ProfileLines {
     pub flags: Vec<Flag>,
     /// The database that members start with.
     pub preload: Option<Statement>,
-    /// The statements of a start and a procedure.
+    /// The statements of the profiles with `part=start` and `part=procedure`.
     pub procedure: Vec<Statement>,
     /// The applications that faults are aimed at.
     pub apps: Vec<Statement>,
@@ -138,7 +142,8 @@ pub(super) struct ProfileLines {
     pub keeps_limits: bool,
 }
 
-/// The built-in profiles whose texts pass a test. Parsing takes much longer than that test.
+/// Parses the built-in profiles whose text `is_wanted`. The text is filtered first, because parsing
+/// is much slower.
 pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
     let read = |(path, text): &(&str, &str)| {
         let file = format!("scenarios/profiles/{path}.scenario");
@@ -148,17 +153,19 @@ pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
     };
     let all: Result<Vec<_>, _> = FILES.iter().filter(|it| is_wanted(it.1)).map(read).collect();
     let mut all = all.unwrap_or_else(|errors| panic!("invalid built-in profile: {}", errors[0]));
-    // The order of directories would put procedures of one kind into consecutive seeds.
+    // Shuffle the profiles. In the order of their directories, consecutive seeds would get similar
+    // procedures.
     all.sort_by_key(|profile| digest(profile.name.as_bytes()));
     all
 }
 
 impl SwarmProfile {
-    /// Makes a profile of what `Template::read` returned for this file.
+    /// Creates a profile from the template and the samples that `Template::read` has returned for
+    /// `file`.
     ///
     /// # Errors
     ///
-    /// If the `profile` line is wrong, or a statement cannot be part of a generated scenario.
+    /// If the `profile` line is invalid, or a statement cannot be part of a generated scenario.
     pub fn new(
         file: &str,
         template: Template,
@@ -204,10 +211,11 @@ impl SwarmProfile {
         Ok(profile)
     }
 
-    /// Whether it allows another part beside it.
+    /// Whether this profile can be combined with another part.
     pub(super) fn admits(&self, other: &SwarmProfile) -> bool {
         let excludes = |word: &&str| match meant(&PARTS, word) {
-            // Without faults there is no fault phase, to which the workloads belong.
+            // Workloads and features belong to the fault phase, so excluding faults excludes them
+            // too.
             Some(Part::Faults) => {
                 matches!(other.part, Some(Part::Faults | Part::Workload | Part::Feature))
             }
@@ -249,7 +257,7 @@ impl SwarmProfile {
             Some(("enters", end)) if !end.is_empty() => self.subject.enters = Some(end.to_owned()),
             None if setting == "restore" => self.restores = true,
             None if setting == "real-limits" => self.keeps_limits = true,
-            // `built_in` has read it.
+            // The filter of `built_in` has already applied this setting.
             Some(("scale", "long" | "short")) => {}
             Some(("turns", turns)) => self.turns = number(turns)?,
             Some(("part", part)) => {
@@ -265,7 +273,8 @@ impl SwarmProfile {
 }
 
 impl Turn<'_> {
-    /// Makes the profile's choices.
+    /// Resolves the profile's random choices, and sorts its statements by their place in a
+    /// scenario.
     pub(super) fn expand(&self) -> ProfileLines {
         let SwarmProfile { name, template, part, without, keeps_limits, .. } = self.profile;
         let series = Streams::new(self.series ^ digest(name.as_bytes()));
@@ -288,7 +297,8 @@ fn values(flag: &Flag) -> Vec<(&str, &str)> {
     }
 }
 
-/// Adds a flag, or its feature gates, unless they are set already.
+/// Adds a flag unless it is already set. For `feature-gates`, each gate that is not set yet is
+/// added.
 pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
     let Some(own) = flags.iter_mut().find(|it| it.name == flag.name) else {
         return flags.push(flag);
@@ -301,9 +311,11 @@ pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
 }
 
 impl ProfileLines {
-    /// Adds the lines of a part with less precedence. Its procedure comes first.
+    /// Adds the lines of another part, which has lower precedence for flags and options. That
+    /// part's procedure runs first.
     pub(super) fn combine(&mut self, mut other: ProfileLines) {
-        // A member has one set of sites, and a workload knows best where its races are.
+        // A member can have only one `stall` nemesis. One with `within=` is preferred, because it
+        // aims at the code of a particular race.
         self.nemeses.retain(|own| {
             own.kind != "stall"
                 || own.settings.has("within")
@@ -332,7 +344,8 @@ impl ProfileLines {
         self.keeps_limits |= other.keeps_limits;
     }
 
-    /// A procedure that leaves the cluster unfit for faults ends its scenario.
+    /// Whether the scenario has a fault phase. It has none after a procedure that leaves the
+    /// cluster unfit for faults.
     pub(super) fn has_fault_phase(&self) -> bool {
         !self.without.contains(&"faults")
     }
@@ -342,7 +355,7 @@ impl ProfileLines {
         self.procedure.iter().chain(&self.requests).chain(&self.acts)
     }
 
-    /// The settings of its `option` statements, the latest first.
+    /// The settings of the `option` statements, with the latest statement first.
     pub(super) fn settings(&self) -> impl Iterator<Item = &(String, Value)> {
         self.options.iter().rev().flat_map(|statement| match statement {
             Statement::Option(settings) => settings.0.as_slice(),
@@ -350,7 +363,7 @@ impl ProfileLines {
         })
     }
 
-    /// Whether a workload runs as another user than root.
+    /// Whether a workload runs as a user other than root.
     pub(super) fn has_restricted_workload(&self) -> bool {
         let mut workloads = Vec::from_iter(&self.workloads);
         let mut has_user = false;
@@ -368,7 +381,8 @@ impl ProfileLines {
         workloads.iter().any(|it| has_user || it.kind == "auth")
     }
 
-    /// Whether the fault phase is described, so that further statements run after it.
+    /// Whether the description of the fault phase is complete, so that further statements run after
+    /// that phase.
     fn is_set_up(&self) -> bool {
         self.faults.is_some() || !self.acts.is_empty()
     }
@@ -451,7 +465,8 @@ fn validate(
     if given.members.is_empty() {
         return Err(invalid(file, 1, "a profile needs a line like `cluster n1 n2 n3`"));
     }
-    // These stand for the generated start and fault phase.
+    // Add placeholders for the generated start and fault phase, so that the check sees a whole
+    // scenario.
     let start = Statement::Do(Action::Start(StartAction::plain(vec![Target::All])));
     let is_act = |line: &Line| Some(line.number) == first_act;
     let run = Statement::Run(Duration::from_secs(3_600));

@@ -1,5 +1,6 @@
-//! Value ranges for workload and nemesis parameters: a small table by name, and a fallback rule per
-//! value type, so that new workloads and nemeses are swept without being listed here.
+//! Chooses random values for the parameters of workloads and nemeses. A small table gives ranges by
+//! name. Other parameters follow a rule for their value type, so new workloads and nemeses are
+//! swept without being listed here.
 //!
 //! Parameters that set the pace, such as `rate` and `every`, come from the `Scale`. Each other
 //! parameter keeps its default in half of the seeds, so that parameters are also tested one by one.
@@ -11,12 +12,12 @@ use detsim_language::value::{Entry, Parameter, Settings, Value, ValueType};
 
 use super::Scale;
 
-/// How a parameter is drawn.
+/// How the value of a parameter is chosen.
 #[derive(Clone, Copy, Debug)]
 enum Range {
     /// A uniform choice among these values, in script syntax.
     OneOf(&'static [&'static str]),
-    /// A random nonempty subset of its words.
+    /// A random nonempty subset of the parameter's words.
     Some,
     /// Always the default.
     Default,
@@ -46,7 +47,7 @@ const RANGES: &[(&str, Range)] = &[
     ("mixed.invalid", OneOf(&["0%", "1%", "5%"])),
     ("mixed.leases", OneOf(&["0%", "6%", "20%"])),
     ("mixed.reads", OneOf(&["5%", "45%", "90%"])),
-    // Members before 3.7 reject it; a dedicated profile covers it.
+    // etcd before 3.7 rejects streamed ranges, so a dedicated profile covers them.
     ("mixed.streams", Default),
     ("mixed.value", OneOf(&["0", "16", "1KB"])),
     ("mixed.writes", OneOf(&["anywhere"])),
@@ -79,7 +80,7 @@ pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> 
     Settings(drawn.collect())
 }
 
-/// What a table has for an entry's parameter.
+/// Looks a parameter up in a table, first as `entry.name` and then by its name alone.
 fn find<T: Copy>(table: &[(&str, T)], entry: &str, parameter: &Parameter) -> Option<T> {
     let named = |name: &str| table.iter().find(|(it, _)| *it == name).map(|(_, found)| *found);
     named(&format!("{entry}.{}", parameter.name)).or_else(|| named(parameter.name))
@@ -90,7 +91,7 @@ fn value(entry: &str, parameter: &Parameter, stream: &mut Stream) -> Option<Valu
     match find(RANGES, entry, parameter) {
         Some(OneOf(choices)) => {
             let chosen = *stream.pick(choices);
-            // Another entry's parameter of this name may be of another kind.
+            // Another workload or nemesis may have a parameter of this name with a different type.
             parameter.kind.read(chosen).or_else(|| by_kind(parameter, stream))
         }
         Some(Range::Some) => match parameter.kind {

@@ -1,54 +1,57 @@
 //! The sizes of generated scenarios. `LONG` is for worlds in which a simulated second is cheap.
-//! `SHORT` is for real servers in the sandbox, where it costs much more CPU time.
+//! `SHORT` is for real servers in the sandbox, where a simulated second costs much more CPU time.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::profiles::{Part, SwarmProfile, built_in};
 
-/// The tables from which scenarios are drawn.
+/// The durations, rates and sizes from which generated scenarios are chosen.
 #[derive(Debug)]
 pub struct Scale {
     /// The default duration of the fault phase.
     pub faults: Duration,
     /// The pause between two fault phases.
     pub(super) between: Duration,
-    /// The option `linger`, by weight. Waiting until recovery is due costs as much as the faults.
+    /// The values of `option linger`, each with its weight. Without it, a run waits until the
+    /// recovery deadline, which costs as much as the faults.
     pub(super) lingers: &'static [(u64, Option<Duration>)],
-    /// Whether requests are so costly that clients start only when the cluster serves, and stop
+    /// Whether requests are so expensive that clients start only when the cluster serves, and stop
     /// soon after the faults.
     pub(super) saves_requests: bool,
     /// How all members are stopped for the final restart after convergence, by weight.
     pub(super) last_stops: &'static [(u64, &'static str)],
-    /// How many requests the parts of a seed may ask for in its fault phase, times its members.
+    /// The limit on the requests in a seed's fault phase, multiplied by the number of members.
     pub(super) requests: u64,
-    /// The share of 10,000 seeds in which real servers are scraped, and get varied HTTP.
+    /// The share of seeds, per 10,000, in which real servers get HTTP requests and varied dialects.
     pub(super) http_per_10k: u32,
     /// The built-in profiles.
     pub(super) profiles: LazyLock<Vec<SwarmProfile>>,
-    /// How many members a seed of plain chaos has, by weight.
+    /// The cluster sizes of the seeds with overlapping faults, each with its weight.
     pub(super) sizes: &'static [(u32, usize)],
-    /// The same for the other seeds without a procedure.
+    /// The cluster sizes of the seeds that test an unusual size, each with its weight.
     pub(super) other_sizes: &'static [(u32, usize)],
-    /// How many workloads, by weight.
+    /// The possible numbers of workloads, each with its weight.
     pub(super) workloads: &'static [(u64, usize)],
-    /// Heartbeat intervals and election timeouts in heartbeats; etcd refuses fewer than 5.
+    /// The possible heartbeat intervals, and election timeouts as multiples of them. etcd requires
+    /// a multiple of at least 5.
     pub(super) heartbeats_ms: &'static [u64],
     pub(super) elections: &'static [u64],
-    /// One seed in so many keeps etcd's default timeouts.
+    /// One seed in this many keeps etcd's default timeouts.
     pub(super) usual_one_in: u64,
     /// Client timeouts in milliseconds.
     pub(super) timeouts_ms: &'static [u64],
-    /// Some clients wait until an answer is overdue, but no longer than this.
+    /// The upper limit of `option patient-timeout`, with which some clients wait until a response
+    /// is overdue.
     pub(super) patience: Duration,
-    /// The option `bursts` in milliseconds. A real server handles requests that arrive together at
-    /// a fraction of the cost.
+    /// The values of `option bursts` in milliseconds. A real server handles requests that arrive
+    /// together at a fraction of the cost.
     pub(super) bursts_ms: &'static [Option<u64>],
     /// Flags that every seed has, with their values.
     pub(super) flags: &'static [(&'static str, &'static [&'static str])],
     /// Flags that half of the seeds have, beside those of all scales.
     pub(super) more_flags: &'static [(&'static str, &'static [&'static str])],
-    /// Parameters that are always drawn, by name or by `kind.name`, with their values.
+    /// Parameters that every seed sets, by name or by `kind.name`, with their possible values.
     pub(super) parameters: &'static [(&'static str, &'static [&'static str])],
     /// Nemeses that run beside the others, each with its share of 10,000 seeds.
     pub(super) background: &'static [(&'static str, u32)],
@@ -60,14 +63,14 @@ impl Scale {
         self.profiles.iter()
     }
 
-    /// Those of one kind.
+    /// The profiles that contribute one kind of part.
     pub(super) fn parts(&self, part: Part) -> impl Iterator<Item = &SwarmProfile> {
         self.profiles().filter(move |profile| profile.part == Some(part))
     }
 }
 
-/// Some seconds of faults, at up to hundreds of requests a second. A defect that a
-/// configuration can show mostly shows in its first faults, so more seeds beat longer ones.
+/// Several seconds of faults, at up to hundreds of requests per second. A bug that a configuration
+/// can show mostly shows in its first faults, so more seeds find more than longer ones.
 pub static LONG: Scale = Scale {
     faults: Duration::from_secs(8),
     between: Duration::from_secs(2),
@@ -83,7 +86,7 @@ pub static LONG: Scale = Scale {
     heartbeats_ms: &[10, 20, 50, 100, 200],
     elections: &[5, 10, 20],
     usual_one_in: 2,
-    // Some exceed the member's request timeout.
+    // Some of these exceed the member's own request timeout.
     timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
     patience: Duration::MAX,
     bursts_ms: &[None, Some(20)],
@@ -112,11 +115,11 @@ pub static SHORT: Scale = Scale {
     sizes: &[(6, 3), (1, 5)],
     other_sizes: &[(2, 1), (1, 2), (2, 4)],
     workloads: &[(2, 1), (1, 2)],
-    // With a heartbeat every 50 ms, a quarter of the CPU time goes into heartbeats.
+    // With a heartbeat every 50 ms, a quarter of the CPU time would go into heartbeats.
     heartbeats_ms: &[60, 80],
     elections: &[5, 5, 6],
     usual_one_in: 12,
-    // A client that waits for a dead member makes no requests.
+    // These are short, because a client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],
     patience: Duration::from_secs(2),
     bursts_ms: &[Some(40), Some(80)],

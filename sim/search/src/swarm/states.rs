@@ -1,8 +1,9 @@
-//! Measures which states of a cluster have met in a run. Most bugs need two ordinary conditions at
-//! once, such as a partition and a restart, so a sweep reports how often each pair overlapped.
+//! Measures which states of a cluster have overlapped in a run. Most bugs need two ordinary
+//! conditions at once, such as a partition and a restart, so a sweep reports how often each pair
+//! overlapped.
 //!
-//! A state is a set of periods, which come from what the record shows, and not from what the
-//! scenario has asked for. Where the record leaves doubt, a period is too short and not too long.
+//! A state is a set of periods. They are derived from what the record shows, not from what the
+//! scenario has asked for. Where the record is ambiguous, the shorter period is used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,7 +15,8 @@ use detsim_record::{
     RunRecord, Time,
 };
 
-/// A watcher lags once an acknowledged event is so late. etcd serves those behind at this interval.
+/// A watcher lags once an acknowledged event is this late. etcd serves unsynced watchers at this
+/// interval.
 const LAG: Duration = Duration::from_millis(100);
 
 type Periods = Vec<Range<Time>>;
@@ -22,11 +24,11 @@ type Periods = Vec<Range<Time>>;
 /// A condition that some member of a cluster is in for a while.
 #[derive(Clone, Copy, Debug)]
 pub struct State {
-    /// Its name.
+    /// The name, as profiles and reports use it.
     pub name: &'static str,
-    /// Its description.
+    /// A description of the condition.
     pub meaning: &'static str,
-    /// What a world needs to bring it about, and to see that.
+    /// The capabilities that a world needs to cause the state, and to observe it.
     pub needs: &'static [Capability],
     periods: fn(&RunRecord) -> Periods,
 }
@@ -115,7 +117,7 @@ pub fn overlaps(run: &RunRecord) -> Vec<String> {
     names
 }
 
-/// The same moments, as periods that are sorted, disjoint and not empty.
+/// Merges periods into ones that are sorted, disjoint and not empty.
 fn united(mut periods: Periods) -> Periods {
     periods.retain(|period| !period.is_empty());
     periods.sort_by_key(|period| period.start);
@@ -139,8 +141,8 @@ fn common(one: &[Range<Time>], other: &[Range<Time>]) -> impl Iterator<Item = Ra
     })
 }
 
-/// When a condition holds, given the times at which it was seen to hold or not, for a member or for
-/// the cluster. What holds for a member ends with its process.
+/// The periods in which a condition holds. `seen` lists in time order when it was observed to hold
+/// or not, for a member or for the whole cluster. A member's condition also ends with its process.
 fn during(
     run: &RunRecord,
     seen: impl DoubleEndedIterator<Item = (Time, Option<MemberIndex>, bool)>,
@@ -163,7 +165,7 @@ fn faults(run: &RunRecord, kinds: &[FaultKind]) -> Periods {
     all.filter(|it| kinds.contains(&it.fault.kind)).map(|it| it.from..it.to).collect()
 }
 
-/// When requests of a kind were in flight that have succeeded.
+/// The periods in which successful requests of a kind were in flight.
 fn served(run: &RunRecord, is_meant: fn(&Call) -> bool) -> Periods {
     let all = run.history.operations.iter();
     all.filter(|it| is_meant(&it.call) && it.reply().is_some())
@@ -171,7 +173,7 @@ fn served(run: &RunRecord, is_meant: fn(&Call) -> bool) -> Periods {
         .collect()
 }
 
-/// The cuts of links between members.
+/// The partitions that affect links between members.
 fn partitions(run: &RunRecord) -> impl Iterator<Item = &LastingFault> {
     let all = run.history.facts().faults.of_kind(FaultKind::Partition);
     all.filter(|partition| {
@@ -179,7 +181,7 @@ fn partitions(run: &RunRecord) -> impl Iterator<Item = &LastingFault> {
     })
 }
 
-/// The members after each acknowledged change of the membership.
+/// The member list after each successful membership change, by the time of its response.
 fn member_lists(run: &RunRecord) -> BTreeMap<Time, &Vec<MemberEntry>> {
     let changes = run.history.operations.iter().filter(|it| it.call.is_membership_change());
     let lists = changes.filter_map(|change| match &change.reply()?.body {
@@ -233,7 +235,7 @@ fn restarts(run: &RunRecord) -> Periods {
 
 fn uncommitted_tails(run: &RunRecord) -> Periods {
     let internals = &run.internals;
-    // Of a real server, the record has the last entry after each sync of its WAL.
+    // For a real server, the record has the last log entry after each sync of its WAL.
     let terms = internals.committed.iter().filter(|_| internals.is_inferred);
     let terms = BTreeMap::from_iter(terms.map(|entry| ((entry.cluster, entry.index), entry.term)));
     let syncs = internals.syncs.iter().map(|sync| {
@@ -242,7 +244,8 @@ fn uncommitted_tails(run: &RunRecord) -> Periods {
         (sync.at, Some(sync.member), is_lost)
     });
     let mut periods = during(run, syncs);
-    // Of a simulated member, it has the moment at which such entries are overwritten.
+    // For a simulated member, the record has the moment at which uncommitted entries are
+    // overwritten.
     for fact in &internals.facts {
         let RaftEvent::Replaced { first, .. } = fact.event else { continue };
         let earlier =

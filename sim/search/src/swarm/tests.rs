@@ -1,4 +1,4 @@
-//! Generated scenarios are valid, canonical and deterministic, for thousands of seeds.
+//! Tests that generated scenarios are valid, canonical and deterministic, for thousands of seeds.
 
 use detsim_harness::run::planned_seed;
 use detsim_language::capability::Capability;
@@ -101,7 +101,7 @@ fn the_features_of_a_swarm_are_spread() {
         let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));
         with.count() as u64 * 1_000 / SEEDS
     };
-    // Each is drawn for half of the seeds, and profiles set some on top of that.
+    // Each flag is set in half of the seeds, and profiles set some flags in addition.
     for (name, _) in FLAGS {
         assert!((350..750).contains(&has_flag(name)), "{name}: {}", has_flag(name));
     }

@@ -13,8 +13,9 @@ const LATENCIES_US: [(u64, (u64, u64)); 4] =
     [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
 /// Longer timeouts only make runs longer.
 const ELECTION_MS_MAX: u64 = 2_000;
-/// The recovery bound is this plus `RECOVERY_ELECTIONS` election timeouts: if a quorum needs all
-/// survivors and only one of three has the whole log, only one election in four succeeds.
+/// The recovery deadline is this plus `RECOVERY_ELECTIONS` election timeouts. Many elections can be
+/// needed: if a quorum needs all three survivors and only one has the whole log, only one election
+/// in four succeeds.
 pub const RECOVERY: Duration = Duration::from_secs(10);
 const RECOVERY_ELECTIONS: u64 = 30;
 
@@ -23,13 +24,14 @@ pub struct Timing {
     pub latency_us: (u64, u64),
     pub heartbeat_ms: u64,
     pub election_ms: u64,
-    /// Heartbeat and election timeout are etcd's defaults, so no flags are written.
+    /// Whether the heartbeat interval and the election timeout are etcd's defaults, so that no
+    /// flags are needed.
     is_usual: bool,
     pub timeout_ms: u64,
 }
 
 impl Timing {
-    /// Draws what a profile's flags leave open.
+    /// Chooses the latency and the timeouts at random, except for those that a profile's flags set.
     pub fn draw(streams: &Streams, scale: &Scale, given: &[Flag]) -> Timing {
         let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
         let fits = |heartbeat: u64, election: u64| {

@@ -1,4 +1,5 @@
-//! The examples in the help are valid, and the grammar for editors knows their words.
+//! Tests that the examples in the help are valid, and that the grammar for editors knows their
+//! keywords.
 
 use detsim::language::statements::*;
 use detsim::language::{parse, textmate_grammar};

@@ -28,7 +28,7 @@ struct Puppet {
     log: Vec<String>,
 }
 
-/// The world.
+/// The state of the fake world, and the switches with which tests make it misbehave.
 #[derive(Default)]
 pub struct FakeWorld {
     now: Time,
@@ -40,26 +40,27 @@ pub struct FakeWorld {
     pending: VecDeque<(Time, WorldEvent)>,
     trace: Vec<String>,
     latency: Duration,
-    /// A member that exits this way when started.
+    /// A member that exits in this way as soon as it is started.
     pub dies: Option<(MemberIndex, Exit)>,
-    /// A removed member exits before the removal's response arrives.
+    /// Whether a removed member exits before the response to its removal arrives.
     pub leaves: bool,
     /// The member id that all members report.
     pub identity: Option<u64>,
-    /// The release of etcd that its members claim to be.
+    /// The release of etcd that the members claim to be.
     pub release: Option<Release>,
-    /// No member ever leads.
+    /// Whether the members never elect a leader.
     pub is_leaderless: bool,
     /// Members that never become ready.
     pub unready: Vec<MemberIndex>,
-    /// A member whose status is an entry behind, and by how much its own answer is.
+    /// A member that the world reports as one entry behind, and how far behind its own status
+    /// response is.
     pub lags: Option<(MemberIndex, u64)>,
-    /// What it claims that it can do.
+    /// The capabilities that the world claims to have.
     pub capabilities: Capabilities,
 }
 
 impl FakeWorld {
-    /// For a seed.
+    /// A fake world without members.
     pub fn new(seed: u64) -> FakeWorld {
         let mut stream = Streams::new(seed).stream("network");
         let latency = detsim::seed::Draw::within(&mut stream, 1_000_000..=3_000_000);

@@ -1,4 +1,4 @@
-//! Clusters restored from snapshots saved by real etcd.
+//! Tests of clusters that are restored from snapshots of real etcd.
 
 use detsim::loop_world;
 use detsim::run::{Setup, run};
@@ -6,11 +6,11 @@ use detsim_record::Verdict;
 
 use super::script;
 
-/// Keys, deletions, leases and an alarm.
+/// A snapshot with keys, deletions, leases and an alarm.
 const SAVED: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/database/3.6/snapshot.db");
 
-/// A key, a lease, and users, with authentication enabled.
+/// A snapshot with a key, a lease and users, and with authentication enabled.
 const GUARDED: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/database/guarded/snapshot.db");
 

@@ -1,11 +1,11 @@
-//! Tests of how runs report and accept known etcd defects.
+//! Tests of how runs report and accept known bugs of etcd.
 
 use detsim::world::Exit;
 use detsim_record::{MemberIndex, Release, RunRecord, Verdict};
 
 use super::{FakeWorld, run_in};
 
-/// Runs a script in which `n1` exits soon after it starts, as with the defect `unread-meta`.
+/// Runs a script in which `n1` exits soon after it starts, as with the known bug `unread-meta`.
 fn on(release: &str, options: &str, fault: &str, rest: &str) -> RunRecord {
     let mut world = FakeWorld::new(1);
     world.dies = Some((MemberIndex(0), Exit { code: 2, reason: "invalid database".to_owned() }));

@@ -305,7 +305,7 @@ fn an_unsupported_scenario_is_skipped_with_a_reason() {
 fn a_world_that_meets_what_it_lacks_leaves_the_run_undecided() {
     let text = "cluster n1\nstart n1\nworkload register\nrun 2s\n";
     let ended_ns = run_text(text).simulated_ns;
-    // During a statement, and while the last operations complete.
+    // The first time is during a statement, and the second while the last operations complete.
     for at_ns in [1_000_000_000, ended_ns - 1] {
         let mut world = FakeWorld::new(1);
         let error = WorldError::Unsupported { world: "loop", what: "fork".to_owned() };
@@ -444,7 +444,7 @@ fn later_expectations_are_checked_after_one_has_failed_and_the_first_names_the_r
     let record = run_text(text);
     let rules = Vec::from_iter(record.findings.iter().map(|finding| finding.signature()));
     assert_eq!(rules, ["expect/answer", "expect/no-leader"]);
-    // What cannot be done after a failed expectation is no further failure.
+    // A statement that is impossible after a failed expectation is not a second failure.
     let record = run_text(&format!("{text}kill n1\nkill n1\nput k v\n"));
     assert_eq!((record.findings.len(), record.operations), (2, 1));
 }

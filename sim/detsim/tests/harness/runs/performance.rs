@@ -1,4 +1,4 @@
-//! Tests that each performance limit in `expect` holds without faults and fails under a fault.
+//! Tests that each performance expectation holds without faults and fails under a fault.
 
 use super::*;
 

@@ -9,7 +9,7 @@ use detsim_record::{MemberIndex, Time, Verdict};
 
 use super::{FakeWorld, run_in, script};
 
-/// A world of real servers.
+/// A fake world that claims to run real servers.
 fn real() -> FakeWorld {
     let mut world = FakeWorld::new(1);
     world.capabilities = Capabilities::of(Capability::ALL);

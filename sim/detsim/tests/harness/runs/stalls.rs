@@ -13,7 +13,7 @@ fn with_stalls(text: &str, seed: u64) -> RunRecord {
     record
 }
 
-/// From when to when threads were stalled, in milliseconds after the first stall began.
+/// The periods in which threads were stalled, in milliseconds after the first stall began.
 fn stalled(record: &RunRecord) -> Vec<(u128, u128)> {
     let mut faults = record.history.facts().faults.lasting.clone();
     faults.retain(|it| it.fault.kind == FaultKind::Stall);

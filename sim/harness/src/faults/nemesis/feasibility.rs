@@ -9,11 +9,12 @@ use detsim_record::MemberIndex;
 use super::view::{View, timing};
 use super::{KINDS, draw_fault};
 
-/// How many faults are drawn before a choice counts as void.
+/// The number of trial faults that must all find no target before a setting counts as infeasible.
 const TRIALS: usize = 12;
 
-/// A built-in nemesis without the choices that find no target in a healthy cluster of `members`
-/// with these flags, beside `spares` empty hosts. `None` if nothing is left of it.
+/// Removes from a built-in nemesis the choices that would find no target. The cluster is assumed to
+/// be healthy, with `members` members that have these flags, and `spares` empty hosts. Returns
+/// `None` if the nemesis could never inject a fault.
 pub fn feasible(
     mut nemesis: Named,
     members: usize,

@@ -1,7 +1,8 @@
-//! Defines nemeses. A nemesis draws one fault at a time, as actions with time offsets.
+//! Defines nemeses. A nemesis generates one random fault at a time, as a list of actions with time
+//! offsets.
 //!
-//! Faults are bounded so that etcd's guarantees remain provable. They hit only healthy members.
-//! They destroy synced data on at most a minority, which then counts as failed.
+//! Faults are bounded so that etcd's guarantees still apply. They hit only healthy members. They
+//! destroy synced data on at most a minority of members, which then count as failed.
 
 pub mod feasibility;
 pub mod view;
@@ -21,18 +22,19 @@ pub use crate::workload::parameter;
 /// A fault's actions, each with its offset from the fault's start.
 pub type Parts = Vec<(Duration, Action)>;
 
-/// Draws one fault from a nemesis' settings and its random stream; none if it has no target. The
-/// duration is drawn from `for=`, or zero. Some member is healthy.
+/// Generates one fault from a nemesis' settings, the cluster's state and a random stream. The last
+/// argument is the fault's duration, which is zero without `for=`. The result is empty if there is
+/// no target. The caller guarantees that some member is healthy.
 pub type DrawFault = fn(&Settings, &View, &mut Stream, Duration) -> Parts;
 
 /// The offset of a fault's first action.
 pub const NOW: Duration = Duration::ZERO;
 
-/// The parameter that schedules a nemesis. Each has it.
+/// The parameter that schedules a nemesis. Every nemesis must have it.
 pub const EVERY: Parameter =
     parameter("every", ValueType::Span, "5s..15s", "delay before each fault");
 
-/// The parameter of a nemesis whose faults last.
+/// The parameter of a nemesis whose faults have a duration.
 pub const FOR: Parameter = parameter("for", ValueType::Span, "1s..8s", "duration of each fault");
 
 /// The parameter that `View::targets` reads.
@@ -47,7 +49,7 @@ const USUAL_PARAMETERS: &[Parameter] = &[TARGETS, EVERY, FOR];
 
 type Text = &'static str;
 
-/// A parameter that lists words, of which each fault draws one.
+/// A parameter whose value is a list of words. Each fault picks one of them at random.
 pub const fn choice(name: Text, words: &'static [Text], default: Text, meaning: Text) -> Parameter {
     parameter(name, ValueType::Words(words), default, meaning)
 }
@@ -90,43 +92,44 @@ pub struct Nemesis {
     draw: fn(&mut Strike<'_>) -> Parts,
 }
 
-/// What must be available before a nemesis draws a fault.
+/// What the runner selects or checks before a nemesis generates a fault.
 #[derive(Clone, Copy)]
 pub enum Aim {
-    /// Some members for `targets=`, which are put into the [`Strike`].
+    /// Selects members according to `targets=`, and puts them into the [`Strike`].
     Members,
-    /// The same, among the members that may lose synced data.
+    /// Like `Members`, but selects only members that may lose synced data.
     Expendable,
-    /// Peer links without a fault.
+    /// Checks that no peer link has a fault.
     PeerLinks,
-    /// Nothing: the nemesis chooses its targets itself.
+    /// The nemesis chooses its targets itself.
     Own,
 }
 
 impl Nemesis {
-    /// A nemesis with the usual parameters that works in every world, and draws nothing yet.
+    /// A nemesis that has the usual parameters and works in every world. It injects nothing until
+    /// [`Self::draws`] is called.
     pub const fn new(name: Text, meaning: Text) -> Nemesis {
         let entry = Entry { name, meaning, parameters: USUAL_PARAMETERS, needs: &[] };
         Nemesis { entry, aim: Aim::Own, draw: |_| Vec::new() }
     }
 
-    /// Sets its parameters.
+    /// Sets the nemesis' parameters.
     pub const fn takes(self, parameters: &'static [Parameter]) -> Nemesis {
         Nemesis { entry: Entry { parameters, ..self.entry }, ..self }
     }
 
-    /// Sets the capabilities that it needs from a world.
+    /// Sets the capabilities that the nemesis needs from a world.
     pub const fn needs(self, needs: &'static [Capability]) -> Nemesis {
         Nemesis { entry: Entry { needs, ..self.entry }, ..self }
     }
 
-    /// Sets how it draws a fault.
+    /// Sets the function that generates the nemesis' faults.
     pub const fn draws(self, aim: Aim, draw: fn(&mut Strike<'_>) -> Parts) -> Nemesis {
         Nemesis { aim, draw, ..self }
     }
 }
 
-/// The inputs from which a nemesis draws one fault.
+/// The inputs from which a nemesis generates one fault.
 pub struct Strike<'a> {
     pub settings: &'a Settings,
     pub view: &'a View,
@@ -137,8 +140,9 @@ pub struct Strike<'a> {
     pub members: Vec<MemberIndex>,
 }
 
-/// Draws a fault of a built-in nemesis, or of the user's `own`. The result is empty if there is no
-/// eligible target. `settings` must include the defaults.
+/// Generates one fault of the built-in nemesis `name`, or with the function `own` of a user's
+/// nemesis. The result is empty if there is no eligible target. `settings` must include the
+/// defaults.
 pub fn draw_fault(
     name: &str,
     own: Option<DrawFault>,

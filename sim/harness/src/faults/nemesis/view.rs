@@ -1,4 +1,5 @@
-//! The cluster state that a nemesis sees when it begins a fault, and target selection.
+//! The state of the cluster as a nemesis sees it when it begins a fault, and the selection of
+//! targets.
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::ast::{Direction, Sides, Target, Targets};
@@ -13,34 +14,34 @@ pub struct View {
     pub names: Vec<String>,
     /// How many members are in the configuration.
     pub members: usize,
-    /// Indices of those members, ascending.
+    /// The members of the configuration, in ascending order.
     pub configured: Vec<MemberIndex>,
-    /// Indices of the members that a fault may hit, ascending. They run, and are neither paused nor
-    /// stopping. Their disks work, but may be slow.
+    /// The members that a fault may hit, in ascending order. They are running, and neither paused
+    /// nor stopping. Their disks work, but may be slow.
     pub healthy: Vec<MemberIndex>,
     /// The hosts of the applications that run.
     pub apps: Vec<MemberIndex>,
-    /// What those of them do that have called a member, and whose links have no fault.
+    /// The activity of each running application that has called a member and has no faulty link.
     pub callers: Vec<Caller>,
     /// The current leader.
     pub leader: Option<MemberIndex>,
-    /// Some peer links are already cut or degraded.
+    /// Whether any link between members is already partitioned or degraded.
     pub has_peer_link_faults: bool,
-    /// Some client links are already cut or degraded.
+    /// Whether any link to clients is already partitioned or degraded.
     pub has_client_link_faults: bool,
     /// How many members vote.
     pub voters: usize,
     /// Voters that have lost synced data, or will at a power loss or rollback.
     pub lost: Vec<MemberIndex>,
-    /// The number of other voters that are still joining.
+    /// The number of voters that are still joining and are not among `lost`.
     pub joining: usize,
     /// Hosts that are not in the configuration and run nothing.
     pub spare: Vec<MemberIndex>,
-    /// The configuration is not known for certain.
+    /// Whether the real Raft configuration may differ from this view.
     pub is_config_uncertain: bool,
-    /// A membership change is in flight.
+    /// Whether a membership change is in flight.
     pub is_changing: bool,
-    /// The world can tell raft messages apart.
+    /// Whether the world can decode Raft messages, and so tell their types apart.
     pub sees_messages: bool,
     /// Each member's heartbeat interval and election timeout, in milliseconds.
     pub timing: Vec<(u64, u64)>,
@@ -64,18 +65,20 @@ impl View {
         self.sides(hosts, &self.others(hosts), Direction::Both)
     }
 
-    /// Whether a fault of peer links may begin. Two must not overlap: ending one would heal both.
+    /// Whether a fault of peer links may begin. Two such faults must not overlap, because ending
+    /// one would heal both.
     pub fn has_free_peer_links(&self) -> bool {
         !self.has_peer_link_faults && self.healthy.len() >= 2
     }
 
-    /// The other members of the configuration. That includes those which are down, or one that
-    /// comes back would bridge a partition.
+    /// The members of the configuration other than these. Members that are down are included, since
+    /// otherwise one that restarts would bridge a partition.
     pub fn others(&self, members: &[MemberIndex]) -> Vec<MemberIndex> {
         self.configured.iter().copied().filter(|member| !members.contains(member)).collect()
     }
 
-    /// The healthy members for a role, or one application, chosen at random if several qualify.
+    /// Selects healthy members for a value of `targets=`, such as `leader` or `minority`. The value
+    /// `app` selects one application. If several qualify, the choice is random.
     pub fn role(&self, role: &str, stream: &mut Stream) -> Vec<MemberIndex> {
         let mut healthy = if role == "app" { &self.apps } else { &self.healthy }.clone();
         stream.shuffle(&mut healthy);
@@ -99,14 +102,14 @@ impl View {
         healthy
     }
 
-    /// The members for a role drawn from `targets=`.
+    /// Picks one value of `targets=` at random, and selects members for it.
     pub fn targets(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
         let role = stream.pick(settings.words("targets")).clone();
         self.role(&role, stream)
     }
 
-    /// Like `targets`, but limited to those that may lose synced data: together with failed and
-    /// joining voters, they must remain a minority.
+    /// Like `targets`, but selects only members that may lose synced data. Together with the voters
+    /// that have failed or are joining, they must remain a minority.
     pub fn expendable(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
         let mut targets = self.targets(settings, stream);
         targets.retain(|member| !self.lost.contains(member));

@@ -4,12 +4,12 @@ use detsim_language::response::{Comparison, ends_with_words, integer};
 use detsim_language::value::quoted_if_needed;
 use detsim_world::FieldValue;
 
-/// How many paths a message lists.
+/// The number of field paths that an error message lists at most.
 const SHOWN: usize = 24;
 
-/// Compares the field that has the subject as its path, or else the only one whose path ends with
-/// it. `member_id` is the ID of the member that the operand names, if it names one. The error says
-/// what was found.
+/// Evaluates a comparison on a response's fields. The comparison's subject is a field's whole path,
+/// or the end of exactly one path. `member_id` is the ID of the member that the operand names, if
+/// it names one. The error describes what was found instead.
 pub fn compare(
     comparison: &Comparison,
     member_id: Option<u64>,

@@ -1,9 +1,9 @@
-//! Compares the series on a page of metrics, which is in Prometheus' text format.
+//! Evaluates expectations on a member's metrics, which are in the Prometheus text format.
 
 use detsim_language::response::Comparison;
 use detsim_record::split_series;
 
-/// A line of the page, or a selector, which has no value.
+/// One series of the metrics, or a selector. A selector's value is unused.
 struct Series<'a> {
     name: &'a str,
     labels: Vec<(&'a str, &'a str)>,
@@ -19,8 +19,9 @@ impl<'a> Series<'a> {
     }
 }
 
-/// The values of the series that have a selector's name and labels; `None` if no series has that
-/// name. It is an error if none has one of these labels, so that a misspelt label cannot pass.
+/// The values of the series that match a selector's name and labels, or `None` if no series has
+/// that name. A label that no series of that name has is an error, so that a misspelt label cannot
+/// pass.
 fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
     if !page.starts_with("# ") {
         return Err("a response that is not in the Prometheus text format".to_owned());
@@ -42,8 +43,8 @@ fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
     Ok(Some(named.iter().map(|it| it.value).collect()))
 }
 
-/// Compares the sum of the subject's series with a number or with another sum. A server creates a
-/// labelled counter when it first counts, so labels that no series has add up to 0.
+/// Compares the sum of the selected series with a number or with another sum. A server creates a
+/// labelled counter only when it first counts, so a label value that no series has gives the sum 0.
 pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
     let Comparison { subject, relation, operand } = comparison;
     let sum = |selector: &str| -> Result<f64, String> {
@@ -62,9 +63,9 @@ pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
     }
 }
 
-/// Requires that a selector selects no series.
+/// Requires that no series matches a selector.
 pub fn absent(selector: &str, page: &str) -> Result<(), String> {
-    // A histogram has no series under its own name.
+    // A histogram has no series under its own name, so its `_count` series is looked up too.
     let (name, labels) = selector.split_at(selector.find('{').unwrap_or(selector.len()));
     let count = |selector: &str| Ok::<_, String>(select(selector, page)?.map_or(0, |it| it.len()));
     match count(selector)? + count(&format!("{name}_count{labels}"))? {

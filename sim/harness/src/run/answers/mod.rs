@@ -15,8 +15,8 @@ use self::hints::hint;
 use super::runner::{Ended, Runner};
 use crate::stop::Stop;
 
-/// How much of the response the expectations of an operation need. A later line may ask anything
-/// of a watch that stays open.
+/// How much of the response must be kept to check an operation's expectations. For a watch that
+/// stays open everything is kept, because a later line may ask about any field.
 pub fn detail(operation: &Operation) -> Detail {
     let reads = |answer: &Answer| {
         matches!(answer, Answer::Field(_) | Answer::Metric(_) | Answer::NoMetric(_))
@@ -25,8 +25,8 @@ pub fn detail(operation: &Operation) -> Detail {
     if stays_open || operation.expect.iter().any(reads) { Detail::Content } else { Detail::Code }
 }
 
-/// Records an unmet expectation unless the response fits `answer`, whose alarm is resolved in
-/// `alarm`.
+/// Checks a response against one expectation, and records a deviation if the expectation fails.
+/// `alarm` is the alarm that `answer` names, with its member resolved to an ID.
 pub fn require(
     runner: &mut Runner<'_>,
     operation: &Operation,
@@ -40,7 +40,8 @@ pub fn require(
     let raw = || op.map(|op| runner.world.response(op)).unwrap_or_default();
     let is_watch =
         |op: &OpId| matches!(runner.history.operations[op.0 as usize].call, Call::Watch(_));
-    // A broken watch has fields too, but it must not pass for a quiet one.
+    // A watch that has failed has fields too. They are compared only if the scenario allows the
+    // failure, or a broken watch would pass as an idle one.
     let may_fail = operation.expect.iter().any(|answer| {
         matches!(answer, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Any)
     });
@@ -70,7 +71,8 @@ pub fn require(
     let what = format!("`{operation}`: expected {answer}, found {found}{code}{}", hint(&found));
     let shown = op.map(|op| (op, runner.world.now()));
     let stop = runner.observe_in(Observed::Unmet("answer".to_owned()), what, shown);
-    // Shrinking keeps the response, and each write that it leaves out lowers the revision.
+    // Shrinking requires the response to stay the same. The revision is left out of that
+    // comparison, because it drops with each write that shrinking removes.
     let matters =
         |word: &&str| matches!(answer, Answer::Revision(_)) || !word.starts_with("revision=");
     let conditions: Vec<&str> = found.split(' ').filter(matters).collect();
@@ -100,8 +102,8 @@ fn events_of(history: &History, watch: OpId) -> Vec<String> {
     received.collect()
 }
 
-/// Checks an outcome against `answer`, whose alarm is resolved in `alarm`. On a mismatch, returns
-/// the actual outcome as text.
+/// Checks an outcome against an expectation. `alarm` is the alarm that `answer` names, with its
+/// member resolved to an ID. On a mismatch, the error describes the actual outcome.
 pub fn compare(
     answer: &Answer,
     alarm: Option<AlarmEntry>,

@@ -13,10 +13,10 @@ use crate::run::app_calls::app_index;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-/// How long an application may take to handle SIGTERM when clients end.
+/// How long an application may take to exit after SIGTERM, when the runner stops all clients.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Makes the host of an application, whose program must exist.
+/// Creates the host of an application, and checks that its program exists.
 pub fn add_app(
     runner: &mut Runner<'_>,
     name: &str,
@@ -35,7 +35,8 @@ pub fn add_app(
     let index = app_index(runner, Some(host));
     runner.history.apps[index].line = line;
     if runner.world.simulation().is_none() {
-        // Only a simulation sees connections between applications, so the command must tell.
+        // Only a simulation sees connections between applications. Elsewhere, an application is
+        // assumed to call those that its command names.
         let command = settings.text("cmd").unwrap_or_default();
         let mut callees = runner.cluster.apps();
         let is_named =
@@ -86,7 +87,7 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
             runner.control().went_down(host);
             let what = format!("kill {}", runner.cluster[host].name);
             runner.control().nemesis_event(vec![host], what);
-            // Its calls and its claims end with it.
+            // Let the world report the end of the application's calls and held resources.
             runner.pass(Duration::from_millis(1))?;
         }
         if runner.cluster[host].process == Process::Down {
@@ -96,7 +97,7 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Remarks on the applications that have tested nothing.
+/// Adds a remark for each application that has tested nothing.
 pub fn note_idle_apps(runner: &mut Runner<'_>) {
     for host in runner.cluster.apps() {
         let app = runner.history.app_on(host).expect("it was declared");
@@ -109,7 +110,7 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
             _ if app.unread.is_some() => continue,
             _ if member.launch.is_some() && has_other_work => continue,
             _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
-            // The scenario has asked what became of it.
+            // The scenario expected this exit.
             Some(exit) if exit.expected && member.restart_delay().is_none() => continue,
             _ if member.launch.is_none() => {
                 format!("was never started: add `start {}`", member.name)

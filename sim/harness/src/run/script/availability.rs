@@ -5,8 +5,9 @@ use detsim_record::{History, Operation, Outcome};
 use detsim_spec::describe;
 use detsim_spec::outcomes::{Completion, completion};
 
-/// Describes the first linearizable read that failed for no such reason. Reads that are still
-/// open, or that precede their member's first successful one, do not count.
+/// Describes the first linearizable read that failed without an election or a restart to explain
+/// it. Reads that are still open, or that precede their member's first successful read, do not
+/// count.
 pub fn unexplained_failure(history: &History) -> Option<String> {
     let reads = || history.operations.iter().filter(|it| it.call.is_linearizable_read());
     let is_explained = |failed: &Operation| {

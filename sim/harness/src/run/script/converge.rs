@@ -1,6 +1,7 @@
-//! `converge`: after the faults, the cluster must serve again. Failing to do so is a finding only
-//! if recovery was provably possible: a quorum of the configured voters is running, connected, and
-//! has intact disks.
+//! Implements the statement `converge`, which requires the cluster to serve again after the faults.
+//!
+//! A failure to recover is a finding only if recovery was provably possible: a quorum of the
+//! configured voters is running, is connected, and has intact disks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,13 +29,14 @@ use crate::stop::Stop;
 const PAST_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest that workloads continue after the cluster has recovered.
 const OBSERVATION_MAX: Duration = Duration::from_secs(12);
-/// The pause before a member that the quorum needs tries to join.
+/// The pause before a new member whose join has failed is started again.
 const JOIN_RETRY: Duration = Duration::from_secs(1);
 /// A key that no workload uses.
 const PROBE: &str = "detsim-probe";
 /// The pause before a failed probe is sent again.
 const RETRY: Duration = Duration::from_millis(50);
-/// A second of probes: longer than a login or a change of permissions is under way.
+/// After this many denied probes in a row, the client is assumed to lack permission. They take a
+/// second, which is longer than any login or change of permissions.
 const DENIALS_MAX: u32 = 20;
 /// How many leases an audit revokes.
 const REVOKED_MAX: usize = 4;
@@ -49,7 +51,8 @@ pub fn is_denial(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) if DENIALS.contains(&text.as_str()))
 }
 
-/// Removes the hosts that were never added, and that follow a leader of their own.
+/// Removes from `members` the hosts that were never added to the cluster, and that follow a leader
+/// outside it.
 fn exclude_foreign_hosts(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>) {
     let (outside, inside): (Vec<MemberIndex>, Vec<MemberIndex>) =
         members.iter().partition(|host| runner.cluster[**host].membership.role == Role::Outside);
@@ -76,7 +79,7 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     for cluster in &mut clusters {
         let has_leader = await_agreement(runner, cluster, until)?;
         exclude_foreign_hosts(runner, cluster);
-        // A removal that timed out may have been committed after the last list of members.
+        // A removal that timed out may have been committed after the last member list was read.
         let is_unsure =
             |member: &Member| member.was_removed_while_joining() && member.is_in_configuration();
         runner.cluster.has_unresolved_change |=
@@ -132,8 +135,8 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     Ok(())
 }
 
-/// Audits members that have applied the same entries. Then it revokes some leases, and reads again:
-/// only that shows which keys a follower has attached to a lease.
+/// Audits members that have applied the same entries. Then revokes some leases and reads the keys
+/// again, because nothing else shows which keys a follower has attached to a lease.
 fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
     members.iter().for_each(|member| audit::begin(runner, *member));
     runner.pass_until(Time::NEVER, &mut |it| it.audits.iter().all(audit::Audits::is_idle))?;
@@ -155,9 +158,11 @@ fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Sto
     Ok(())
 }
 
-/// Waits for a leader on which the cluster agrees, and returns whether there is one. Meanwhile
-/// it starts a new voter whose vote is needed, as a supervisor would: its addition may have
-/// been answered after `heal`, or its only peer may have been starting when it tried to join.
+/// Waits until the members agree on a leader, and returns whether they did in time.
+///
+/// Meanwhile, this starts any new voter that the quorum needs, as a supervisor would. Such a voter
+/// can be down because its addition completed after `heal`, or because its only peer was still
+/// starting when it tried to join.
 fn await_agreement(
     runner: &mut Runner<'_>,
     cluster: &[MemberIndex],
@@ -167,7 +172,8 @@ fn await_agreement(
         runner.control().note_joined();
         let mut members = cluster.to_vec();
         members.retain(|member| !runner.cluster[*member].was_removed_while_joining());
-        // Another cluster may still be electing its leader, so this is decided anew each time.
+        // Another cluster may still be electing its leader, so foreign hosts are determined anew
+        // each time.
         exclude_foreign_hosts(runner, &mut members);
         runner.control().agreed_leader(&members).is_some()
     };
@@ -186,7 +192,7 @@ fn has_yet_to_join(member: &Member) -> bool {
     member.has_new_identity() && member.restart == Restart::ByHeal && !member.is_up()
 }
 
-/// A voter that has yet to join and is down, if those that run are no quorum.
+/// A new voter that is down and has yet to join, if the running voters are not a quorum without it.
 fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberIndex> {
     let voters = || cluster.iter().copied().filter(|it| runner.cluster[*it].is_voter());
     let running = voters().filter(|it| runner.cluster[*it].is_up()).count();
@@ -196,7 +202,7 @@ fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberI
         .filter(|_| running * 2 <= voters().count())
 }
 
-/// Says which voter the probes cannot reach because of a fault, if there is one.
+/// Describes a voter that the probes cannot reach because of a fault, if there is one.
 fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<String> {
     let blocks =
         |fault: ActiveFault| matches!(fault.kind, FaultKind::Partition | FaultKind::Certificate);
@@ -209,7 +215,8 @@ fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<Str
     Some(format!("clients cannot reach {}", runner.cluster[voter].name))
 }
 
-/// Records a failed recovery with the members that could have recovered, if there are any.
+/// Records a failed recovery. `survivors` holds the members that should have recovered. If it holds
+/// the reason why none had to, the run ends undecided instead.
 fn not_recovered(
     runner: &mut Runner<'_>,
     failure: &str,
@@ -234,16 +241,17 @@ fn not_recovered(
     }
 }
 
-/// Records a quiet period, in which the recovery guarantees apply regardless of later faults.
+/// Records a recovery period. The checkers apply their recovery rules to it, even if the scenario
+/// injects more faults later.
 fn note_quiet_period(runner: &mut Runner<'_>) {
     let Some(healed) = runner.history.healed else { return };
     let survivors = runner.history.survivors.clone();
     runner.history.quiet_periods.push(QuietPeriod { healed, until: runner.world.now(), survivors });
 }
 
-/// Runs the workloads past the recovery deadline, so that checkers can verify that later
-/// requests are answered, or with `linger` until the cluster serves steadily. Only in simulated
-/// worlds, where this costs no real time.
+/// Runs the workloads past the recovery deadline, so that the checkers can verify that later
+/// requests succeed. With `option linger`, they run only until the cluster serves steadily.
+/// Real-time worlds skip this, because it would cost real time.
 fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> Result<(), Stop> {
     let (Some(healed), Some(_)) = (runner.history.healed, runner.world.simulation()) else {
         return Ok(());
@@ -251,7 +259,8 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
     let due = healed.after(recovery_bound(runner));
     let until = due.after(PAST_DEADLINE);
     let left = until.since(runner.world.now());
-    // Real servers are costly even when idle, and without clients there is little to verify.
+    // Real servers are expensive to simulate even when idle, and without clients there is little to
+    // verify.
     let is_idle =
         runner.traffic.is_settling() && runner.world.capabilities().has(Capability::RealProcesses);
     let linger = runner.options.linger().or(is_idle.then(|| runner.election() * 2));
@@ -326,8 +335,8 @@ pub fn survivors_of(
     ))
 }
 
-/// How long a probe waits for its answer. It is then sent again, since a member that loses
-/// power never answers.
+/// How long a probe waits for its response before it is sent again. A timeout is needed because a
+/// member that loses power never responds.
 pub fn probe_timeout(runner: &Runner<'_>) -> Duration {
     runner.time_limit((PAST_DEADLINE + runner.election() * 3).max(recovery_bound(runner) / 2))
 }
@@ -343,8 +352,8 @@ fn attempt(
     runner.ask(member, call, left.min(probe_timeout(runner).max(left / 2)))
 }
 
-/// Does one write, then a linearizable read through every healthy voter. Returns what failed,
-/// if anything.
+/// Writes a key, and then does a linearizable read through every healthy voter. Each request is
+/// retried until the time `until`. Returns a description of what failed, if anything did.
 fn probe(
     runner: &mut Runner<'_>,
     cluster: &[MemberIndex],
@@ -393,7 +402,7 @@ fn probe(
                 let name = &runner.cluster[index].name;
                 return Ok(Some(format!("no linearizable read succeeds through {name}")));
             }
-            // The peer that it has asked may not have applied its addition yet.
+            // A new member fails to join if the peer that it asks has not applied its addition yet.
             if has_yet_to_join(&runner.cluster[index]) {
                 runner.pass(JOIN_RETRY)?;
                 runner.control().restart_after_fault(index)?;
@@ -430,12 +439,13 @@ pub fn is_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
     true
 }
 
-/// How a learner refuses a request that needs root.
+/// The errors with which a learner refuses a request that needs the root role.
 const NO_LOGIN: [&str; 4] =
     ["not supported for learner", "user name is empty", LOGGED_OUT, "permission denied"];
 
-/// The same, by the members' own answers. Real servers are watched from outside, where an entry
-/// goes unseen if it is committed late and changes no file, as that of a new leader does.
+/// Like [`is_caught_up`], but asks the members for their status. This is needed for real servers,
+/// which the world observes only from outside. It misses an entry that is committed late and
+/// changes no file, such as the empty entry of a new leader.
 fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, Stop> {
     if !runner.world.capabilities().has(Capability::RealProcesses) {
         return Ok(false);
@@ -451,8 +461,9 @@ fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result
     Ok(false)
 }
 
-/// Asks each member once. Returns `None` if the client's token has expired. The client then logs in
-/// again, which adds an entry, so that the earlier answers are out of date.
+/// Asks each member for its status once, and returns whether all have applied the same entries.
+/// Returns `None` if the client's token has expired. The client then logs in again, which adds a
+/// log entry and makes the earlier responses outdated.
 fn compare_statuses(
     runner: &mut Runner<'_>,
     cluster: &[MemberIndex],
@@ -460,7 +471,7 @@ fn compare_statuses(
     let mut positions = BTreeSet::new();
     for index in running_members(runner, cluster) {
         let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
-        // etcd 3.6 tells only root, and nobody can log in at a learner.
+        // etcd 3.6 gives its status only to root, and nobody can log in at a learner.
         let is_refused = NO_LOGIN.iter().any(|error| ended.outcome.failed_with(error));
         if is_refused && !runner.cluster[index].is_voter() {
             continue;
@@ -473,14 +484,15 @@ fn compare_statuses(
         else {
             return Ok(Some(false));
         };
-        // etcd's answer does not count a snapshot that it has just installed.
+        // The applied index in etcd's status does not include a snapshot that it has just
+        // installed.
         let applied = raft_applied_index.max(runner.world.status(index).applied);
         positions.insert((applied, header.revision));
     }
     Ok(Some(positions.len() <= 1))
 }
 
-/// The members of a cluster that must apply its entries.
+/// The members of a cluster that are awake and in the configuration, and so must apply its entries.
 fn running_members(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
     let runs = |&member: &MemberIndex| {
         runner.cluster.is_awake(member) && runner.cluster[member].is_in_configuration()
@@ -503,7 +515,8 @@ fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
         })
 }
 
-/// Whether the link between two members is cut in either direction.
+/// Whether the link between two members is blocked in either direction, by a partition or by a
+/// certificate fault.
 fn is_partitioned(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
     let blocking = facts
         .faults

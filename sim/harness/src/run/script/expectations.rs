@@ -1,4 +1,5 @@
-//! `expect`: waits for a condition to become or stay true, and records it if it does not.
+//! Implements the statement `expect`, which waits for a condition to become or stay true, and
+//! records a deviation if it does not.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ const LASTS: Duration = Duration::from_secs(1);
 /// The polling interval for conditions that need client operations.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// What a member holds: its keys and its revision.
+/// A member's revision and all its keys.
 type Contents = (i64, Vec<KeyValue>);
 
 /// Waits for a condition. Returns it with targets resolved.
@@ -107,13 +108,13 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
             }
         }
         Expect::Performance(expectation) => expect_performance(runner, expectation)?,
-        // The judge decides these.
+        // The checkers evaluate these after the run.
         Expect::Finding(_) | Expect::Checked(_) => {}
     }
     Ok(concrete)
 }
 
-/// Remarks on a condition that held because it could not have failed.
+/// Adds a remark if a condition held only because it could not have failed.
 pub fn note_vacuous(runner: &mut Runner<'_>, concrete: &Expect) -> Result<(), Stop> {
     if let Some(why) = why_vacuous(runner, concrete)? {
         let given = format!("expect {concrete}");
@@ -122,7 +123,7 @@ pub fn note_vacuous(runner: &mut Runner<'_>, concrete: &Expect) -> Result<(), St
     Ok(())
 }
 
-/// Why a condition, with its targets resolved, could not have failed, if so.
+/// The reason why a condition could not have failed, if there is one. Its targets must be resolved.
 fn why_vacuous(runner: &mut Runner<'_>, expect: &Expect) -> Result<Option<&'static str>, Stop> {
     let mut has_none = |targets: &[Target], predicate: fn(&Member) -> bool| -> Result<bool, Stop> {
         Ok(!runner
@@ -162,7 +163,7 @@ fn name_targets(
     Ok(members)
 }
 
-/// The condition that something holds for each of the hosts.
+/// Turns a condition on one host into the condition that it holds on all `hosts`.
 fn for_all(
     hosts: &[MemberIndex],
     holds: impl Fn(&mut Runner<'_>, MemberIndex) -> bool,
@@ -170,7 +171,8 @@ fn for_all(
     move |runner| hosts.iter().all(|host| holds(runner, *host))
 }
 
-/// Adds to the record of an unmet expectation the applications for which it does not hold.
+/// After an expectation has failed, adds to its deviation the applications for which it does not
+/// hold.
 fn note_apps(
     runner: &mut Runner<'_>,
     stop: &Stop,

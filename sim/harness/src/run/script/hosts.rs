@@ -16,7 +16,8 @@ use crate::run::runner::Runner;
 use crate::run::supervisor;
 use crate::stop::Stop;
 
-/// Carries a statement out, and writes its targets, choices and file back for the plan.
+/// Executes a statement that configures hosts or clients. For the plan, it writes the resolved
+/// targets, the random choices and the content of any file back into the statement.
 pub fn configure(
     runner: &mut Runner<'_>,
     targets: &mut Targets,
@@ -36,7 +37,7 @@ pub fn configure(
             runner.control().install(end, item)?;
         }
     }
-    // Before the first start, it is only part of the setup.
+    // A change before the first start is only setup, and needs no event in the history.
     if runner.cluster.members.iter().any(|it| it.launch.is_some()) {
         let description = match what {
             Configuration::File(path, _) | Configuration::DiskFile(path, _) => {
@@ -52,7 +53,8 @@ pub fn configure(
     Ok(())
 }
 
-/// Replaces the name of a file of this machine by its text, so that the plan does not need it.
+/// Replaces the path of a local file with the file's text, so that the plan can be replayed without
+/// the file.
 fn inline(content: &mut Content) -> Result<(), Stop> {
     if let Content::From(file) = content {
         let text = std::fs::read_to_string(&file);
@@ -61,7 +63,8 @@ fn inline(content: &mut Content) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Notes a change of one host or of the clients. Returns what the world must install for it.
+/// Applies a configuration change to the runner's state of one host, or of the clients. Returns
+/// what the world must install for it.
 fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<Installed>, Stop> {
     let text = |settings: &Settings, name| settings.text(name).unwrap_or_default().to_owned();
     Ok(match (what, end) {
@@ -143,7 +146,7 @@ fn host(
     Ok(addresses.map(Installed::Addresses).into_iter().chain(name).collect())
 }
 
-/// `authority NAME [expires=TIME]`.
+/// Implements the statement `authority NAME [expires=TIME]`.
 pub fn declare_authority(runner: &mut Runner<'_>, name: &str, expires: Option<Duration>) {
     let authority = Certificate {
         common_name: name.to_owned(),
@@ -180,7 +183,7 @@ fn issue(runner: &Runner<'_>, end: End, it: &Settings) -> Certificate {
     }
 }
 
-/// The private key that the seed gives to a name.
+/// A private key that is derived from the seed and a name.
 fn key(runner: &Runner<'_>, name: &str) -> [u8; 32] {
     let mut stream = runner.streams.stream(&format!("keys/{name}"));
     std::array::from_fn(|_| stream.below(256) as u8)

@@ -47,7 +47,7 @@ use crate::stop::Stop;
 /// The state that statements leave for later statements.
 pub struct Interpreter {
     registry: Registry,
-    /// Some workload calls `RangeStream`.
+    /// Whether any workload of the scenario calls `RangeStream`.
     streams_ranges: bool,
     /// The `at` lines for the next `run`, and then its nemeses.
     pub scheduled: Vec<Statement>,
@@ -64,7 +64,8 @@ impl Interpreter {
         Interpreter { registry, streams_ranges, scheduled, workloads, plan }
     }
 
-    /// Executes a statement. If it fails, the plan gets it later, with the rest of the script.
+    /// Executes a statement, and adds it to the plan. A statement that fails is not added here; the
+    /// caller adds it with the rest of the script.
     #[allow(clippy::too_many_lines, reason = "one arm for each kind of statement")]
     pub fn execute(&mut self, runner: &mut Runner<'_>, step: &Step<'_>) -> Result<(), Stop> {
         self.plan.reach(step);
@@ -173,7 +174,7 @@ impl Interpreter {
     }
 }
 
-/// `let NAME = TARGET`.
+/// Implements the statement `let NAME = TARGET`.
 fn bind(runner: &mut Runner<'_>, name: &str, target: &mut Target) -> Result<(), Stop> {
     let member = runner.one(target)?;
     runner.cluster.members.iter_mut().for_each(|it| it.aliases.retain(|alias| alias != name));
@@ -193,7 +194,8 @@ fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -
     Ok(())
 }
 
-/// Makes members behave as the first etcd that has `RangeStream`, unless they are to be older.
+/// Makes members behave as etcd 3.7, the first version with `RangeStream`. Fails if the scenario
+/// asks for an older version.
 fn require_range_stream(flags: &mut Vec<Flag>) -> Result<(), Stop> {
     match flags.iter().find(|flag| flag.name == "compat-version").map(|flag| &*flag.choices[0]) {
         None => flags.push(Flag::new("compat-version", "3.7")),

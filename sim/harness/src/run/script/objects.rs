@@ -1,4 +1,5 @@
-//! `expect objects`: waits until a Kubernetes controller has brought about the given objects.
+//! Implements `expect objects`, which waits until a Kubernetes controller has created exactly the
+//! given objects.
 
 use std::time::Duration;
 
@@ -12,10 +13,11 @@ use crate::stop::Stop;
 
 /// How long a controller may take. After a minute of failures, its backoff is about a minute.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// The objects must be right at two reads in a row, which are this far apart.
+/// The interval between reads. The objects must be as expected in two consecutive reads.
 const POLL: Duration = Duration::from_secs(4);
 
-/// How a stored object departs from the expected ones. The likeliest cause of the others is first.
+/// How a stored object differs from the expected ones. The variants are sorted so that a flaw that
+/// probably causes others comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Flaw {
     Finalizer,
@@ -31,12 +33,13 @@ struct Difference {
     flaw: Flaw,
     /// The object's kind and name.
     object: String,
-    /// What is wrong with it, as a clause.
+    /// What is wrong with the object, such as "is missing".
     what: String,
 }
 
-/// Stands in for the garbage collector, which is not part of the API server. Returns the objects
-/// that are left. Garbage with a finalizer stays in etcd, because it would not go at once.
+/// Does the work of the Kubernetes garbage collector, which is not part of the API server. Returns
+/// the objects that are not garbage. Garbage with a finalizer is left in etcd, because Kubernetes
+/// would not delete it at once either.
 pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
     if !read(runner, REGISTRY)? {
         return Err(Stop::CutShort(
@@ -89,7 +92,7 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
     let is_running =
         |user: &str| runner.cluster.index_of(user).ok().filter(|it| runner.cluster[*it].is_up());
     let last = writes.find_map(|(at, request)| Some((at, is_running(&request.user)?)));
-    // The report opens at this time. Nothing of interest has happened since.
+    // The HTML report opens at this time, which is just after the last fault or write.
     let at = history.facts().disturbances().chain(last.map(|(at, _)| at)).max();
     let deviation = Deviation {
         apps: Vec::from_iter(last.map(|(_, host)| host)),
@@ -118,7 +121,7 @@ fn differences(stored: &[Object], expected: &[String]) -> Vec<Difference> {
     };
     let mut entries =
         Vec::from_iter(expected.iter().map(|it| it.split_once(" #").unwrap_or((it, ""))));
-    // A pattern must not take an object from a narrower one.
+    // Narrower patterns are matched first, so that a wider one does not take their objects.
     entries.sort_by_key(|(name, _)| (name.matches('*').count(), std::cmp::Reverse(name.len())));
     let mut others = Vec::from_iter(stored);
     for &(name, digest) in &entries {

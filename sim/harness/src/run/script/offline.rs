@@ -90,7 +90,8 @@ pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
     import(runner, PRELOADED, origin)?;
     let founders =
         runner.cluster.named(&Vec::from_iter(MemberIndex::below(runner.cluster.founders)));
-    // A member's own database file has no hash.
+    // The file may be a copy of a member's database, which lacks the hash that a snapshot ends
+    // with.
     let settings =
         [("from", Value::Text(PRELOADED.to_owned())), ("skip-hash-check", Value::Switch)];
     let settings = Settings(settings.map(|(name, value)| (name.to_owned(), value)).to_vec());

@@ -1,8 +1,8 @@
 //! Tells the runner whether to keep waiting before it ends a run, for example because a watch still
 //! lags. The runner waits until nothing is pending, or until a deadline passes.
 //!
-//! These functions know no excuses, and report nothing. If one is wrong, the run only lasts longer,
-//! or ends before the judge can check a deadline.
+//! These functions apply no exemptions and report no findings. If one of them is wrong, the run
+//! only lasts longer, or ends before the checkers can verify a deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,8 @@ use detsim_spec::watches::{position, responses, stream_of};
 /// A run waits for the leases whose TTL ends within this time.
 const EXPIRY_AWAITED: Duration = Duration::from_secs(5);
 
-/// Whether a survivor has failed to serve a request about keys or leases from `since` on.
+/// Whether one of the `survivors` has failed to serve a request about keys or leases that was sent
+/// at `since` or later.
 pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
     let recent = history.operations.iter().rev().take_while(|it| it.invoked >= since);
     let mut own =
@@ -30,10 +31,10 @@ pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: T
     })
 }
 
-/// Whether an open watch on a survivor lacks an acknowledged change, or an answer to the progress
-/// requests that it has sent `since`.
+/// Whether an open watch on one of the `survivors` lacks an acknowledged change, or has got no
+/// response to its progress requests since `since`.
 pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
-    // By key and whether it was a deletion, the revision of the last such change.
+    // The revision of the last acknowledged put and of the last deletion (`true`) of each key.
     let mut newest: BTreeMap<(&Blob, bool), i64> = BTreeMap::new();
     let mut acknowledged = 1;
     for operation in &history.operations {
@@ -94,8 +95,7 @@ fn changes<'a>(operation: &'a Operation, reply: &'a Reply) -> Vec<(&'a Blob, boo
     all
 }
 
-/// The IDs of the leases that are about to expire, and a time after which any of them that still
-/// exists is late.
+/// The IDs of the leases that are about to expire, and the time by which all of them must be gone.
 pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
     let mut renewed = BTreeMap::new();
     for operation in &history.operations {
@@ -111,7 +111,7 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
             _ => {}
         }
     }
-    // A new leader may have renewed them all when the faults ended.
+    // A new leader may have renewed all leases when the faults ended.
     let healed = history.healed.unwrap_or_default();
     renewed.retain(|_, (at, ttl)| healed.max(*at).after(*ttl) <= now.after(EXPIRY_AWAITED));
     let longest = renewed.values().map(|(_, ttl)| *ttl).max().unwrap_or_default();
@@ -120,15 +120,16 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
     (renewed.into_keys().collect(), settled.after(bounds.lease_life(longest)))
 }
 
-/// Whether a quorum's disks were lost after the last linearizable answer, so that no answer can
-/// have shown the loss.
+/// Whether a quorum has lost its data after the last successful linearizable request. No response
+/// can have revealed the loss then.
 pub fn has_unread_loss(history: &History) -> bool {
     let mut requests = history.operations.iter().filter(|it| it.call.is_linearizable());
     let answered = requests.rfind(|it| it.reply().is_some());
     answered.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
 }
 
-/// Whether a quorum's disks were lost after a lease was granted. No revision shows that loss.
+/// Whether a quorum has lost its data after a lease was granted. A grant does not change the
+/// revision, so a read cannot reveal that loss.
 pub fn may_have_lost_leases(history: &History) -> bool {
     let mut grants =
         history.operations.iter().filter(|it| matches!(it.call, Call::LeaseGrant { .. }));

@@ -1,4 +1,4 @@
-//! Holds a run to a budget: a limit on latency, outages, errors or throughput.
+//! Checks performance expectations, which are limits on latency, outages, errors or throughput.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,21 +13,21 @@ use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-/// What every run with a budget says, unless its servers are etcd.
+/// The caveat that a run with a performance expectation gets if its servers are not etcd.
 const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd syncs less often than etcd, and so \
      is faster on slow disks. To measure etcd, use `--world sandbox --server etcd=3.7`";
 
-/// A measure beside its limit.
+/// The result of measuring one performance expectation.
 struct Measured {
-    /// The rule that it breaks, if it is not within the limit.
+    /// The name of the violated rule, if the measured value is not within the limit.
     broken: Option<&'static str>,
-    /// The measure, as a clause.
+    /// The measured value in words, such as "the latency was 3 ms".
     text: String,
     /// See `PerformanceResult::badness`.
     badness: i64,
-    /// The request that shows it, and when it exceeded the limit.
+    /// A request that shows the violation, and the time at which it exceeded the limit.
     evidence: Option<(OpId, Time)>,
-    /// Whether an outage still goes on, and so may yet exceed the limit.
+    /// Whether an outage is still going on, and so may yet exceed the limit.
     is_open: bool,
 }
 
@@ -48,7 +48,8 @@ impl Measured {
         }
     }
 
-    /// Adds the rates. A latency says little about a load that was not served, so that fails too.
+    /// Adds the offered and the served rate to the text. If the cluster did not keep up with the
+    /// load, the expectation fails, because the latency then says little.
     fn under(mut self, load: &Requests) -> Measured {
         if let Some((offered, achieved)) = load.offered().zip(load.achieved()) {
             let only = if load.falls_short() { "only " } else { "" };
@@ -86,7 +87,8 @@ fn latency(
     Some(Measured { evidence, ..Measured::new("latency", latency < limit, latency, text) })
 }
 
-/// Measures what a limit is about; `None` if there was no such request.
+/// Measures the quantity that a limit applies to. Returns `None` if no such request has ended.
+/// `unsent` lists the overdue requests that clients have not sent yet.
 fn measure(
     limit: Limit,
     history: &History,
@@ -97,7 +99,7 @@ fn measure(
     let samples = samples(history, unsent, now);
     let requests =
         |class| Some(requests(history, &samples, class, period)).filter(|it| it.ended > 0);
-    // Only the writers are offered a rate, not the watchers.
+    // Watchers have no rate of their own, so the load for them is that of the writers.
     let load = |class, own| {
         if class == RequestClass::Watch { requests(RequestClass::Write) } else { Some(own) }
     };
@@ -137,7 +139,8 @@ fn measure(
             let share = requests.errors()?;
             let Requests { failed, ended, .. } = requests.clone();
             let text = format!("{failed} of {ended} did not succeed, or {}", Value::Percent(share));
-            // Requests that are stuck have not failed yet.
+            // Requests that are stuck have not failed yet, but too many of them must not pass as a
+            // low error rate.
             match (Requests { served: ended, ..requests.clone() }).falls_short() {
                 true => Measured::new(
                     "shortfall",
@@ -159,7 +162,7 @@ fn measure(
     })
 }
 
-/// Lets time pass that no measurement counts.
+/// Implements the statement `warm-up`, which lets time pass that no measurement counts.
 pub fn warm_up(runner: &mut Runner<'_>, time: Duration) -> Result<(), Stop> {
     runner.pass(time)?;
     runner.history.load.begins = Some(runner.world.now());
@@ -167,7 +170,8 @@ pub fn warm_up(runner: &mut Runner<'_>, time: Duration) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Holds the run so far to a budget. No time passes, and real time gets no allowance.
+/// Checks a performance expectation against the run so far. No time passes, and the limit is not
+/// relaxed in real-time worlds.
 pub fn expect_performance(
     runner: &mut Runner<'_>,
     expectation: &PerformanceExpectation,
@@ -176,7 +180,8 @@ pub fn expect_performance(
     let mut period = period(&runner.history, now);
     period.start =
         expectation.last.map_or(period.start, |last| period.end.before(last).max(period.start));
-    // The requests that clients owe now may still be sent, and are recorded only when they stop.
+    // Overdue requests count too. The history lists them only when the clients stop, because they
+    // may still be sent.
     let unsent = Vec::from_iter(runner.traffic.unsent(now));
     let measured = measure(expectation.limit, &runner.history, &unsent, &period, now);
     let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {

@@ -22,11 +22,13 @@ use crate::run::script::pending;
 use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
 
-/// How long watches stay open after the last operation at least, to show events that are not due.
+/// The minimum time that watches stay open after the last operation, so that spurious events can
+/// show.
 const DELIVERY: Duration = Duration::from_secs(2);
 /// How long a process takes to check its flags and files.
 const STARTUP: Duration = Duration::from_secs(1);
-/// How often the runner looks at watches and leases. etcd looks for expired leases this often.
+/// The interval at which the runner checks watches and leases. etcd looks for expired leases at the
+/// same interval.
 const POLL: Duration = Duration::from_millis(500);
 /// The refusal of every read while a `CORRUPT` alarm is raised.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
@@ -58,8 +60,8 @@ pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     Err(Stop::Harness("some watches were still open after being closed".to_owned()))
 }
 
-/// Waits until processes that were just started serve or exit, and for exits that are under
-/// way, so that none is missed at the end of a run.
+/// Waits until processes that were just started serve or exit, and until exits in progress are
+/// complete. Otherwise the end of a run could hide a failed start.
 pub fn await_starts(runner: &mut Runner<'_>) -> Result<(), Stop> {
     let within = runner.time_limit(STARTUP);
     runner.pass_until(runner.world.now().after(within), &mut |runner| {
@@ -74,14 +76,15 @@ pub fn await_starts(runner: &mut Runner<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Ends a script that has run to its end, waiting for what its checkers need.
+/// Finishes a run whose statements have all been executed. It waits for recovery and for lease
+/// expiry, as far as the run's checkers need that.
 pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     let is_last = |period: &QuietPeriod| Some(period.healed) == runner.history.healed;
     if runner.history.quiet_periods.last().is_some_and(is_last) {
         read_after_loss(runner, policy)?;
         return await_expiries(runner, policy);
     }
-    // Those of an earlier `converge` say nothing about the faults since.
+    // The survivors of an earlier `converge` say nothing about the faults since then.
     runner.history.survivors.clear();
     let quorums = match required_quorums(runner) {
         Ok(quorums) => quorums,
@@ -108,7 +111,8 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The survivors of each cluster that must make progress now, or why none must.
+/// The surviving voters of each cluster that must make progress now. The error says why no cluster
+/// has to.
 fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String> {
     if runner.world.simulation().is_none() {
         return Err("outside a simulation, recovery is checked only by `converge`".to_owned());
@@ -135,7 +139,7 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
     quorums.into_iter().collect()
 }
 
-/// Says why a usual link is too slow for the bounds of recovery, if it is.
+/// Fails with the reason if a link is too slow for the recovery deadline even without faults.
 fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static str> {
     hardware::of_link(link).fits(runner.election())?;
     if link.bandwidth > 0
@@ -147,7 +151,7 @@ fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static st
     Ok(())
 }
 
-/// Says why a usual disk is too slow for the bounds of recovery, if it is.
+/// Fails with the reason if a disk is too slow for the recovery deadline even without faults.
 fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str> {
     hardware::of_disk(disk).fits(runner.election())?;
     if disk
@@ -161,7 +165,8 @@ fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str>
     Ok(())
 }
 
-/// Whether a member's flags may keep it out of its cluster, as a script can intend.
+/// Whether a member's flags may prevent it from joining its cluster. A scenario can do that on
+/// purpose.
 fn may_be_misconfigured(runner: &Runner<'_>, member: MemberIndex) -> bool {
     let own = || runner.history.processes.iter().filter(|it| it.member == member);
     let Some((first, last)) = own().next().zip(own().next_back()) else { return true };
@@ -171,14 +176,16 @@ fn may_be_misconfigured(runner: &Runner<'_>, member: MemberIndex) -> bool {
     places.any(|it| !first.flags.contains(it)) || runner.cluster[member].is_joining() && !joins()
 }
 
-/// Reads once, and lists the leases, if only that can show what a quorum's disks have lost.
+/// Sends a final read, and lists the leases, if nothing else could reveal that a quorum has lost
+/// data.
 fn read_after_loss(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     let lists =
         policy.checks(Checker::Leases.name()) && pending::may_have_lost_leases(&runner.history);
     let reads =
         policy.checks(Checker::Linearizability.name()) && pending::has_unread_loss(&runner.history);
     if reads || lists {
-        // A list is served from local state, which the read brings up to date.
+        // A lease list is served from local state, so the linearizable read comes first to bring
+        // that up to date.
         let member = runner.control().any_ready(None);
         for call in [probe_read()].into_iter().chain(lists.then_some(Call::LeaseLeases)) {
             runner.ask(member, call, probe_timeout(runner))?;
@@ -187,8 +194,9 @@ fn read_after_loss(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop>
     Ok(())
 }
 
-/// From when a script without `converge` has left the cluster alone. A run that had no fault to
-/// recover from may have overloaded it on purpose, so there that is when its clients stopped.
+/// The time since which a scenario without `converge` has not disturbed the cluster. A run without
+/// faults may have overloaded the cluster on purpose, so for such a run it is the time at which the
+/// clients stopped.
 fn undisturbed_since(runner: &Runner<'_>) -> Time {
     let history = &runner.history;
     let is_server = |host: &MemberIndex| history.app_on(*host).is_none();
@@ -212,9 +220,11 @@ fn note_wait(runner: &mut Runner<'_>, what: Awaited, members: Vec<MemberIndex>, 
     runner.history.waits.push(Wait { what, members, from, until: runner.world.now() });
 }
 
-/// Waits for a stretch of time in which each survivor answers a read, no request to one fails,
-/// and none changes its term or leader. The last stretch that is tried begins after `due`.
-/// Returns false if the cluster refuses the script's client, so that its probes show nothing.
+/// Waits for a period of length `stretch` in which the cluster serves steadily. Each survivor must
+/// serve a read, fail no request, and keep its term and leader. The last period that is tried
+/// begins after `due`.
+///
+/// Returns false if the cluster refuses the runner's client, so that the probes prove nothing.
 pub fn await_service(
     runner: &mut Runner<'_>,
     survivors: &[MemberIndex],
@@ -230,7 +240,7 @@ pub fn await_service(
         for &member in &survivors {
             match runner.ask(member, probe_read(), probe_timeout(runner))?.outcome {
                 Outcome::Ok(_) => {}
-                // The rules decide whether the member had to know the token.
+                // The checkers decide whether the member should have accepted the token.
                 Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
                 ref outcome @ Outcome::Fail(ref text) if text == CORRUPT || is_denial(outcome) => {
                     runner.execution.limits.push(format!(
@@ -271,7 +281,8 @@ fn leadership(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Vec<(u64, Opt
     statuses.map(|it| (it.term, it.leader)).collect()
 }
 
-/// Waits until the survivors' watches have every acknowledged change. No request is under way.
+/// Waits until the watches on the survivors have received every acknowledged change. No other
+/// request may be in flight.
 pub fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
     let from = runner.world.now();
     runner.pass(DELIVERY)?;

@@ -24,7 +24,7 @@ pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
 /// The tool's errors for a non-empty directory.
 const NOT_EMPTY: [&str; 2] = ["not empty or could not be read", "exists"];
 
-/// The member flags that are also passed to a restore.
+/// The flags of a member's start that are also passed to a restore.
 const SHARED_FLAGS: [&str; 6] = [
     "name",
     "data-dir",
@@ -201,7 +201,8 @@ pub fn tool_ends(runner: &mut Runner<'_>) -> Result<ToolExit, Stop> {
     }
 }
 
-/// Reads what a snapshot holds, which the judge needs if a raft log is missing.
+/// Reads the content of a snapshot into the record. The checkers need it if they have no Raft log
+/// of the earlier cluster.
 fn note_content(runner: &mut Runner<'_>, backup: &str, saved: OpId) -> Result<(), Stop> {
     if !runner.cluster.generations.contents.contains_key(&saved)
         && let Some(content) = runner.backups()?.backup_content(backup)

@@ -1,4 +1,5 @@
-//! `expect a1 watching` and its like: waits until applications have recovered from the last fault.
+//! Implements expectations such as `expect a1 watching`, which wait until applications have
+//! recovered from the last fault.
 
 use std::time::Duration;
 
@@ -10,12 +11,13 @@ use crate::run::activity::{LastAttempt, shown};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-/// How long an application may take once the cluster has recovered: gRPC's longest backoff.
+/// How long an application may take to recover after the cluster has. This is gRPC's longest
+/// reconnection backoff.
 const PATIENCE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_secs(2);
 
-/// Records the applications that do not show an activity in time, if there are more than `except`.
-/// The script goes on either way.
+/// Records a deviation if more than `except` of the applications fail to show an activity in time.
+/// The scenario continues in either case.
 pub fn expect_resumption(
     runner: &mut Runner<'_>,
     hosts: &[MemberIndex],
@@ -23,7 +25,8 @@ pub fn expect_resumption(
     prefix: Option<&str>,
     except: u64,
 ) -> Result<(), Stop> {
-    // What an application does while the cluster recovers may be its last attempt.
+    // Activity during the cluster's recovery does not count, because the application may give up
+    // after it.
     let since = healed(runner, hosts)?.after(runner.options.recovery());
     let history = &runner.history;
     // The lease of a process that was killed may be in the way until it expires.
@@ -67,7 +70,8 @@ pub fn expect_resumption(
     Ok(())
 }
 
-/// Describes that applications lack an activity, by the one that has tried last.
+/// Builds the deviation for applications that have not resumed an activity. It describes the
+/// application that tried last.
 fn lapse(
     runner: &Runner<'_>,
     mut apps: Vec<MemberIndex>,
@@ -94,7 +98,8 @@ fn lapse(
     }
 }
 
-/// When the last fault ended. Fails if the scenario itself keeps the applications from working.
+/// The time at which the last fault ended. Fails if the scenario itself prevents the applications
+/// from working.
 fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
     let cluster = &runner.cluster;
     let history = &runner.history;
@@ -128,7 +133,8 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
             "a fault is still active, or a member is down: add `heal` before this line".to_owned(),
         )
     })?;
-    // An application that exits and is restarted again and again has not recovered.
+    // Only the first start and the restarts that faults have imposed count. An application that
+    // keeps exiting and restarting has not recovered.
     let stops = history.imposed_restarts();
     let starts = hosts.iter().filter_map(|host| facts.processes.starts(*host).next());
     Ok(facts
@@ -140,7 +146,8 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         .fold(calm, Time::max))
 }
 
-/// Puts the keys with a prefix, and their leases, into the history. Returns whether it could.
+/// Reads the keys with a prefix, so that the history shows them with their leases. Returns whether
+/// the read succeeded.
 pub(super) fn read(runner: &mut Runner<'_>, prefix: &str) -> Result<bool, Stop> {
     let range = Range::with_prefix(&Blob::text(prefix));
     let via = runner.control().any_ready(None);

@@ -1,5 +1,5 @@
-//! Starts workloads. They avoid the requests that trigger a server's known defects, so that those
-//! defects mask no other bug.
+//! Starts workloads. They avoid the requests that trigger a server's known bugs, so that those bugs
+//! mask no others.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +18,14 @@ use crate::workload::Scraper;
 
 const AVOID: &str = "avoid";
 
-/// The workloads that have begun.
+/// What the runner remembers of the workloads that have begun.
 #[derive(Debug, Default)]
 pub struct Workloads {
     /// The key prefixes of the workloads that write each element once.
     prefixes: BTreeSet<String>,
     /// How many workloads of each kind have begun.
     rounds: LiteMap<String, u64>,
-    /// The values of their `avoid=`.
+    /// All values of `avoid=` that these workloads have.
     avoided: BTreeSet<String>,
 }
 
@@ -48,13 +48,13 @@ impl Workloads {
         let round = (crate::workload::ROUND.to_owned(), Value::Count(*earlier));
         *earlier += 1;
         let workload = build(&Settings([&settings.0[..], &[round], resolved.as_slice()].concat()));
-        // What was expected before the first workload only prepared the test.
+        // Expectations before the first workload only prepare the test, and do not count as checks.
         runner.execution.has_expectations &= runner.execution.has_workloads;
         let is_first = !runner.execution.has_workloads || runner.traffic.is_settling();
         runner.execution.has_workloads = true;
         let scrapes =
             runner.options.is_benchmark() && runner.world.capabilities().has(Capability::Http);
-        // `detsim bench` explains a closed loop that was asked for beside its figures.
+        // `detsim bench` explains the limits of a closed loop itself, so no remark is needed.
         let is_explained = named.kind == KV && runner.options.is_benchmark();
         if !settings.has("rate") && named.kind != "monitor" && !is_explained {
             runner.omissions.unpaced.push(named.kind.clone());
@@ -75,8 +75,8 @@ impl Workloads {
         Ok(())
     }
 
-    /// The settings with another `prefix=`, if the workload's checkers need every element to be
-    /// written once and an earlier workload had these keys, as in a `repeat`.
+    /// Changes `prefix=` if an earlier workload had the same keys, as happens in a `repeat`. This
+    /// applies only to workloads whose checks need each element to be written once.
     fn with_fresh_keys(&mut self, kind: &str, mut settings: Settings) -> Settings {
         let prefix = settings.0.iter_mut().find(|(name, _)| name == "prefix");
         if let Some((_, Value::Text(prefix))) = prefix
@@ -90,7 +90,8 @@ impl Workloads {
         settings
     }
 
-    /// A workload's settings with an `avoid=` for the servers' known defects, unless it has one.
+    /// A workload's settings, with an `avoid=` for the servers' known bugs unless the scenario
+    /// gives one.
     fn avoiding(&mut self, runner: &Runner<'_>, named: &Named, entry: &Entry) -> Settings {
         let mut settings = named.settings.clone();
         let parameter = entry.parameters.iter().find(|parameter| parameter.name == AVOID);
@@ -108,7 +109,7 @@ impl Workloads {
         settings
     }
 
-    /// What the run has left out or changed because of known defects, in sentences.
+    /// Sentences for the user about what the run has left out or changed because of known bugs.
     pub fn workarounds(&self, runner: &mut Runner<'_>) -> Vec<String> {
         let defects = runner.world.known_defects();
         for name in runner.options.reproduced().filter(|name| *name != Options::ALL) {
@@ -143,7 +144,8 @@ impl Workloads {
     }
 }
 
-/// Drops the default rate of a closed loop. Returns the setting for the member that `via=` selects.
+/// Validates the settings of `workload kv`, and drops the default rate if it is a closed loop.
+/// Returns a setting with the index of the member that `via=` selects, if it selects one.
 fn resolve_kv(
     runner: &mut Runner<'_>,
     given: &Named,

@@ -10,8 +10,9 @@ use super::policy::Kind;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-/// Given the path of a unit or a manifest, and the texts of a host's files by their paths, it
-/// returns the flags and variables that etcd gets, or why that cannot be told.
+/// Reads a systemd unit or a pod manifest. The arguments are its path, and the texts of the host's
+/// files by path. The result is the flags and variables that etcd gets, or the reason why they
+/// cannot be determined.
 pub type ReadLauncher = fn(&str, &BTreeMap<String, String>) -> Result<Flags, String>;
 
 /// What a supervisor knows of a member's files.
@@ -78,7 +79,8 @@ pub fn reload(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop
     Ok(std::mem::replace(&mut loaded.texts, texts) != loaded.texts)
 }
 
-/// The kubelet reads each file of the directory that is not hidden, and so also a backup copy.
+/// Reads the manifest of etcd. The kubelet loads every file in the manifest directory that is not
+/// hidden, including backup copies, so two different manifests are an error.
 fn manifest(
     runner: &mut Runner<'_>,
     member: MemberIndex,

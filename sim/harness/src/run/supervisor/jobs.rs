@@ -13,8 +13,8 @@ use crate::run::actions::act;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-/// How often a job looks at its member. It keeps its own time, because the runner wakes at other
-/// moments when it replays a plan.
+/// The interval at which a job checks its member. A job needs its own timer, because the runner
+/// wakes at different moments when it replays a plan.
 const POLL: Duration = Duration::from_millis(10);
 
 const FAILED: &str =
@@ -36,7 +36,7 @@ pub struct Jobs(Vec<Job>);
 #[derive(Debug)]
 struct Job {
     member: MemberIndex,
-    /// The command that waits for it, unless that had `--no-block`.
+    /// The `systemctl` command that waits for this job. `None` with `--no-block`.
     command: Option<CallId>,
     /// The process that must end, by its number in `Member::starts`.
     stops: Option<u32>,
@@ -99,7 +99,7 @@ pub fn begin(
     };
     act(runner, &action, Source::Supervisor)?;
     let now = runner.world.now();
-    // systemd merges it with the same job, if that is under way.
+    // systemd merges a job with an identical one that is in progress, so both share a deadline.
     let same = runner
         .supervisors
         .jobs
@@ -131,7 +131,7 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The result of a job, if it is over.
+/// Advances a job. Returns its result once it is over.
 fn advance(
     runner: &mut Runner<'_>,
     job: &mut Job,

@@ -1,9 +1,10 @@
-//! Plays systemd, the kubelet or Docker on a member's host: it restarts the member by a policy,
-//! probes it, starts it from the host's files, and obeys the `systemctl` of sidecars.
+//! Simulates systemd, the kubelet or Docker on a member's host. The supervisor restarts the member
+//! by a policy, probes it, starts it from the host's files, and executes the `systemctl` commands
+//! of sidecars.
 //!
-//! Without `supervise`, a member is the unit `etcd.service`, with `Type=notify` and systemd's
-//! defaults. What a supervisor does is not written to the plan, because it does it again in a
-//! replay.
+//! Without a `supervise` statement, a member is the unit `etcd.service` with `Type=notify` and
+//! systemd's defaults. A supervisor's actions are not written to the plan, because it repeats them
+//! in a replay.
 
 mod files;
 mod jobs;
@@ -28,7 +29,8 @@ use super::runner::Runner;
 use crate::cluster::member::{Process, Restart};
 use crate::stop::Stop;
 
-/// The units without which the kubelet starts and stops nothing. Containers outlive them.
+/// The units that the kubelet needs to start or stop containers. Running containers outlive these
+/// units.
 const KUBELET_UNITS: [&str; 3] = ["kubelet", "containerd", "crio"];
 
 /// The supervisors of all hosts.
@@ -47,11 +49,11 @@ struct Service {
     policy: Policy,
     probes: Vec<Probe>,
     loaded: Loaded,
-    /// When it is next looked at.
+    /// When the supervisor checks the member next.
     next_at: Time,
-    /// When it has been restarted.
+    /// The times of the member's earlier restarts.
     restarts: Vec<Time>,
-    /// When it is to be restarted, if it is down.
+    /// When the member will be restarted, if it is down.
     restart_at: Option<Time>,
 }
 
@@ -74,7 +76,7 @@ impl Supervisors {
     }
 }
 
-/// The statement `supervise`.
+/// Implements the statement `supervise`.
 pub fn supervise(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -86,7 +88,7 @@ pub fn supervise(
     settings.text("files").map_or(Ok(()), |paths| files::adopt(runner, member, paths))
 }
 
-/// The statement `http-probe`.
+/// Implements the statement `http-probe`.
 pub fn add_probe(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -108,7 +110,7 @@ pub fn add_probe(
     Ok(())
 }
 
-/// Does what is due. Supervisors keep their own time, as jobs do.
+/// Lets each supervisor whose timer is due check its member, and restart or stop it if necessary.
 pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
     jobs::poll(runner)?;
     let now = runner.world.now();
@@ -119,7 +121,7 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
         service.next_at =
             now.after(Duration::from_millis(if service.loaded.has_files() { 5 } else { 50 }));
         if service.loaded.is_gone() {
-            // Not even a boot starts it.
+            // Without its unit or manifest, the member does not even start at the next boot.
             runner.cluster[member].restart = Restart::ByScript;
         }
         let is_stopped = is_kubelet

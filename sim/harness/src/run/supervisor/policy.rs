@@ -22,7 +22,7 @@ pub struct Policy {
     restarts_after_failure: bool,
     restarts_after_success: bool,
     delay: Duration,
-    /// A start lasts until the member serves, as with `Type=notify`.
+    /// Whether a start is complete only when the member serves, as with `Type=notify`.
     pub awaits_readiness: bool,
     pub start_timeout: Duration,
     pub stop_timeout: Duration,
@@ -54,7 +54,8 @@ impl Policy {
         }
     }
 
-    /// When a member that has just ended is restarted, given its earlier restarts.
+    /// When to restart a member that has just exited, given the times of its earlier restarts.
+    /// `Time::NEVER` if it is not restarted.
     pub fn restart_at(&self, now: Time, has_failed: bool, earlier: &[Time]) -> Time {
         let within = |span| earlier.iter().filter(|at| now.since(**at) < span).count();
         let backoff = 1 << within(Duration::from_secs(600)).min(10);

@@ -1,5 +1,5 @@
-//! The kubelet's liveness and startup probes. Their requests are operations of the history, and
-//! take the clients' way to the member.
+//! The kubelet's liveness and startup probes. Their requests are operations of the history, and use
+//! the same links as other clients.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::run::runner::Runner;
 pub struct Probe {
     path: String,
     is_startup: bool,
-    /// It succeeds while the member waits for a quorum, during which its client port is silent.
+    /// Whether the probe succeeds while the member still waits for a quorum. The client port does
+    /// not respond then, but the metrics port does.
     passes_early: bool,
     delay: Duration,
     period: Duration,
@@ -34,7 +35,7 @@ struct Progress {
 }
 
 impl Probe {
-    /// With the defaults of Kubernetes.
+    /// Creates a probe from the settings of `http-probe`, with the defaults of Kubernetes.
     pub fn of(settings: &Settings) -> Probe {
         let time = |name, default| settings.duration(name).unwrap_or(Duration::from_secs(default));
         let path = settings.text("path").expect("the parser requires it").to_owned();
@@ -52,13 +53,13 @@ impl Probe {
         }
     }
 
-    /// Notes that it has succeeded for the member's process of this number.
+    /// Notes that the probe has succeeded for the process with this number in `Member::starts`.
     pub fn succeed(&mut self, process: u32) {
         self.progress = Progress { process, has_succeeded: true, ..Progress::default() };
     }
 
-    /// Reads the last answer, and sends the next request if it is due. Returns why the member must
-    /// be restarted, if it must.
+    /// Reads the last response, and sends the next request if it is due. Returns the reason if the
+    /// member must be restarted.
     fn advance(&mut self, runner: &mut Runner<'_>, member: MemberIndex) -> Option<String> {
         let progress = &mut self.progress;
         let now = runner.world.now();
@@ -93,7 +94,8 @@ impl Probe {
     }
 }
 
-/// Runs a member's probes. If one has reached its threshold, that is an unmet expectation.
+/// Runs a member's probes. If one has reached its failure threshold, this records a failed
+/// expectation and returns true.
 pub fn have_failed(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
     let host = &runner.cluster[member];
     if host.process != Process::Running {

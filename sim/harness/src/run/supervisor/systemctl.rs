@@ -1,5 +1,5 @@
-//! Performs the `systemctl` commands of sidecars. Of the units other than etcd's, only the state is
-//! kept.
+//! Executes the `systemctl` commands of sidecars. For units other than etcd's, it only remembers
+//! whether they are stopped.
 
 use detsim_record::MemberIndex;
 use detsim_world::{CallId, WorldError};
@@ -25,18 +25,18 @@ enum Command {
     Status,
     DaemonReload,
     List,
-    /// It changes nothing that is simulated.
+    /// The command changes nothing that is simulated.
     Nothing,
 }
 
-/// A command line.
+/// A parsed `systemctl` command line.
 struct Request<'a> {
     command: Command,
     units: Vec<&'a str>,
     options: Vec<&'a str>,
 }
 
-/// Reads a command line, or says what to do instead of it.
+/// Parses a command line. For an unsupported command, the error says what to use instead.
 fn parse(line: &str) -> Result<Request<'_>, &'static str> {
     const OPTIONS: [&str; 8] =
         ["--no-block", "--quiet", "-q", "--no-pager", "--full", "-l", "--system", "--now"];

@@ -1,8 +1,9 @@
 //! Fails over between members as etcd's Go client does.
 //!
 //! That client sends only over connections that are ready, and reconnects in the background. It
-//! retries a write only if that was never sent, and a read after any `Unavailable`. Without
-//! keep-alives it does not notice a member that is paused or cut off, and neither does this.
+//! retries a write only if the write was never sent, and a read after any `Unavailable` error.
+//! Without keep-alives it does not notice a member that is paused or partitioned, and neither does
+//! this module.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use litemap::LiteMap;
 
 /// How long a client waits before it reconnects: gRPC's first backoff.
 const RECONNECT: Duration = Duration::from_secs(1);
-/// How often a request tries again while no member is ready.
+/// The pause before a request is tried again while no member is reachable.
 pub const RETRY: Duration = Duration::from_millis(250);
 
 /// How the simulated client says that a request was never sent.
@@ -25,7 +26,7 @@ const UNAVAILABLE: [&str; 4] =
 /// The members to which clients have no connection.
 #[derive(Debug, Default)]
 pub struct Failover {
-    /// When each is tried again; `Time::NEVER` while an attempt is under way.
+    /// When each member is tried again. The time is `Time::NEVER` while an attempt is in flight.
     down: LiteMap<MemberIndex, Time>,
     /// Spreads the requests of members that are down over the others.
     turn: usize,
@@ -43,13 +44,14 @@ impl Failover {
         up.get(self.turn.checked_rem(up.len())?).copied()
     }
 
-    /// The members to reconnect to now. `reconnected` must follow for each.
+    /// The members that are due for a reconnection attempt. The caller must call `reconnected` for
+    /// each.
     pub fn reconnects(&mut self, now: Time) -> Vec<MemberIndex> {
         let due = self.down.iter_mut().filter(|(_, at)| **at <= now);
         due.map(|(member, at)| (*member, std::mem::replace(at, Time::NEVER)).0).collect()
     }
 
-    /// Takes the outcome of an attempt to reach a member that was down.
+    /// Handles the outcome of an attempt to reach a member that was down.
     pub fn reconnected(&mut self, member: MemberIndex, outcome: &Outcome, now: Time) {
         self.down.remove(&member);
         if !outcome.is_ok() {
@@ -57,7 +59,7 @@ impl Failover {
         }
     }
 
-    /// Takes the outcome of a request. Returns whether the client tries it again.
+    /// Handles the outcome of a request. Returns whether the client sends it again.
     pub fn ended(
         &mut self,
         member: MemberIndex,

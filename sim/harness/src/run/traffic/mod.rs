@@ -1,9 +1,10 @@
-//! Connects clients to the world: numbers and records operations, keeps timers, retires logical
-//! clients after an unknown outcome, and notifies workloads.
+//! Connects clients to the world. It numbers and records operations, keeps timers, and notifies
+//! workloads. After an unknown outcome it replaces the logical client, as Jepsen does.
 //!
-//! Each attempt is an operation, and is recorded as the client saw it. Only measured runs retry.
+//! Each attempt is an operation of its own, and is recorded as the client saw it. Only measured
+//! runs retry.
 //!
-//! Long because a request's whole life is here, from its timer to its workload's reaction.
+//! Long because it follows a request all the way from its timer to its workload's reaction.
 
 mod failover;
 mod pacing;
@@ -29,13 +30,13 @@ use crate::workload::{Clients, Workload};
 /// The issuer of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owner {
-    /// The script itself.
+    /// A statement of the scenario, which waits for the response.
     Script,
-    /// A fault, which does not wait.
+    /// An `at` line, a nemesis, an audit or a probe, none of which blocks the scenario.
     Fault,
-    /// A watch of the script, which does not wait either.
+    /// A watch that stays open while the scenario continues.
     Watch,
-    /// The clients, which try a member that was down.
+    /// An attempt to reconnect to a member that was down.
     Reconnect,
     /// A workload's slot.
     Slot { workload: usize, slot: usize },
@@ -44,44 +45,46 @@ enum Owner {
 /// The clients of a run.
 pub struct Traffic {
     timeout: Duration,
-    /// The timeout of the patient slots, if there are to be any.
+    /// The longer timeout that some slots get, so that the checkers also see late responses.
     patient_timeout: Option<Duration>,
     bursts: Option<Duration>,
     workloads: Vec<Active>,
     client_table: ClientTable,
     script: ClientId,
-    /// The cluster to which the script sent its last request.
+    /// The generation of the cluster to which the scenario sent its last request.
     generation: usize,
-    /// When a request of the script last failed as the script expected.
+    /// When a request of the scenario last failed in the way that the scenario expected.
     pub last_expected_error: Time,
     is_settling: bool,
     is_measured: bool,
     login: Option<Login>,
-    /// A client decodes a new copy of a value whenever it reads it, and the history keeps them all.
+    /// Deduplicates values. Every read decodes a new copy of its value, and the history would keep
+    /// them all.
     values: Interner,
 }
 
-/// The credentials that clients use after a scripted `login`, unless they log in by themselves.
+/// The credentials that clients use after a `login` statement, unless they log in by themselves.
 struct Login {
     user: String,
     password: String,
-    /// A re-authentication is in flight.
+    /// Whether a new login is in flight, because the token was rejected.
     is_asking: bool,
-    /// The operation that logged in: a late answer to an earlier one changes nothing.
+    /// The operation that logged in. A late response to an earlier login is ignored.
     by: OpId,
 }
 
 /// The error for an invalid token. Clients then log in again, as etcd's own clients do.
 pub const LOGGED_OUT: &str = "invalid auth token";
 
-/// With `option bursts`, one request in so many is sent between the bursts.
+/// With `option bursts`, one request in this many is sent between the bursts.
 const STRAGGLER_ONE_IN: u64 = 16;
-/// One slot in so many is patient.
+/// One slot in this many gets `Traffic::patient_timeout`.
 const PATIENT_ONE_IN: u64 = 4;
 
 struct Active {
     kind: String,
-    /// One of its operations succeeded, or one of its watches received a message.
+    /// Whether any operation of the workload has succeeded, or any of its watches has received a
+    /// message.
     is_answered: bool,
     workload: Box<dyn Workload>,
     slots: Vec<Slot>,
@@ -94,11 +97,11 @@ struct OpenLoop {
     /// Draws when requests are due.
     stream: Stream,
     streams: Streams,
-    /// The slots that are not busy, those first that have been idle longest.
+    /// The slots that are not busy, with the one that has been idle longest first.
     idle: VecDeque<usize>,
 }
 
-/// In a timer, stands for the next request of an open loop.
+/// The slot number in the timer for the next request of an open loop, which has no slot yet.
 const ARRIVAL: usize = usize::MAX;
 
 struct Slot {
@@ -109,13 +112,13 @@ struct Slot {
     is_busy: bool,
     watch: Option<OpId>,
     timeout: Duration,
-    /// Its own last login that succeeded, and the token.
+    /// The slot's own last successful login, and the token that it got.
     login: Option<(OpId, String)>,
     schedule: Schedule,
     turns: Turns,
-    /// When its request was due, and when its client gives it up.
+    /// When the current request was due, and when it times out.
     request: (Time, Time),
-    /// The failed attempt that it repeats when its timer fires.
+    /// The failed attempt that the slot repeats when its timer fires.
     retry: Option<OpId>,
 }
 
@@ -137,7 +140,7 @@ impl Slot {
     }
 }
 
-/// What all clients share.
+/// The state that all clients share.
 #[derive(Default)]
 struct ClientTable {
     clients: u32,
@@ -156,9 +159,9 @@ impl ClientTable {
 
 /// The context needed to invoke and record operations.
 pub struct ClientContext<'a> {
-    /// The world that executes them.
+    /// The world that executes the operations.
     pub world: &'a mut dyn World,
-    /// The history that records them.
+    /// The history that records the operations.
     pub history: &'a mut History,
     /// The number of members that workloads may send requests to.
     pub members: usize,
@@ -167,7 +170,7 @@ pub struct ClientContext<'a> {
 }
 
 impl Traffic {
-    /// No clients but the script's.
+    /// Creates the traffic of a run, with only the scenario's own client.
     pub fn new(options: &Options) -> Traffic {
         let failover = options.fails_over().then(Failover::default);
         let mut client_table = ClientTable { failover, ..ClientTable::default() };
@@ -188,7 +191,7 @@ impl Traffic {
         }
     }
 
-    /// Adds a workload, which begins at once. `name` names its streams.
+    /// Adds a workload, which begins at once. `name` is part of the names of its random streams.
     pub fn add(
         &mut self,
         name: &str,
@@ -214,8 +217,7 @@ impl Traffic {
         });
         if self.is_measured {
             let load = &mut context.history.load;
-            // An earlier `warm-up` has ended by now, and an earlier workload goes on being
-            // measured.
+            // The measurement begins now, unless an earlier workload is already being measured.
             load.begins = if load.is_paced { load.begins } else { Some(now) };
             (load.ends, load.is_paced) = (None, true);
         }
@@ -250,7 +252,8 @@ impl Traffic {
         })
     }
 
-    /// Lets the rates that are ramps, and have not changed yet, change during this time.
+    /// Starts the ramps of the workloads that have not had theirs yet. Their rates change over the
+    /// period `during`.
     pub fn ramp(&mut self, during: Range<Time>, history: &mut History) {
         for open_loop in self.workloads.iter_mut().filter_map(|it| it.open_loop.as_mut()) {
             if open_loop.arrivals.ramp(during.start, during.end) {
@@ -259,10 +262,11 @@ impl Traffic {
         }
     }
 
-    /// When each request was due that clients have not sent yet, with its client's last one.
+    /// The overdue requests that clients have not sent yet. Each is given as its due time and its
+    /// client's last operation.
     pub fn unsent(&self, now: Time) -> impl Iterator<Item = (Time, OpId)> {
         let slots = self.workloads.iter().flat_map(|active| &active.slots);
-        // In real time, the runner itself may be late.
+        // In a real-time world, the runner itself may be late with the arrivals of an open loop.
         let late = self.workloads.iter().filter(|_| !self.is_settling).filter_map(move |active| {
             let mut arrivals = active.open_loop.as_ref()?.arrivals.clone();
             let last = active.slots.iter().find_map(|slot| slot.schedule.last)?;
@@ -300,7 +304,7 @@ impl Traffic {
         invoke(&mut self.client_table, context, owner, client, member, call, timeout)
     }
 
-    /// A client that no operation has had.
+    /// Allocates a new client ID.
     pub fn new_client(&mut self) -> ClientId {
         self.client_table.new_client()
     }
@@ -350,7 +354,8 @@ impl Traffic {
             self.with_workload(workload, context, |workload, clients| {
                 workload.woken(slot, clients)
             });
-            // A workload that has sent nothing may wait for something else.
+            // If the workload has sent nothing, it is waiting for something else, and no request is
+            // overdue.
             self.workloads[workload].slots[slot].schedule.due.take_if(|due| *due <= now);
         }
     }
@@ -359,7 +364,8 @@ impl Traffic {
     pub fn completed(&mut self, op: OpId, mut outcome: Outcome, context: &mut ClientContext<'_>) {
         self.values.intern_range(&mut outcome);
         let record = context.history.complete(op, outcome, context.world.now());
-        // Workloads extend the history while they read the operation, so it is taken out meanwhile.
+        // Workloads append to the history while they read this operation, so it is moved out and
+        // put back afterwards.
         let call = std::mem::replace(&mut record.call, Call::LeaseLeases);
         let ended = Operation { call, outcome: record.outcome.take(), ..*record };
         self.notify(&ended, context);
@@ -458,7 +464,8 @@ impl Traffic {
             return;
         }
         let Some(login) = self.login.as_mut().filter(|login| !login.is_asking) else { return };
-        // A login of the script may be that of another user, which this one must not undo.
+        // A `login` statement in flight may be for another user, and an automatic login must not
+        // undo it.
         let is_scripted_login = |(op, owner): (&OpId, &Owner)| {
             *owner == Owner::Script
                 && matches!(
@@ -476,7 +483,8 @@ impl Traffic {
         }
     }
 
-    /// Explains why requests hang if the shared token is older than a restore; otherwise empty.
+    /// A hint for error messages if the shared token is older than a restore, which makes requests
+    /// hang. Otherwise the hint is empty.
     pub fn stale_token(&self, history: &History) -> &'static str {
         let issued = self.login.as_ref().map(|it| history.operations[it.by.0 as usize].completed);
         let restored = history.restored.last().and_then(|it| it.entered.first());
@@ -492,7 +500,7 @@ impl Traffic {
         self.login.as_ref().is_some_and(|login| login.is_asking)
     }
 
-    /// A message arrived on a watch.
+    /// Records a message that has arrived on a watch, and passes it to the watch's workload.
     pub fn watched(
         &mut self,
         op: OpId,
@@ -548,7 +556,7 @@ impl Traffic {
         self.client_table.timers.retain(|(_, workload, slot)| is_retry(*workload, *slot));
     }
 
-    /// Whether workloads have ended.
+    /// Whether the workloads were told to stop.
     pub fn is_settling(&self) -> bool {
         self.is_settling
     }
@@ -559,8 +567,8 @@ impl Traffic {
         silent.map(|active| active.kind.as_str()).collect()
     }
 
-    /// The kinds of the workloads that are not measured, each with the requests that it has made at
-    /// its rate, and those that the rate asked for from a time on.
+    /// For each workload of a run that is not measured: its kind, the number of requests that it
+    /// has made, and the number that its rate has asked for from `since` on.
     pub fn turns(&self, since: Time) -> impl Iterator<Item = (&str, (u64, u64))> {
         let unmeasured = self.workloads.iter().filter(|_| !self.is_measured);
         unmeasured.map(move |workload| {
@@ -571,7 +579,7 @@ impl Traffic {
         })
     }
 
-    /// Whether no operation is outstanding, watches aside.
+    /// Whether no operation other than a watch is in flight or waiting for a retry.
     pub fn is_quiet(&self) -> bool {
         let mut timers = self.client_table.timers.iter().filter(|_| self.is_settling);
         timers.next().is_none()
@@ -654,7 +662,7 @@ fn invoke(
     context.history.invoke(client, member, call, invoked)
 }
 
-/// What a workload sees.
+/// The implementation of [`Clients`] that one workload sees.
 struct Session<'a, 'w> {
     index: usize,
     slots: &'a mut Vec<Slot>,
@@ -667,11 +675,12 @@ struct Session<'a, 'w> {
 /// What decides when a workload's clients send.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pacing {
-    /// Each pauses after an answer. This finds bugs cheaply, but hides stalls from a measurement.
+    /// Each client pauses after a response. This finds bugs cheaply, but hides stalls from a
+    /// measurement.
     Pauses,
-    /// The same, but most pauses last until a multiple of this interval.
+    /// Like `Pauses`, but most pauses are extended to a multiple of this interval.
     Bursts(Duration),
-    /// Each keeps a schedule of its own.
+    /// Each client keeps its own [`Schedule`].
     Schedule,
     /// The workload is an open loop.
     Arrivals,
@@ -686,8 +695,8 @@ impl Session<'_, '_> {
         self.attempt(slot, member, call);
     }
 
-    /// The member that gets a request for `wanted`. Reconnects to those that were down, if it is
-    /// time.
+    /// The member that gets a request meant for `wanted`. Also starts the reconnection attempts
+    /// that are due.
     fn route(&mut self, wanted: MemberIndex) -> MemberIndex {
         let Some(failover) = &mut self.client_table.failover else { return wanted };
         let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);
@@ -708,7 +717,7 @@ impl Session<'_, '_> {
     }
 
     fn attempt(&mut self, slot: usize, member: MemberIndex, call: Call) {
-        // A scrape is about its member.
+        // An HTTP request, such as a scrape of metrics, is about one member and must not fail over.
         let member = if matches!(call, Call::Http { .. }) { member } else { self.route(member) };
         let owner = Owner::Slot { workload: self.index, slot };
         let now = self.now();

@@ -1,8 +1,8 @@
-//! Keeps a measured client on a schedule that ignores answers.
+//! Keeps a measured client on a schedule that does not depend on responses.
 //!
 //! Most workloads have a fixed number of clients, each with one request in flight. A client that
-//! waits for an answer falls behind its schedule. It then sends without pausing until it has caught
-//! up, and each latency counts from when the request should have been sent, as in wrk2.
+//! waits for a response falls behind its schedule. It then sends without pausing until it has
+//! caught up. As in wrk2, each latency counts from when the request should have been sent.
 
 use std::time::Duration;
 
@@ -11,38 +11,40 @@ use detsim_record::{OpId, Time};
 /// How far one client is behind its schedule.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Schedule {
-    /// The mean time between its requests; `None` if it has no rate.
+    /// The mean time between the client's requests, or `None` if it has no rate.
     interval: Option<Duration>,
-    /// By how much its last request was late, and how long it has waited for answers since.
+    /// How late the last request was, plus the time spent waiting for responses since then.
     behind: Duration,
-    /// Its last request.
+    /// The client's last request.
     pub last: Option<OpId>,
-    /// Since when it waits for an answer, if it does.
+    /// When the client began to wait for a response, if it is waiting.
     waiting_since: Option<Time>,
-    /// When the request is due that it sends as it wakes up.
+    /// The due time of the request that the client sends when it wakes up.
     pub due: Option<Time>,
 }
 
 impl Schedule {
-    /// Plans the next request, which follows the last one after `drawn`. Returns when to wake up.
+    /// Plans the next request, which is due `drawn` after the last one was. Returns when to wake
+    /// the client.
     pub fn rest(&mut self, now: Time, mean: Duration, drawn: Duration) -> Time {
         let due = now.after(drawn).before(self.behind);
         (self.interval, self.behind, self.due) = (Some(mean), now.since(due), Some(due));
         due.max(now)
     }
 
-    /// The client has sent a request.
+    /// Notes that the client has sent a request.
     pub fn sent(&mut self, op: OpId, now: Time) {
         self.last = Some(op);
         self.waiting_since.get_or_insert(now);
     }
 
-    /// The client has its answer.
+    /// Notes that the client has received its response.
     pub fn answered(&mut self, now: Time) {
         self.behind += self.waiting_since.take().map_or(Duration::ZERO, |since| now.since(since));
     }
 
-    /// When each request was due that the client has not sent yet, with its last one.
+    /// The due time of each overdue request that the client has not sent, paired with the client's
+    /// last operation.
     pub fn unsent(&self, now: Time) -> impl Iterator<Item = (Time, OpId)> + use<> {
         let behind =
             self.behind + self.waiting_since.map_or(Duration::ZERO, |since| now.since(since));
@@ -57,17 +59,19 @@ impl Schedule {
 /// Counts the requests that one client makes at its rate. A request of several steps counts once.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Turns {
-    /// When it began, and the mean time between its requests.
+    /// When the client began, and the mean time between its requests.
     pace: Option<(Time, Duration)>,
     made: u64,
     ended: Option<Time>,
 }
 
 impl Turns {
-    /// Clients that pause for longer than this begin at once, or a short run would end before them.
+    /// A client whose mean pause is longer than this gets a shorter first pause. Otherwise a short
+    /// run could end before its first request.
     const LONG_PAUSE: Duration = Duration::from_secs(2);
 
-    /// Notes that the client pauses, and returns for how long. `drawn` is at least half the mean.
+    /// Notes that the client pauses, and returns the length of the pause. `drawn` must be at least
+    /// half of `mean`.
     pub fn rest(&mut self, now: Time, mean: Duration, drawn: Duration) -> Duration {
         let is_first = self.pace.is_none();
         self.pace.get_or_insert((now, mean));
@@ -75,12 +79,13 @@ impl Turns {
         if is_first && mean > Turns::LONG_PAUSE { drawn - mean / 2 } else { drawn }
     }
 
-    /// The workloads are stopped.
+    /// Notes that the workloads have stopped.
     pub fn end(&mut self, now: Time) {
         self.ended.get_or_insert(now);
     }
 
-    /// How many requests these clients have made, and how many their rates asked for since a time.
+    /// The number of requests that these clients have made, and the number that their rates have
+    /// asked for from `since` on.
     pub fn sum<'a>(all: impl Iterator<Item = &'a Turns> + Clone, since: Time) -> (u64, u64) {
         let thousandths = |turns: &Turns| {
             let (began, mean) = turns.pace?;

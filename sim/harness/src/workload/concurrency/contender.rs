@@ -1,8 +1,8 @@
 //! A contender opens a session, enqueues its key, waits for its predecessors, uses the lock or
 //! leadership, and releases it.
 //!
-//! A second client session renews the lease. A "careless" contender instead pauses until its lease
-//! expires, then keeps writing until a fencing check stops it. Requests that fail for lack of a
+//! A second slot renews the session's lease. A "careless" contender instead pauses until its lease
+//! expires, and then keeps writing until a fencing check stops it. Requests that fail for lack of a
 //! leader are retried as new operations. With the `Lock` or `Election` service, the member does the
 //! queueing, and the contender waits until its client's timeout.
 
@@ -34,8 +34,8 @@ const NOT_LEADER: &str = "election: not leader";
 pub struct ContenderConfig {
     pub recipe: Recipe,
     pub prefix: String,
-    /// Added to slots in values and lease IDs. The checkers tell writes apart by their values, so
-    /// these must differ from those of an earlier workload on the same keys.
+    /// An offset for slot numbers in values and lease IDs. The checkers tell writes apart by their
+    /// values, so these must differ from those of an earlier workload on the same keys.
     pub first_author: usize,
     /// The number of locks or elections.
     pub contests: u64,
@@ -50,7 +50,8 @@ pub struct ContenderConfig {
 }
 
 impl ContenderConfig {
-    /// Draws whether the service is called. Without it, nothing is drawn.
+    /// Decides at random whether a session uses etcd's service. With `service=0%` this uses no
+    /// random number.
     pub fn calls_service(&self, stream: &mut Stream) -> bool {
         self.service_per_10k > 0 && stream.chance_per_10k(self.service_per_10k)
     }
@@ -78,7 +79,7 @@ enum Step {
     Revoke,
 }
 
-/// A contender. Its session is shared with its renewer.
+/// The state of one contender. A second slot renews its lease.
 #[derive(Default)]
 pub struct Contender {
     generator: ValueGenerator,
@@ -93,7 +94,7 @@ pub struct Contender {
     lease: Option<Held>,
     is_careless: bool,
     calls_service: bool,
-    /// The renewer found that the lease is gone.
+    /// Whether a renewal has found that the lease is gone.
     is_lost: bool,
     has_watch: bool,
     /// Its wait for the predecessor has timed out, so it will leave the queue.
@@ -188,7 +189,8 @@ impl Contender {
             (Recipe::Lock, Step::Enter) => ConcurrencyCall::Lock(contender),
             (Recipe::Lock, Step::Leave) => ConcurrencyCall::Unlock(contender),
             (Recipe::Election, Step::Enter) => {
-                // A campaign that is repeated may find its key, with the value of the last attempt.
+                // Each attempt has a new value, because a repeated campaign may find its key with
+                // the value of the last attempt.
                 ConcurrencyCall::Campaign { contender, value: self.generator.value(0) }
             }
             (Recipe::Election, Step::Hold { .. }) => {
@@ -322,14 +324,16 @@ impl Contender {
         true
     }
 
-    /// Handles the read of its own key. The service's response has no token, so that is read here.
+    /// Handles the read of the contender's own key. The `Lock` service returns no fencing token, so
+    /// the token is taken from this read.
     fn confirmed(&mut self, own: Option<&KeyValue>, config: &ContenderConfig, stream: &mut Stream) {
         match (own, &mut self.token) {
             (Some(own), Some(token)) if token.create_revision == own.create_revision => {
                 self.step = hold(config, stream);
             }
-            // The key may be that of an earlier call which had timed out, and may have been deleted
-            // and put again since the response: so its predecessors are looked up.
+            // The key may stem from an earlier call that timed out, and may have been deleted and
+            // put again since the response. So the contender looks for predecessors before it uses
+            // the lock.
             (Some(own), Some(token)) if token.create_revision == 0 => {
                 token.create_revision = own.create_revision;
                 (self.step, self.predecessor) = (Step::Look, None);

@@ -24,7 +24,7 @@ use self::recipe::Recipe;
 use super::lease::is_gone;
 use super::{Clients, Workload, parameter, send, wake_within};
 
-/// More than a workload has clients.
+/// The spacing of `first_author` between workloads. It exceeds any workload's number of clients.
 const AUTHORS_PER_ROUND: usize = 10_000;
 
 const CLIENTS: Parameter = parameter("clients", Count, "4", "number of contending clients");
@@ -91,10 +91,11 @@ pub const ELECTION: Entry = Entry {
     ],
 };
 
-/// A renewer's delay when it has no lease, and after a failure.
+/// The pause of a renewing slot when it has no lease, and after a failure.
 const IDLE: Duration = Duration::from_millis(200);
 
-/// Either workload. Slots are the contenders, then their renewers, then the observers.
+/// The `lock` or the `election` workload. Slots are the contenders, then their renewers, then the
+/// observers.
 pub struct ConcurrencyWorkload {
     config: ContenderConfig,
     contenders: Vec<Contender>,
@@ -105,7 +106,7 @@ pub struct ConcurrencyWorkload {
 #[derive(Clone, Copy)]
 enum Role {
     Contender(usize),
-    /// Renews this contender's lease.
+    /// Renews the lease of the contender with this index.
     SessionRenewer(usize),
     Observer(usize),
 }

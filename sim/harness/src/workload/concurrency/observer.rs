@@ -10,7 +10,7 @@ use super::contender::ContenderConfig;
 use super::recipe;
 use crate::workload::{Clients, send, wake_within};
 
-/// How long its watches stay open.
+/// How long an observer's watch stays open.
 const OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
 /// A slot that observes.

@@ -6,7 +6,7 @@ use detsim_record::{
     Blob, Call, Compare, DeleteRange, Put, Range, SortOrder, SortTarget, Target, TxnOp, Watch,
 };
 
-/// Which recipe.
+/// One of the two algorithms in etcd's `concurrency` package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipe {
     /// The contender's key has no value; entering also reads the owner.
@@ -28,7 +28,7 @@ pub fn contender(name: &str, lease: i64) -> Blob {
     Blob::text(&format!("{name}/{sign}{:x}", lease.unsigned_abs()))
 }
 
-/// Up to `limit` contenders, the owner first.
+/// Reads up to `limit` contenders, with the owner first.
 pub fn contenders(name: &str, limit: i64) -> Range {
     Range {
         limit,
@@ -77,7 +77,7 @@ pub fn leave(recipe: Recipe, token: &Token) -> Call {
     }
 }
 
-/// The next change of a key after a revision.
+/// A watch for the next change of a key after a revision.
 pub fn await_change(key: &Blob, after: i64) -> Call {
     Call::Watch(Watch { key: key.clone(), start_revision: after + 1, ..Watch::default() })
 }

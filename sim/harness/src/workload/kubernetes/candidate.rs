@@ -9,17 +9,17 @@ use detsim_record::{Blob, Call, KeyValue, Outcome, Range, Time};
 use super::requests::{self, WriteOutcome};
 use crate::workload::generator::ValueGenerator;
 
-/// The record's lifetime.
+/// How long the record stays valid without a renewal.
 const LEASE_DURATION: Duration = Duration::from_secs(3);
 /// How often the leader renews the record and the others poll it.
 pub const EVERY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(900));
 
-/// A slot that wants to lead.
+/// A slot that competes for leadership.
 #[derive(Default)]
 pub struct Candidate {
     generator: ValueGenerator,
     record: Blob,
-    /// The last value it wrote.
+    /// The last value that this candidate has written, or may have written.
     own: Option<Blob>,
     writes: Option<Blob>,
     /// The record as last seen, and when that version was first seen.
@@ -37,7 +37,8 @@ impl Candidate {
         }
     }
 
-    /// The next request.
+    /// The next request: a read of the record, or a write if the record is missing, expired or the
+    /// candidate's own.
     pub fn call(&mut self, now: Time) -> Call {
         if std::mem::take(&mut self.is_missing) {
             let value = self.next_value();

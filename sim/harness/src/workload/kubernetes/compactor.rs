@@ -11,7 +11,7 @@ pub struct Compactor {
     record: Blob,
     /// The version of the record as it was seen last.
     version: i64,
-    /// The revision that was seen a round ago; 0 in the first round.
+    /// The revision that was seen one round ago, or 0 in the first round.
     seen: i64,
     /// The revision to compact next.
     due: Option<i64>,

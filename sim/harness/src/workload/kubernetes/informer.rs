@@ -20,7 +20,7 @@ const PROGRESS_MS: u64 = 300;
 enum Phase {
     /// Fetches the first page, or the one after this key at this revision.
     List(Option<(Blob, i64)>),
-    /// Is up to date through this revision.
+    /// Watches, and has received all events up to this revision.
     Watch(i64),
 }
 
@@ -30,9 +30,9 @@ pub struct Informer {
     resource: Blob,
     phase: Phase,
     pub is_open: bool,
-    /// The watch was cancelled because history is compacted.
+    /// Whether the watch was canceled because its revision is compacted.
     is_expired: bool,
-    /// A page's revision was compacted, so the next list is not paginated.
+    /// Whether the next list is not paginated, because a page's revision was compacted.
     lists_whole: bool,
 }
 

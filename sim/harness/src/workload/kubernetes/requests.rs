@@ -35,7 +35,7 @@ pub fn delete(key: &Blob, revision: i64) -> Call {
     write_or_read(key, Target::Mod(revision), TxnOp::DeleteRange(DeleteRange::key(key.clone())))
 }
 
-/// Writes the record of compactions, if it has this version; else reads it.
+/// Writes the record of compactions if it has this version, and otherwise reads it.
 pub fn record_compaction(key: &Blob, version: i64, revision: i64) -> Call {
     let value = Blob::text(&revision.to_string());
     write_or_read(key, Target::Version(version), TxnOp::Put(Put::new(key.clone(), value)))
@@ -50,11 +50,11 @@ fn write_or_read(key: &Blob, expected: Target, write: TxnOp) -> Call {
 /// How a conditional write ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// It succeeded at this revision.
+    /// The write succeeded at this revision.
     Done(i64),
     /// The comparison failed. Holds the current object, if requested, and the response's revision.
     Conflict(Option<KeyValue>, i64),
-    /// It failed, or its outcome is unknown.
+    /// The write failed, or its outcome is unknown.
     Lost,
 }
 
@@ -75,7 +75,7 @@ pub fn wrote(outcome: &Outcome) -> WriteOutcome {
     }
 }
 
-/// What a get found. `None` when it failed.
+/// The key that a get has found, or `Some(None)` if it is absent. `None` if the get failed.
 pub fn found(outcome: &Outcome) -> Option<Option<KeyValue>> {
     let Outcome::Ok(Reply { body: Body::Range(range), .. }) = outcome else { return None };
     Some(range.kvs.first().cloned())

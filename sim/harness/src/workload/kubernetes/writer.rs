@@ -16,7 +16,7 @@ use crate::workload::lease::is_missing;
 const REUSED_FOR: u64 = 20;
 const EVENTS_PER_LEASE: u32 = 20;
 
-/// A lease that takes events.
+/// A lease to which new events are attached.
 #[derive(Clone, Copy, Debug)]
 struct EventLease {
     id: i64,
@@ -28,7 +28,7 @@ struct EventLease {
 #[derive(Default)]
 pub struct Writer {
     generator: ValueGenerator,
-    /// The modification revision of objects as they were seen last.
+    /// The modification revision of each object when this writer last saw it.
     known: BTreeMap<Blob, i64>,
     /// The object of the operation in flight.
     object: Option<Blob>,
@@ -73,7 +73,7 @@ impl Writer {
         call
     }
 
-    /// An event, or first a lease to put it on.
+    /// Creates an event, or first grants a lease for it.
     fn event(&mut self, config: &KubernetesConfig, now: Time, stream: &mut Stream) -> Call {
         let is_open = |lease: &EventLease| lease.until > now && lease.events < EVENTS_PER_LEASE;
         match self.lease.as_mut().filter(|lease| is_open(lease)) {

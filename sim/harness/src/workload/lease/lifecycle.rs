@@ -1,4 +1,4 @@
-//! The lifecycle of one lease, drawn in advance as steps and delays. Failures may cut it short.
+//! The lifecycle of one lease, generated in advance as steps and delays. Failures may end it early.
 
 use std::collections::VecDeque;
 
@@ -10,11 +10,11 @@ use crate::workload::pool::Pool;
 /// How long a slot waits before a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
-    /// The pause between operations.
+    /// The usual pause between operations.
     Short,
-    /// About a third of the time to live.
+    /// About a third of the TTL.
     Third,
-    /// About the time to live, so that the step races with expiry.
+    /// About the TTL, so that the step races with the expiry.
     NearExpiry,
     /// Until the lease should have expired, or a little longer.
     PastExpiry,
@@ -32,7 +32,7 @@ pub enum Act {
     GrantSecond {
         ttl_s: i64,
     },
-    /// The same id again: refused while the lease exists.
+    /// Grants the same ID again, which is refused while the lease exists.
     GrantAgain,
     Attach(Blob),
     /// Attaches the keys in one transaction.
@@ -55,16 +55,16 @@ pub enum Act {
     RevokeSecond,
 }
 
-/// One step.
+/// One step of a lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The delay before the action.
     pub pause: Pause,
-    /// The action.
     pub act: Act,
 }
 
-/// Draws the steps of a lifecycle, and the steps that follow its end.
+/// Generates a lifecycle. Returns its steps, and separately the final steps that inspect what is
+/// left.
 pub fn draw(
     ttl_s: (u64, u64),
     renewals: u64,
@@ -98,7 +98,8 @@ impl Lifecycle<'_> {
         self.steps.push_back(Step { pause, act });
     }
 
-    /// The lower of two random TTLs, for more lifecycles per run; sometimes below the minimum.
+    /// A random TTL. The lower of two is used, so that a run has more lifecycles. Sometimes it is
+    /// below etcd's minimum.
     fn ttl_s(&mut self) -> i64 {
         let (low, high) = self.ttl_s;
         let shorter = self.stream.within(low..=high).min(self.stream.within(low..=high));
@@ -106,7 +107,7 @@ impl Lifecycle<'_> {
         if is_too_short { self.stream.below(2) as i64 } else { shorter as i64 }
     }
 
-    /// Grants and attaches. Returns whether there is a second lease.
+    /// Grants the lease and attaches keys. Returns whether there is a second lease.
     fn begin(&mut self) -> bool {
         let ttl_s = self.ttl_s();
         let is_automatic = self.stream.one_in(5);
@@ -169,7 +170,7 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// Reads what is left.
+    /// Reads the keys and the lease after the lease should be gone.
     fn inspect_remains(&mut self, pause: Pause, has_second: bool) {
         self.later(pause, Act::Read);
         self.then(Act::Look { keys: true });

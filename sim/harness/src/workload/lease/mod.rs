@@ -58,7 +58,7 @@ const NEAR_EXPIRY: Duration = Duration::from_millis(500);
 /// The maximum delay between a lease's expiry and the read that follows.
 const LATE: Duration = Duration::from_secs(4);
 
-/// The workload.
+/// The state of the `lease` workload.
 pub struct LeaseWorkload {
     ttl_s: (u64, u64),
     renewals: u64,

@@ -1,4 +1,4 @@
-//! Lets a scenario exclude requests that trigger a known server bug, which would mask other bugs.
+//! Lets a scenario exclude requests that trigger a known bug of etcd, which would mask other bugs.
 //! Such a request is generated and then rewritten, so all other random choices stay the same.
 
 use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
@@ -7,13 +7,13 @@ use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
 pub const WORDS: &[&str] =
     &["nothing", "past-in-txn", "keys-only", "compact-zero", "negative-stream", EMPTY_STORE];
 
-/// The value of `avoid=` with which no deletion takes [`ANCHOR`].
+/// The value of `avoid=` with which no deletion removes [`ANCHOR`].
 pub const EMPTY_STORE: &str = "empty-store";
 
 /// A key that sorts before those of all workloads. Once it is put, the store is never empty.
 pub const ANCHOR: &str = "-anchor";
 
-/// What to avoid.
+/// The kinds of requests that the workload must not send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Avoid {
     /// Reads at given revisions in transactions that write.
@@ -24,7 +24,7 @@ pub struct Avoid {
     compact_zero: bool,
     /// Streamed ranges at negative revisions.
     negative_stream: bool,
-    /// Deletions of all keys, the anchor among them.
+    /// Deletions of all keys, which would include the anchor.
     empty_store: bool,
 }
 

@@ -1,5 +1,6 @@
-//! Requests that conflict with one in flight. They are sent while a thread of its member stalls: a
-//! race shows only if something happens within its window that changes the answer.
+//! Generates requests that conflict with a request in flight. They are sent while a thread of that
+//! request's member stalls, because a race shows only if something changes the response during the
+//! stall.
 
 use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Call, DeleteRange, Put, Range, TxnOp};
@@ -7,11 +8,12 @@ use detsim_spec::model::Span;
 
 use super::draft::Draft;
 
-/// How many keys are drawn to find one within a range.
+/// How many random keys are tried to find one within a range.
 const TRIES: usize = 8;
 
 impl Draft<'_> {
-    /// A write that changes what a read returns, or a read that shows a write half done.
+    /// A request that conflicts with `call`: a write that changes what a read returns, or a read
+    /// that could see a write half done.
     pub fn conflicting(&mut self, call: &Call) -> Call {
         match call {
             Call::Range(range) => self.change(&range.key, &range.range_end),
@@ -33,7 +35,7 @@ impl Draft<'_> {
                 let revision = (revision - self.stream.below(2) as i64).max(0);
                 Call::Range(Range { revision, serializable: true, ..self.pool.read_all() })
             }
-            // A linearizable read would wait for the write.
+            // The read is serializable, because a linearizable one would wait for the write.
             _ => Call::Range(Range { serializable: true, ..self.pool.read_all() }),
         }
     }

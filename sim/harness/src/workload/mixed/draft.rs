@@ -1,7 +1,7 @@
 //! Chooses and builds the next operation of the `mixed` workload.
 //!
-//! Each client session (slot) has its own random stream, so its draws do not affect the others. Its
-//! choices depend on the replies that it has seen, and on the leases of all sessions.
+//! Each slot has its own random stream, so its choices do not shift those of other slots. They
+//! depend on the responses that the slot has seen, and on the leases of all slots.
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Call, Range};
@@ -29,7 +29,7 @@ pub struct Shares {
 pub enum Next {
     /// A single call.
     Call(Call),
-    /// A read of a key, followed by a compare-and-swap on the result.
+    /// A read of this key, followed by a compare-and-swap on the result.
     SwapAfter(Blob),
 }
 
@@ -37,7 +37,7 @@ pub enum Next {
 pub struct Draft<'a> {
     /// The slot's random stream.
     pub stream: &'a mut Stream,
-    /// The keys.
+    /// The workload's keys.
     pub pool: &'a Pool,
     /// What the slot has seen.
     pub observed: &'a Observed,
@@ -50,7 +50,7 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// An operation of the mix.
+    /// Chooses the next operation according to the shares.
     pub fn next(&mut self, shares: &Shares) -> Next {
         let mut at = self.stream.below(10_000);
         let mut falls_in = |share: u64| {

@@ -10,7 +10,7 @@ use super::writes::TTL_S;
 
 /// More operations than a transaction may have by default.
 const TOO_MANY: usize = 129;
-/// One second more than a lease may live.
+/// One second more than etcd's maximum TTL.
 const TTL_TOO_LARGE_S: i64 = 9_000_000_001;
 
 impl Draft<'_> {
@@ -51,7 +51,7 @@ impl Draft<'_> {
         })
     }
 
-    /// Puts a key twice.
+    /// A transaction that puts the same key twice.
     fn twice(&mut self) -> Call {
         let first = self.plain_put();
         let second = Put { value: self.value(), ..first.clone() };
@@ -65,7 +65,7 @@ impl Draft<'_> {
         self.conflict(TxnOp::DeleteRange(delete), TxnOp::Put(put))
     }
 
-    /// Two operations, each possibly in a nested transaction.
+    /// A transaction with two conflicting operations, each of which may be nested.
     fn conflict(&mut self, first: TxnOp, second: TxnOp) -> Call {
         let ops = [first, second].map(|op| match self.stream.below(2) {
             0 => op,
@@ -86,7 +86,8 @@ impl Draft<'_> {
         Call::txn(vec![Compare::equal(Blob::default(), Target::Version(0))], vec![], vec![])
     }
 
-    /// Refused only if its branch is taken.
+    /// A transaction with a put on a lease that does not exist. It is refused only if that branch
+    /// is taken.
     fn unknown_lease_in_txn(&mut self) -> Call {
         let put = Put { lease: self.generator.lease(), ..self.plain_put() };
         let ops = vec![TxnOp::Put(self.plain_put()), TxnOp::Put(put)];
@@ -101,7 +102,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Such a transaction, a third of the time within another.
+    /// Like [`Self::around`], but a third of the time the transaction is nested in another.
     fn in_a_branch(&mut self, ops: Vec<TxnOp>) -> Call {
         let mut txn = self.around(ops);
         if self.stream.one_in(3) {

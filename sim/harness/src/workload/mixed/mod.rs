@@ -1,8 +1,9 @@
-//! `mixed`: all of etcd's key-value and lease requests, with every option, in the proportions of a
-//! busy cluster. Includes historical reads, failing comparisons, and a few invalid requests.
+//! The `mixed` workload sends all of etcd's key-value and lease requests, with every option, in the
+//! proportions of a busy cluster. It includes historical reads, failing comparisons, and a few
+//! invalid requests.
 //!
 //! Every put writes a unique value. Only reads and renewals are retried. After a write with an
-//! unknown outcome, the slot reads all keys to reveal whether it took effect.
+//! unknown outcome, the slot reads all keys to reveal whether the write took effect.
 
 pub mod avoid;
 mod conflicts;
@@ -85,19 +86,19 @@ pub const ENTRY: Entry = Entry {
     ],
 };
 
-/// The value of `writes=` with which all keys are its own.
+/// The value of `writes=` with which the workload may change any key.
 const ANYWHERE: &str = "anywhere";
 
-/// The limit on indistinguishable writes in flight. If their outcomes are unknown, the checker has
-/// to consider every order of them.
+/// The limit on writes in flight that have no unique value, such as deletes. If their outcomes are
+/// unknown, the checker has to consider every order of them.
 const ANONYMOUS_WRITES_MAX: usize = 3;
 /// Retries of a failed read.
 const REPEATS_MAX: u32 = 2;
 
-/// The workload.
+/// The state of the `mixed` workload.
 pub struct Mixed {
     pool: Pool,
-    /// What the keys that it may change begin with.
+    /// The prefix of the keys that the workload may change.
     own: Blob,
     value_bytes: usize,
     pace: Pace,
@@ -108,7 +109,7 @@ pub struct Mixed {
     slots: Vec<Slot>,
     /// Leases that were granted, or may have been, and not revoked.
     leases: Vec<i64>,
-    /// The number of indistinguishable writes in flight.
+    /// The number of writes in flight that have no unique value.
     anonymous_writes: usize,
 }
 
@@ -118,15 +119,16 @@ struct Slot {
     observed: Observed,
     /// The key to swap, after the read that is under way.
     swap: Option<Blob>,
-    /// The outcome of its last write is unknown.
+    /// Whether the slot reads all keys next, because its last write has an unknown outcome.
     must_read_all: bool,
     /// The call to retry.
     again: Option<Call>,
     repeats: u32,
     is_busy: bool,
-    /// Its request in flight and the member that has it, until a conflicting request is sent.
+    /// The slot's request in flight and its member. Cleared once a conflicting request was sent.
     unopposed: Option<(MemberIndex, Call)>,
-    /// It compacts as soon as its write is answered, to overtake a stalled read of that member.
+    /// A member with a stalled read. The slot compacts there as soon as its write succeeds, to
+    /// overtake that read.
     compacts_at: Option<MemberIndex>,
 }
 
@@ -188,7 +190,8 @@ impl Mixed {
             Next::Call(call) => self.avoid.sanitize(call),
             Next::SwapAfter(key) => Call::Range(Range::get(swap.insert(key).clone())),
         };
-        // Only an open-ended range leaves the prefix, and no transaction deletes one.
+        // Keep the deletion within the prefix. Only an open-ended range can leave it, and
+        // transactions never delete such a range.
         if let Call::DeleteRange(delete) = &mut call
             && *delete.range_end.0 == [0]
         {
@@ -214,7 +217,7 @@ impl Mixed {
         clients.invoke(slot, member, call);
     }
 
-    /// A request that follows a success at once, and its member.
+    /// The request that the slot sends immediately after a success, if any, with its member.
     fn follow_up(
         &mut self,
         slot: usize,
@@ -228,8 +231,8 @@ impl Mixed {
                 self.avoid.sanitize(Call::Compact { revision: observed.newest, physical: false }),
             ));
         }
-        // The leader answers these without the log, and may not have applied what another member
-        // has.
+        // Ask about the lease through another member right away. The leader serves these calls
+        // without the Raft log, and may not have applied the grant or revocation yet.
         let (Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id }) = done.call else {
             return None;
         };
@@ -276,7 +279,7 @@ impl Workload for Mixed {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        // It has sent a conflicting request while it rested.
+        // The slot was used for a conflicting request during its pause.
         if self.slots[slot].is_busy {
             return;
         }
@@ -343,7 +346,7 @@ impl Workload for Mixed {
     }
 }
 
-/// Whether a write's effect cannot be attributed to it.
+/// Whether a write has no unique value, so that its effect cannot be attributed to it.
 fn is_anonymous(call: &Call) -> bool {
     match call {
         Call::DeleteRange(_) | Call::LeaseRevoke { .. } => true,

@@ -17,7 +17,7 @@ const BEHIND: u64 = 50;
 /// What a slot has seen.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// What the keys that it remembers begin with.
+    /// The prefix of the keys that the slot remembers.
     prefix: Blob,
     /// The newest revision in any response, or 0 before the first.
     pub newest: i64,
@@ -27,7 +27,7 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// A view of the keys with this prefix.
+    /// An empty view of the keys with this prefix.
     pub fn of(prefix: Blob) -> Observed {
         Observed { prefix, ..Observed::default() }
     }
@@ -37,7 +37,7 @@ impl Observed {
         self.kvs.get(key)
     }
 
-    /// One of the keys that were seen last.
+    /// A random one of the keys that the slot has seen.
     pub fn key(&self, stream: &mut Stream) -> Option<&Blob> {
         let index = stream.below(self.kvs.len().max(1) as u64);
         self.kvs.keys().nth(index as usize)
@@ -77,7 +77,7 @@ impl Observed {
             }
             Outcome::Fail(text) if Refusal::from_text(text) == Some(Refusal::Compacted) => {
                 match call {
-                    // The oldest revision that can be read is a higher one.
+                    // The compaction revision must be above the revision that was refused.
                     Call::Range(range) => self.compacted_to(range.revision + 1),
                     Call::Compact { revision, .. } => self.compacted_to(*revision),
                     _ => {}
@@ -110,7 +110,8 @@ impl Observed {
         if range.range_end.is_empty() && reply.kvs.is_empty() {
             self.kvs.remove(&range.key);
         }
-        // A key that is known may be deleted, or attached to a lease.
+        // Only the workload's own keys are remembered, because it may later delete them or attach
+        // them to a lease.
         let is_own = |key: &[u8]| key.starts_with(&self.prefix.0) && key != ANCHOR.as_bytes();
         for kv in reply.kvs.iter().filter(|kv| is_own(&kv.key.0)) {
             self.kvs.insert(kv.key.clone(), kv.clone());

@@ -10,7 +10,7 @@ const TARGETS: [SortTarget; 5] =
     [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value];
 
 impl Draft<'_> {
-    /// One key, rarely with options that make little sense for one.
+    /// A read of one key. Occasionally it has options that make little sense for a single key.
     pub fn get(&mut self) -> Range {
         let mut range = Range::get(self.pool.key(self.stream));
         if self.stream.one_in(16) {
@@ -19,7 +19,7 @@ impl Draft<'_> {
         range
     }
 
-    /// Several keys.
+    /// A read of a random range, with random options.
     pub fn list(&mut self) -> Range {
         let (key, range_end) = self.pool.span(self.stream);
         let mut range = Range { key, range_end, ..Range::default() };
@@ -27,7 +27,7 @@ impl Draft<'_> {
         range
     }
 
-    /// One or several keys at a past revision.
+    /// A read of a key or a range at a past revision.
     pub fn historic(&mut self) -> Range {
         let mut range = if self.stream.one_in(2) { self.get() } else { self.list() };
         range.revision = self.observed.past(self.stream);

@@ -281,7 +281,7 @@ fn operation_shares_match_the_parameters() {
         Call::Txn(txn) => txn.has_only_ranges(),
         _ => false,
     });
-    // Without the puts that attach keys.
+    // This count excludes the puts that attach keys to leases.
     assert!((320..500).contains(&leases), "{leases} of leases");
     assert!((80..160).contains(&compactions), "{compactions} compactions");
     // Includes the reads that precede a swap.

@@ -17,7 +17,7 @@ const OPERATORS: [(u64, Operator); 4] = [
     (10, Operator::NotEqual),
 ];
 
-/// The keys that a branch puts and deletes already.
+/// The keys that a branch already puts or deletes.
 #[derive(Clone, Debug, Default)]
 struct Claims {
     puts: Vec<Blob>,
@@ -38,7 +38,8 @@ impl Claims {
     /// Claims a span for a delete. Returns false on a conflict.
     fn delete(&mut self, key: &Blob, range_end: &Blob) -> bool {
         let span = Span::new(key, range_end);
-        // Open-ended ranges escape the server's overlap check.
+        // Open-ended ranges are never deleted in a transaction, because etcd's check for overlaps
+        // misses them.
         let is_free =
             !matches!(span, Span::From(_)) && !self.puts.iter().any(|key| span.holds(key));
         if is_free {
@@ -49,7 +50,7 @@ impl Claims {
 }
 
 impl Draft<'_> {
-    /// Puts if the key is as it was seen, and reads it otherwise.
+    /// A compare-and-swap: puts the key if it is as the slot last saw it, and otherwise reads it.
     pub fn swap(&mut self, key: Blob) -> Txn {
         let compare = self.as_seen(key.clone());
         let mut put = Put::new(key.clone(), self.value());
@@ -64,20 +65,20 @@ impl Draft<'_> {
         }
     }
 
-    /// Compares a key with what was seen, and reads it twice in either branch. Unless all that is
-    /// atomic, a write in between makes the parts contradict each other.
+    /// Compares a key with what the slot last saw, and reads it twice in either branch. If the
+    /// transaction is not atomic, a concurrent write makes its parts contradict each other.
     pub fn confirm(&mut self, key: Blob) -> Txn {
         let compare = vec![self.as_seen(key.clone())];
         let reads = vec![TxnOp::Range(Range::get(key)); 2];
         Txn { compare, success: reads.clone(), failure: reads }
     }
 
-    /// Several operations, half of the time under conditions.
+    /// A transaction of several operations, usually with comparisons.
     pub fn several(&mut self) -> Txn {
         self.txn(0, &mut Claims::default())
     }
 
-    /// Several operations, including nested transactions.
+    /// A transaction of several operations, including nested transactions.
     pub fn nested(&mut self) -> Txn {
         let depth = 1 + self.stream.below(2);
         self.txn(depth, &mut Claims::default())

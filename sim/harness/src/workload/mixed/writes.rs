@@ -5,19 +5,20 @@ use detsim_record::{Blob, Call, DeleteRange, Put};
 
 use super::draft::Draft;
 
-/// Leases that are held at a time, at most; another grant becomes a revoke.
+/// The most leases that the workload holds at a time. Beyond that, a grant becomes a revocation.
 const LEASES_HELD_MAX: usize = 8;
 /// TTL bounds in seconds: longer than any run, so that no lease expires.
 pub const TTL_S: (u64, u64) = (100_000, 200_000);
 
 impl Draft<'_> {
-    /// A put without any condition: it is never refused.
+    /// A put without a lease or `ignore_` options, which etcd never refuses.
     pub fn plain_put(&mut self) -> Put {
         let prev_kv = self.stream.one_in(4);
         Put { key: self.pool.key(self.stream), value: self.value(), prev_kv, ..Put::default() }
     }
 
-    /// Mostly a plain put; else one that keeps the value or the lease of a key that was seen.
+    /// Usually a plain put. Otherwise a put that keeps the value or the lease of a key that the
+    /// slot has seen.
     pub fn put(&mut self) -> Put {
         let put = self.plain_put();
         let form = self.stream.below(20);
@@ -118,7 +119,7 @@ impl Draft<'_> {
         }
     }
 
-    /// A key that was seen, or any.
+    /// A key that the slot has seen, or a random one if it has seen none.
     pub fn known_key(&mut self) -> Blob {
         match self.observed.key(self.stream) {
             Some(key) => key.clone(),

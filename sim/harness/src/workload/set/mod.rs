@@ -46,11 +46,11 @@ enum Form {
 #[derive(Default)]
 struct Slot {
     seen: Seen,
-    /// The list that is read, and the element that is to be appended to it.
+    /// The list that is being read, and the element that will be appended to it.
     under_way: Option<(Blob, u64)>,
 }
 
-/// The workload.
+/// The state of the `set` workload.
 pub struct Sets {
     prefix: String,
     pace: Pace,
@@ -113,7 +113,8 @@ impl Sets {
         Call::Range(Range { serializable, ..range })
     }
 
-    /// Adds the next element, or reads the list that it is to be added to.
+    /// Adds the next element. For a list, this first reads the list, and `completed` then appends
+    /// to it.
     fn add(&mut self, slot: usize) -> Call {
         let element = self.elements;
         let set = element / self.capacity;

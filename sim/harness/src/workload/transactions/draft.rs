@@ -9,9 +9,9 @@ use crate::workload::seen::{Seen, get};
 
 /// A transaction's first request.
 pub enum Step {
-    /// The whole transaction.
+    /// The request is the whole transaction.
     Last(Call),
-    /// The read phase, followed by `Draft::guarded`.
+    /// The request is the read phase, and `Draft::guarded` follows.
     Read(Call),
 }
 

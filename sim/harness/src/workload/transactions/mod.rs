@@ -65,25 +65,25 @@ pub const WR: Entry = Entry {
     ],
 };
 
-/// What is written.
+/// The kind of values that the workload writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Written {
     Lists,
     Registers,
 }
 
-/// How a transaction is done.
+/// Whether a transaction is one request, or a read followed by a guarded write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     TwoPhase,
     Native,
 }
 
-/// A read or a write of one key.
+/// A read or a write of one key, which Jepsen calls a micro-operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Micro {
     Read(Blob),
-    /// With the elements to append, or the number of the value.
+    /// A write, with the elements to append or the number that makes the value unique.
     Write(Blob, Vec<u64>),
 }
 
@@ -109,7 +109,7 @@ struct Slot {
     under_way: Option<Vec<Micro>>,
 }
 
-/// The workload.
+/// The state of the `append` or the `wr` workload.
 pub struct Transactions {
     written: Written,
     prefix: String,
@@ -117,7 +117,7 @@ pub struct Transactions {
     ops: u64,
     forms: Vec<Form>,
     local_per_10k: u32,
-    /// Writes that a key takes before it is replaced; 0 for any number.
+    /// The number of writes after which a key is replaced, or 0 if keys are never replaced.
     writes_per_key: u64,
     active: Vec<Active>,
     next_key: u64,
@@ -158,7 +158,7 @@ impl Transactions {
         }
     }
 
-    /// Draws a transaction: a key is written once at most, as etcd demands.
+    /// Generates a transaction. It writes each key at most once, as etcd requires.
     fn micros(&mut self, slot: usize, clients: &mut dyn Clients) -> Vec<Micro> {
         let stream = clients.stream(slot);
         let mut micros: Vec<Micro> = Vec::new();

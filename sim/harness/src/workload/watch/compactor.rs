@@ -14,7 +14,7 @@ const AT_ONCE: (Duration, Duration) = (Duration::ZERO, Duration::from_millis(20)
 pub struct Compactor {
     /// The bounds of the delay between two compactions.
     pub every: (Duration, Duration),
-    /// The keys that it counts to learn the revision.
+    /// The range that the compactor reads to learn the newest revision.
     keys: (Blob, Blob),
     newest: Option<i64>,
     compacted: i64,
@@ -34,11 +34,12 @@ impl Compactor {
         };
         let revision = match stream.below(4) {
             0 => self.compacted + stream.below((newest + 5 - self.compacted).max(1) as u64) as i64,
-            // Only these overtake the watchers of a short run.
+            // In a short run, only a compaction this recent can overtake a watcher.
             1 => newest - stream.below(4) as i64,
             _ => newest - 20 - stream.below(180) as i64,
         };
-        // Revision 0 is left to `mixed`, which can avoid what it does to etcd.
+        // A compaction at revision 0 triggers a known bug of etcd. It is left to `mixed`, which can
+        // avoid it.
         Call::Compact { revision: revision.max(1), physical: stream.one_in(4) }
     }
 

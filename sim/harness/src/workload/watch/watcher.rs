@@ -39,11 +39,11 @@ pub struct WatcherConfig {
     pub slow_beside_per_10k: u32,
     /// The share of watches that require a leader.
     pub require_leader_per_10k: u32,
-    /// Never set `prev_kv`.
+    /// Whether watches never set `prev_kv`.
     pub avoids_previous: bool,
-    /// Never ask for a progress notification.
+    /// Whether watches never request a progress notification.
     pub avoids_progress_requests: bool,
-    /// Never start at a negative revision.
+    /// Whether watches never start at a negative revision.
     pub avoids_negative_revision: bool,
 }
 
@@ -63,7 +63,7 @@ enum Start {
 /// The weights of the starts other than `Beginning`.
 const STARTS: [(u64, Start); 3] = [(30, Start::Resumed), (25, Start::Now), (40, Start::Around)];
 
-/// The weights of all starts, with `whole_percent` of 100 for `Beginning`.
+/// The weights of all starts. `Beginning` gets `whole_percent` of 100.
 fn starts(whole_percent: u64) -> [(u64, Start); 4] {
     let all: u64 = STARTS.iter().map(|(weight, _)| weight).sum();
     let left = 100_u64.saturating_sub(whole_percent);
@@ -83,9 +83,9 @@ pub struct Watcher {
     delivered: Option<i64>,
     /// The compact revision, if a compaction cancelled the last watch.
     compacted: Option<i64>,
-    /// The last watch was deliberately invalid.
+    /// Whether the last watch was deliberately invalid.
     is_invalid: bool,
-    /// The last watch failed, so the next one resumes it.
+    /// Whether the last watch failed, so that the next one resumes it.
     is_broken: bool,
 }
 
@@ -99,7 +99,7 @@ impl Watcher {
         Call::Watch(watch)
     }
 
-    /// The watch ended.
+    /// Notes that the watch has ended.
     pub fn ended(&mut self, is_ok: bool) {
         self.is_open = false;
         self.is_broken = !is_ok && !self.is_invalid;
@@ -135,7 +135,8 @@ impl Watcher {
         if self.is_invalid {
             let shared = stream.chance_per_10k(config.shared_per_10k);
             let number = stream.within(1..=SHARED_STREAMS) as u32;
-            // An invalid watch must not affect valid ones on the same stream.
+            // Some invalid watches share a stream, to test that they do not affect the valid
+            // watches on it.
             return Watch {
                 stream: if shared { number } else { 0 },
                 ..invalid(pool, config, stream)

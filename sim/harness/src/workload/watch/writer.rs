@@ -7,7 +7,7 @@ use detsim_record::{Blob, Call, DeleteRange, Put, TxnOp};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::pool::Pool;
 
-/// Keys that a transaction changes at most.
+/// The most keys that a transaction changes.
 const TXN_KEYS_MAX: u64 = 6;
 
 /// A slot that writes.

@@ -1,5 +1,5 @@
-//! What applications do when nothing goes wrong. Faults are chosen by that, and after them the
-//! applications are expected to do the same again.
+//! Learns what applications do in runs without faults. The sweep chooses its faults accordingly,
+//! and expects the same behaviour after the faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,36 +18,39 @@ type Habit = (Activity, Option<String>);
 /// What the applications of a profile did in runs without faults.
 #[derive(Clone, Debug, Default)]
 pub struct Baseline {
-    /// The kinds of their calls, as `on=` names them.
+    /// The kinds of the applications' calls, as `on=` names them.
     pub(super) calls: BTreeSet<&'static str>,
-    /// The longest TTL that a fault can outlast.
+    /// The longest lease TTL up to `TTL_MAX`.
     pub(super) ttl: Option<Duration>,
-    /// The longest TTL, if no fault can outlast it.
+    /// The longest lease TTL above `TTL_MAX`, which no fault outlasts.
     pub(super) excessive_ttl: Option<Duration>,
-    /// How long the slowest takes to make its first call, if that is worth waiting for.
+    /// How long the slowest application takes to make its first call, if that is longer than
+    /// `SETTLED`.
     pub(super) startup: Duration,
-    /// How long the runs were, if some application outlasted them.
+    /// The length of the runs, if some application was still running at their end.
     pub(super) outlasted: Option<Duration>,
-    /// Their users with the passwords, if all of them log in.
+    /// The applications' users and passwords, if all applications log in.
     pub(super) users: BTreeMap<String, String>,
-    /// Those that exit by themselves, and after how long.
+    /// The applications that exit by themselves, with the time until they do.
     pub(super) lifetimes: BTreeMap<String, Duration>,
-    /// What the others do all the time, and how many of them.
+    /// The activities that the other applications show continuously, each with the number of
+    /// applications that show it.
     pub(super) habits: BTreeMap<Habit, usize>,
-    /// What a Kubernetes controller does, if that is what they are.
+    /// The behaviour of the Kubernetes controller, if the profile tests one.
     pub(super) controller: Option<super::kubernetes::Controller>,
-    /// One of those runs that has failed.
+    /// The scenario of a run that has failed even without faults.
     pub failure: Option<Script>,
 }
 
-/// No fault waits for a longer lease to expire.
+/// The longest lease TTL that a fault tries to outlast.
 const TTL_MAX: Duration = Duration::from_secs(600);
 /// Applications have usually settled after this time.
 pub(super) const SETTLED: Duration = Duration::from_secs(10);
 
 impl Baseline {
-    /// Each `run` statement of the records begins a period in which every habit must show.
-    /// `commands` has each application's name and command.
+    /// Derives the baseline from runs without faults. Each `run` statement begins a period, and
+    /// only activities that show in every period count. `commands` has the command of each
+    /// application by name.
     pub(super) fn of(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> Baseline {
         let lifetimes = lifetimes(runs, commands);
         let outlasted =
@@ -107,17 +110,18 @@ impl Baseline {
     }
 }
 
-/// How long after its first start an application has reached a time.
+/// The time from an application's first start until `at`.
 fn age(history: &History, app: &App, at: Time) -> Option<Duration> {
     Some(at.since(history.facts().processes.starts(app.host?).next()?))
 }
 
-/// The applications that exit by themselves, if all their copies always do. Otherwise a race may
-/// decide which one stays.
+/// The applications that exit by themselves, with the time until they do. An application counts
+/// only if all copies of its command exit in every run. Otherwise a race may decide which copy
+/// keeps running.
 fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<String, Duration> {
     let lifetime = |history: &History, name: &str| {
         let app = history.apps.iter().find(|it| history.app_name(it) == name)?;
-        // With `restart=`, it runs again.
+        // An application that was started more than once has `restart=`, and so does not end.
         let host = app.host.filter(|it| history.facts().processes.starts(*it).count() == 1)?;
         age(history, app, history.exits.iter().find(|it| it.member == host && !it.requested)?.at)
     };
@@ -158,9 +162,11 @@ fn implies(one: &Habit, other: &Habit) -> bool {
             || matches!((one.0, other.0), (Registered, Renewing) | (Writing, Calling)))
 }
 
-/// The prefixes of a key that another process or run would have too, with a placeholder for the
-/// application's own name. They end before the first segment with another application's name, or
-/// with a number as in addresses, lease IDs and counters. A segment such as `v1` has none.
+/// The prefixes of a key that would be the same in another process or run. The application's own
+/// name is replaced with a placeholder.
+///
+/// The prefixes end before the first segment that contains another application's name, or a number
+/// such as an address, a lease ID or a counter. A segment such as `v1` does not count as a number.
 fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
     let is_separator = |character: char| !character.is_ascii_alphanumeric();
     let mut stems = vec![None];
@@ -186,7 +192,7 @@ fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
     stems
 }
 
-/// A clause that follows "without faults,".
+/// Describes the baseline in words that continue the sentence "Without faults, ...".
 impl fmt::Display for Baseline {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.failure.is_some() {

@@ -21,17 +21,18 @@ use super::lineup::Turn;
 use super::profiles::{ProfileLines, SwarmProfile, add_flag};
 use super::{Drawn, Swarm};
 
-/// The least length of the fault phase, and of each period of a run without faults.
+/// The minimum length of the fault phase, and of each period of a run without faults.
 const PHASE: Duration = Duration::from_secs(30);
 /// The longest wait between two faults of a nemesis.
 const PACE: Duration = Duration::from_secs(6);
 /// How long a test may take without faults.
 const TEST_MAX: &str = "1h";
-/// The administrator, and its password unless an application has another.
+/// The name of the root user. It is also the password, unless an application logs in as root with
+/// another.
 const ROOT: &str = "root";
-/// The rules that find what may be intended.
+/// The rules that only warn, because an application may violate them on purpose.
 const WARNINGS: &str = "watch-gap,retry-storm,paused-holder";
-/// In `THEMES`, a restore from a snapshot, which is no nemesis.
+/// In `THEMES`, this stands for a restore from a snapshot, which is not a nemesis.
 const RESTORE: &str = "restore";
 
 /// The nemeses whose faults have no duration.
@@ -50,13 +51,15 @@ const WRITES: Applies = |baseline| {
                 .keys()
                 .any(|habit| matches!(habit.0, Activity::Calling | Activity::Writing)))
 };
-/// A program that ends by itself may not be meant to run twice.
+/// Only a service is killed and restarted. A program that ends by itself may not be meant to run
+/// twice.
 const IS_SERVICE: Applies = |it| it.lifetimes.is_empty();
 const WATCHES: Applies = |it| it.calls.contains("watch");
 const HAS_LEASE: Applies = |it| it.ttl.is_some();
 
-/// The themes through which seeds rotate, each with its nemeses. Where there are two, the second
-/// hits the calls with which an application recovers from the first. `OUTAGE` outlasts a lease.
+/// The themes through which seeds rotate. Each has a condition and its nemeses. Where there are two
+/// nemeses, the second hits the calls with which an application recovers from the first. `OUTAGE`
+/// is replaced with a duration that can outlast a lease.
 const THEMES: &[(Applies, &[&str])] = &[
     (ALWAYS, &["kill targets=one,leader"]),
     (WRITES, &["lost-answer"]),
@@ -81,19 +84,19 @@ const THEMES: &[(Applies, &[&str])] = &[
     (ALWAYS, &[RESTORE]),
 ];
 
-/// The generator for one profile in one world.
+/// Generates the scenarios of one profile with applications, for one world.
 pub struct AppSwarm<'a> {
-    /// What the world can do.
+    /// The capabilities of the world and its servers.
     pub swarm: &'a Swarm,
     /// The profile, which has applications.
     pub profile: &'a SwarmProfile,
-    /// The words with which it was read.
+    /// The workloads, nemeses and checkers that the profile may name.
     pub vocabulary: Vocabulary,
 }
 
 impl AppSwarm<'_> {
-    /// Finds out what the applications do without faults. `run` runs a script with a seed: twice,
-    /// and again if the applications turn out to need users or more time.
+    /// Finds out what the applications do without faults. `run` must run a script with a seed. It
+    /// is called twice, and more often if the applications turn out to need users or more time.
     pub fn learn(&self, run: impl Fn(&Script, u64) -> RunRecord) -> Baseline {
         if kubernetes::api_server(&Turn::alone(self.profile, 1).expand()).is_some() {
             return self.learn_controller(run);
@@ -128,7 +131,7 @@ impl AppSwarm<'_> {
             tests.map(|(name, _)| format!("expect {name} exits code=0 within={TEST_MAX}")),
         );
         let mut lines = self.beginning(given, known, seed, "The applications run without faults.");
-        // Each period must see a renewal.
+        // Each period must be long enough to include a lease renewal.
         let run = Statement::Run(PHASE.max(self.swarm.faults).max(known.ttl.unwrap_or_default()));
         let period = format!("{run}\nget \"\\0\" to=\"\\0\"; expect any");
         lines.extend([Statement::Wait(SETTLED).to_string(), period.clone(), period]);
@@ -163,7 +166,8 @@ impl AppSwarm<'_> {
         let ttl = baseline.ttl.unwrap_or_default();
         let pace = life.map_or(PACE, |it| Duration::from_millis(it.as_millis() as u64 + 1));
         let phase = given.faults.unwrap_or(match life {
-            // At that pace, there would be thousands of faults that take no time.
+            // At the pace of a short program, a full phase would have thousands of instantaneous
+            // faults.
             Some(_) if nemeses.iter().all(|it| INSTANT.contains(&kind(it))) => 4 * pace,
             _ => {
                 PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)).max(longest.unwrap_or_default())
@@ -182,7 +186,8 @@ impl AppSwarm<'_> {
         }));
         lines.extend(given.nemeses.iter().map(|it| Statement::Nemesis(it.clone()).to_string()));
         lines.extend([Statement::Run(phase).to_string(), "heal".to_owned()]);
-        // These statements would end the applications before they have recovered.
+        // These statements stop the applications, so they must come after the expectations of
+        // recovery.
         let is_last = |statement: &Statement| {
             matches!(
                 statement,
@@ -197,7 +202,7 @@ impl AppSwarm<'_> {
         Drawn { script: self.script(&lines), features, profiles: Vec::new() }
     }
 
-    /// The nemeses of the theme whose turn it is, and of up to `more` others.
+    /// The nemeses of this seed's theme, and of up to `more` other random themes.
     fn nemeses(
         &self,
         baseline: &Baseline,
@@ -307,7 +312,8 @@ fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
     commands(given).map(|it| it.0)
 }
 
-/// A test of Go or pytest has no result until it exits, so it must never be taken for a service.
+/// Whether a command runs Go or pytest tests. A test has no result until it exits, so it must never
+/// be treated as a service.
 fn is_test(command: &str) -> bool {
     let words = split(command).unwrap_or_default().1;
     words.first().is_some_and(|it| it.ends_with(".test") || it.ends_with("pytest"))
@@ -327,13 +333,14 @@ fn authentication(baseline: &Baseline) -> Vec<String> {
     users.iter().map(add).chain(["auth enable".to_owned(), login]).collect()
 }
 
-/// Gets a new token for the scenario's own requests, if they need one.
+/// The statement that gets a new token for the scenario's own requests, if they need one.
 fn login(baseline: &Baseline) -> Option<String> {
     let password = quoted_if_needed(baseline.users.get(ROOT).map_or(ROOT, String::as_str));
     (!baseline.users.is_empty()).then(|| format!("login root password={password} timeout=60s"))
 }
 
-/// Restores the cluster as etcd advises, which loses the writes of some time.
+/// The statements that restore the cluster as etcd's guide advises. The writes of the period `lost`
+/// are lost.
 fn restore(members: &[String], lost: Duration) -> String {
     let lost = show_duration(lost);
     let members = members.join(" ");
@@ -341,13 +348,13 @@ fn restore(members: &[String], lost: Duration) -> String {
     format!("wait {lost}\nkill all\nrestore {members} wipe {how}\nstart all")
 }
 
-/// The applications must finish, or go on as they do without faults.
+/// The final expectations: each application must finish, or resume what it does without faults.
 fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<String> {
     let finite = app_names(given).filter_map(|it| baseline.lifetimes.get_key_value(it));
     let mut lines = Vec::from_iter(finite.map(|(name, life)| {
         format!("expect {name} exits code=0 within={}m", 5 + life.as_secs() / 60)
     }));
-    // Their own assertions may need some time to notice what they have missed.
+    // The applications' own assertions may need some time to notice what they have missed.
     lines.extend((!lasting.is_empty()).then(|| Statement::Wait(PHASE).to_string()));
     lines.extend(login(baseline));
     for ((activity, prefix), count) in baseline.habits.iter().filter(|_| !lasting.is_empty()) {

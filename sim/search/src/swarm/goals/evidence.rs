@@ -1,4 +1,4 @@
-//! The searches in a record that many goals share.
+//! Searches in a run's record that many coverage goals share.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use detsim_record::{
 pub struct Evidence<'a> {
     /// The record.
     pub record: &'a RunRecord,
-    /// Sorted by start time.
+    /// The periods in which members were leader, sorted by their start.
     pub leaderships: Vec<Leadership>,
     committed: BTreeMap<OpId, Time>,
 }
@@ -47,7 +47,7 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// When the first operation or watch was invoked whose error contains one of `texts`.
+    /// When the first operation was invoked whose error contains one of `texts`.
     pub fn error(&self, texts: &[&str]) -> Option<Time> {
         self.invocation(|operation| match &operation.outcome {
             Some(Outcome::Fail(what) | Outcome::Unknown(what)) => {
@@ -72,7 +72,7 @@ impl<'a> Evidence<'a> {
         Some(self.record.internals.committed.iter().find(|entry| predicate(entry))?.at)
     }
 
-    /// The first matching change from one leader to the next.
+    /// The time of the first matching change from one leader to the next.
     pub fn succession(&self, predicate: impl Fn(&Leadership, &Leadership) -> bool) -> Option<Time> {
         Some(self.leaderships.windows(2).find(|pair| predicate(&pair[0], &pair[1]))?[1].from)
     }
@@ -87,7 +87,7 @@ impl<'a> Evidence<'a> {
         self.leaderships.iter().any(|led| led.cluster == cluster && led.term == term)
     }
 
-    /// The first matching change of a member's raft state, within one incarnation.
+    /// The time of the first matching change of a member's Raft state within one process.
     pub fn raft_step(&self, predicate: fn(&RaftState, &RaftState) -> bool) -> Option<Time> {
         pairs(self.record.raft_states(), |state| state.member)
             .find(|(before, after)| {
@@ -96,13 +96,13 @@ impl<'a> Evidence<'a> {
             .map(|(_, after)| after.at)
     }
 
-    /// The last raft state before a restart, and the first one after it.
+    /// For each restart, the member's last Raft state before it and its first state after it.
     pub fn restarts(&self) -> impl Iterator<Item = (&'a RaftState, &'a RaftState)> + use<'a> {
         pairs(&self.record.internals.raft, |state| state.member)
             .filter(|(before, after)| before.incarnation < after.incarnation)
     }
 
-    /// The first matching pair of consecutive `Applied` records of a member.
+    /// The time of the first matching pair of consecutive `Applied` records of a member.
     pub fn application(&self, predicate: impl Fn(&Applied, &Applied) -> bool) -> Option<Time> {
         pairs(&self.record.internals.applied, |applied| applied.member)
             .find(|(before, after)| predicate(before, after))

@@ -11,12 +11,12 @@ use detsim_record::{
 
 use super::evidence::Evidence;
 
-/// A few are posted whenever a stream is dialed again.
+/// The threshold is high because a few messages are posted whenever a stream is dialed again.
 pub fn posts_only(run: &Evidence<'_>) -> Option<Time> {
     run.sample(|sample| sample.paths.posted_acknowledgements >= 100)
 }
 
-/// 512 is etcd's limit.
+/// etcd allows 512 appends in flight.
 pub fn window_full(run: &Evidence<'_>) -> Option<Time> {
     run.sample(|sample| sample.appends_in_flight >= 512)
 }
@@ -83,7 +83,7 @@ pub fn lock_handed_over(run: &Evidence<'_>) -> Option<Time> {
     })
 }
 
-/// etcd asks again after 500 ms.
+/// The threshold is 500 ms because etcd repeats a ReadIndex request after that time.
 pub fn read_delayed(run: &Evidence<'_>) -> Option<Time> {
     run.success(|operation, _| {
         matches!(&operation.call, Call::Range(range) if !range.serializable)

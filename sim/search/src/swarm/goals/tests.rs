@@ -1,4 +1,5 @@
-//! Tests on small hand-written records: each goal is reached by its condition, not by near misses.
+//! Tests on small hand-written records that each coverage goal is reached by its condition, and not
+//! by a near miss.
 
 use detsim_record::{
     Blob, ClientId, Committed, FaultEvent, Header, History, MemberIndex, MemberName, NemesisEvent,

@@ -20,6 +20,7 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
     let RunRecord { history, internals, .. } = &*record;
     let mut all = BTreeSet::new();
     let mut unreached = Vec::new();
+    let election_lease = history.election_lease();
     for app in &history.apps {
         let Some(host) = app.host else { continue };
         // The API server and kubectl only serve the test.
@@ -27,7 +28,7 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
         if is_kubectl || history.api_server().is_some_and(|server| server.host == app.host) {
             continue;
         }
-        let subject = Subject { history, internals, app, host };
+        let subject = Subject { history, internals, app, host, election_lease };
         let met = Vec::from_iter(Situation::ALL.iter().copied().filter(|it| subject.has_met(*it)));
         if met.iter().all(|it| *it == Situation::AnyFault) {
             unreached.push(history.app_name(app).to_owned());
@@ -43,6 +44,8 @@ struct Subject<'a> {
     internals: &'a Internals,
     app: &'a App,
     host: MemberIndex,
+    /// The result of `History::election_lease`, which is expensive to compute.
+    election_lease: Option<Duration>,
 }
 
 impl Subject<'_> {
@@ -180,8 +183,7 @@ impl Subject<'_> {
 
     /// `None` if there is no lease, or the fault is too short to delay a renewal.
     fn outlasts_ttl(&self, fault: &LastingFault) -> Option<bool> {
-        let ttl =
-            self.history.ttl_of(self.app, fault.from).or_else(|| self.history.election_lease())?;
+        let ttl = self.history.ttl_of(self.app, fault.from).or(self.election_lease)?;
         let lasts = fault.to.since(fault.from);
         (self.runs(fault.from) && lasts >= ttl / 3).then_some(lasts > ttl)
     }

@@ -1,6 +1,5 @@
 //! Developer and CI entry points as a library, so that tests can call them.
 
 pub mod ci;
-pub mod coverage;
 pub mod peers;
 pub mod tidy;

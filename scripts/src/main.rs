@@ -3,15 +3,14 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use scripts::ci;
 use scripts::tidy::{self, Tree};
-use scripts::{ci, coverage};
 
 const USAGE: &str = "\
 usage: cargo run --bin scripts -- VERB
   jobs            lists or runs the jobs of CI; call it as .ci/full
   ignored JOB     prints the ignored tests that a job runs
-  tidy            checks the repository's style rules
-  coverage A..B   counts, for each line of the server, the generated seeds that run it";
+  tidy            checks the repository's style rules";
 
 fn main() -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a directory");
@@ -21,10 +20,6 @@ fn main() -> ExitCode {
         ["jobs", ref arguments @ ..] => ci::run(root, arguments),
         ["ignored", jobs] => tree().and_then(|tree| print_ignored(&tree, jobs)),
         ["tidy"] => tree().map(|tree| is_tidy(&tree)),
-        ["coverage", seeds] => match coverage::seeds(seeds) {
-            Some(seeds) => coverage::run(root, seeds).map(|()| true),
-            None => Err(USAGE.to_owned()),
-        },
         _ => Err(USAGE.to_owned()),
     };
     match has_passed {

@@ -158,6 +158,13 @@ impl<'a> View<'a> {
         let versions = versions(run)
             .into_iter()
             .map(|(_, process)| (process.started.0, process.member, process.version()));
+        let services = story.services.iter().map(|intervals| {
+            intervals.iter().map(|it| (it.from, it.to, u8::from(it.is_served))).collect()
+        });
+        let nemesis_events = history.nemesis_events.iter().map(|event| {
+            let text = story.names.replace_ids(&words::nemesis_event(event)).into_owned();
+            (event.at.0, text, event.members.as_slice())
+        });
         let of_apps = history.apps.iter().flat_map(|app| &app.clients);
         View {
             ended: history.ended.0,
@@ -172,16 +179,7 @@ impl<'a> View<'a> {
             locations: run.source.as_ref().map_or(&[], |source| &source.locations),
             order: run.source.as_ref().and_then(|source| source.order.as_ref()),
             timelines: segments.filter(|_| run.has_cluster()).collect(),
-            services: story
-                .services
-                .iter()
-                .map(|intervals| {
-                    intervals
-                        .iter()
-                        .map(|service| (service.from, service.to, u8::from(service.is_served)))
-                        .collect()
-                })
-                .collect(),
+            services: services.collect(),
             disks: disks(run),
             versions: versions.collect(),
             tenures: tenures
@@ -191,17 +189,7 @@ impl<'a> View<'a> {
                 .collect(),
             client_names: of_apps.map(|client| (client.0, history.client_name(*client))).collect(),
             bands: story.bands.iter().map(|band| BandView::of(band, &story.names)).collect(),
-            nemesis_events: history
-                .nemesis_events
-                .iter()
-                .map(|event| {
-                    (
-                        event.at.0,
-                        story.names.replace_ids(&words::nemesis_event(event)).into_owned(),
-                        event.members.as_slice(),
-                    )
-                })
-                .collect(),
+            nemesis_events: nemesis_events.collect(),
             lanes: lanes.count,
             ops: operations(run, &lanes, &story.names, cited_ids, &of),
             watched: watched.collect(),

@@ -62,6 +62,7 @@ fn number(code: Code) -> Cow<'static, str> {
 
 /// Escapes `%` and all but printable ASCII. A static text without them stays static, so that the
 /// HPACK encoder indexes it.
+#[expect(clippy::ptr_arg, reason = "the result depends on whether the text is static")]
 fn percent_encoded(text: &Cow<'static, str>) -> Cow<'static, str> {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
     match text {

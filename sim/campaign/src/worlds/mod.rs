@@ -608,7 +608,7 @@ impl Choice {
         let known = || DEFECTS.iter().map(|it| it.name).chain([detsim::run::Options::ALL]);
         if let Some(name) = options.reproduced().find(|name| known().all(|it| it != *name)) {
             let meant = detsim::language::did_you_mean(name, known());
-            let what = format!("`option reproduce=`: no known defect is named `{name}`{meant}");
+            let what = format!("`option reproduce=`: no known bug is named `{name}`{meant}");
             return Err(WorldError::Harness(what));
         }
         let mut world = (self.kind.make)(self, scenario, &scenario.needs(), seed)?;

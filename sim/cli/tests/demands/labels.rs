@@ -83,6 +83,6 @@ fn every_summary_counts_accepted_runs_by_defect() {
 #[test]
 fn a_known_defect_does_not_stand_for_a_new_failure_of_the_same_rule() {
     let runs = [labelled(1, false), stale_read()].map(|it| RunSummary::of(&it));
-    assert_has(&summary::failures(&runs[..1], ""), &["known defect 20418", "etcd 3.6.9"]);
+    assert_has(&summary::failures(&runs[..1], ""), &["known bug 20418", "etcd 3.6.9"]);
     assert!(!summary::failures(&runs, "").contains("20418"));
 }

@@ -477,7 +477,7 @@ impl Subject<'_> {
         let fixes: Vec<Release> = fixes.filter(|it| it.minor == release.minor).collect();
         let why = format!(
             "That release fixes {} of {release}. A rehearsal with one seed seldom triggers them.",
-            counted(fixes.len(), "known defects")
+            counted(fixes.len(), "known bugs")
         );
         Some(Concern::manual(why, format!("Upgrade to etcd {} or later.", fixes.iter().max()?)))
     }

@@ -69,7 +69,7 @@ pub struct SandboxWorld {
     roles: Vec<RaftState>,
     stalls: Vec<ThreadStall>,
     observer: Observer,
-    /// How known defects are worked around: see `Workaround::SyncRename`.
+    /// How known bugs are worked around: see `Workaround::SyncRename`.
     synced_renames: Vec<&'static str>,
     /// See `Options::go_variables`.
     variables: Vec<(String, u64)>,

@@ -118,7 +118,7 @@ impl Run {
     fn compact_but(&mut self, kept: i64) {
         for store in [&mut self.store, &mut self.twin] {
             store.compact(store.revision() - kept).unwrap();
-            assert!(store.compact_slice(u64::MAX).1);
+            assert!(store.compact_within(u64::MAX, u64::MAX).1);
         }
         self.commit();
         assert_eq!(self.store.compaction_hashes().last(), self.twin.compaction_hashes().last());

@@ -109,7 +109,6 @@ fn name(path: &str, findings: &mut Findings) {
     }
     let is_data = path.starts_with("scenarios/");
     if is_data && !(path.ends_with(".md") || path.ends_with(".scenario")) {
-        let message = "scenarios/ holds scenarios and their documentation only";
-        findings.add(path, 0, "name", message);
+        findings.add(path, 0, "name", "scenarios/ holds scenarios and their documentation only");
     }
 }

@@ -68,20 +68,17 @@ fn title(path: &str, source: &Source, findings: &mut Findings) {
     let lines = prose(&source.text).filter(|(_, line)| line.starts_with("# "));
     let titles = Vec::from_iter(lines.map(|(number, _)| number));
     if titles.first() != Some(&1) {
-        let message = "open the document with its title, `# Title`";
-        findings.add(path, 1, "title", message);
+        findings.add(path, 1, "title", "open the document with its title, `# Title`");
     }
     for line in titles.iter().skip(1) {
-        let message = "one title for each document: begin sections with `##`";
-        findings.add(path, *line, "title", message);
+        findings.add(path, *line, "title", "one title for each document: begin sections with `##`");
     }
 }
 
 fn blanks(path: &str, source: &Source, findings: &mut Findings) {
     for (at, line) in source.text.lines().enumerate() {
         if line.ends_with([' ', '\t', '\r']) {
-            let message = "remove the blanks at the end of the line";
-            findings.add(path, at + 1, "blanks", message);
+            findings.add(path, at + 1, "blanks", "remove the blanks at the end of the line");
         }
     }
     if !source.text.is_empty() && !source.text.ends_with('\n') {

@@ -56,7 +56,8 @@ pub struct Url {
     pub path: String,
     no_authority: bool,
     query: Option<String>,
-    fragment: Option<String>,
+    /// Empty if there is none.
+    fragment: String,
 }
 
 impl Url {
@@ -66,13 +67,10 @@ impl Url {
     ///
     /// If Go's `url.Parse` would refuse the text.
     pub fn parse(text: &str) -> Result<Url, UrlError> {
-        let (body, fragment) = match text.split_once('#') {
-            Some((body, fragment)) => (body, Some(fragment.to_owned())),
-            None => (text, None),
-        };
+        let (body, fragment) = text.split_once('#').unwrap_or((text, ""));
         let fail = |cause| UrlError::Parse { url: body.to_owned(), cause };
         let mut url = parse_body(body).map_err(fail)?;
-        url.fragment = fragment.filter(|fragment| !fragment.is_empty());
+        url.fragment = fragment.to_owned();
         Ok(url)
     }
 
@@ -107,16 +105,16 @@ impl fmt::Display for Url {
             if let Some(user) = &self.user {
                 write!(f, "{user}@")?;
             }
-            f.write_str(&escape(&self.host, |byte| byte.is_ascii()))?;
-            f.write_str(&escape(&self.path, is_path_byte))?;
+            write_escaped(f, &self.host, |byte| byte.is_ascii())?;
+            write_escaped(f, &self.path, is_path_byte)?;
         } else {
             f.write_str(&self.opaque)?;
         }
         if let Some(query) = &self.query {
             write!(f, "?{query}")?;
         }
-        if let Some(fragment) = &self.fragment {
-            write!(f, "#{fragment}")?;
+        if !self.fragment.is_empty() {
+            write!(f, "#{}", self.fragment)?;
         }
         Ok(())
     }
@@ -173,9 +171,7 @@ pub fn print(urls: &[Url]) -> Vec<String> {
 
 /// Splits `host:port`, `[host]:port` or `:port`, the brackets dropped.
 pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
-    let colon = text.rfind(':')?;
-    let host = &text[..colon];
-    let port = &text[colon + 1..];
+    let (host, port) = text.rsplit_once(':')?;
     let bare = match host.strip_prefix('[') {
         Some(inner) => inner.strip_suffix(']')?,
         None if host.contains(':') => return None,
@@ -300,14 +296,10 @@ fn is_path_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@[]/%".contains(&byte)
 }
 
-fn escape(text: &str, keep: impl Fn(u8) -> bool) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if keep(byte) {
-            escaped.push(char::from(byte));
-        } else {
-            escaped.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    escaped
+/// Writes a text, and percent-encodes the bytes that `keep` rejects.
+fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str, keep: fn(u8) -> bool) -> fmt::Result {
+    text.bytes().try_for_each(|byte| match keep(byte) {
+        true => write!(f, "{}", char::from(byte)),
+        false => write!(f, "%{byte:02X}"),
+    })
 }

@@ -121,17 +121,12 @@ impl fmt::Display for Version {
 }
 
 /// The etcd version that the member reports, and emulates where versions differ.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum CompatVersion {
     V3_5,
     V3_6,
+    #[default]
     V3_7,
-}
-
-impl Default for CompatVersion {
-    fn default() -> CompatVersion {
-        CompatVersion::NEWEST
-    }
 }
 
 impl CompatVersion {

@@ -87,14 +87,14 @@ pub(super) fn save_snapshot(
         if index % 150 == 0 {
             store.compact(store.revision() - 40).unwrap();
         }
-        store.compact_slice(1 + below(4));
+        store.compact_within(1 + below(4), u64::MAX);
         changes.extend(store.take_changes());
         if index % 40 == 0 {
             changes.extend(schema::consistent(index, 2));
             bolt.commit(std::mem::take(&mut changes)).unwrap();
         }
     }
-    while !store.compact_slice(50).1 {}
+    while !store.compact_within(50, u64::MAX).1 {}
     changes.extend(store.take_changes());
     let version = Version::parse(compat.cluster_version()).unwrap();
     let old = MemberInfo {

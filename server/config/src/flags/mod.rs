@@ -187,7 +187,7 @@ fn configure(
 
 /// The etcd version whose flags apply. The last `compat-version` wins.
 fn compat_version(flags: &[(String, String)]) -> Result<CompatVersion, ConfigError> {
-    let given = flags.iter().rev().find(|(name, _)| name == "compat-version");
+    let given = flags.iter().rfind(|(name, _)| name == "compat-version");
     Ok(match given.map(|(_, text)| text.as_str()) {
         None => CompatVersion::default(),
         Some("3.5") => CompatVersion::V3_5,

@@ -94,8 +94,7 @@ pub fn migrate(
     };
     for (version, change) in changes {
         database.commit([change])?;
-        let line = LogLine::info("updated storage version");
-        lines.push(line.with("new-storage-version", version));
+        lines.push(LogLine::info("updated storage version").with("new-storage-version", version));
     }
     Ok(())
 }

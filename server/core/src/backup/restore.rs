@@ -183,8 +183,7 @@ fn change_database(
     ])?;
     let tx = database.read();
     let mut changes = Vec::new();
-    let text = "Trimming membership information from the backend...";
-    lines.push(LogLine::info(text));
+    lines.push(LogLine::info("Trimming membership information from the backend..."));
     for name in [bucket::MEMBERS, bucket::MEMBERS_REMOVED] {
         for row in tx.rows(name.as_bytes())? {
             changes.push(BucketChange::delete(name, row?.0));
@@ -253,8 +252,7 @@ fn bump(
     if settings.planted.is(Defect::BackupUnmarked) {
         return Ok(());
     }
-    let line = LogLine::info("marking revision compacted");
-    lines.push(line.with("revision", bumped));
+    lines.push(LogLine::info("marking revision compacted").with("revision", bumped));
     changes.push(schema::scheduled_compact_revision(bumped));
     Ok(())
 }

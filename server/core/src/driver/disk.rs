@@ -423,8 +423,7 @@ impl DiskQueue {
             }
             Err(error) => {
                 let text = "failed to save incoming database snapshot";
-                let line = LogLine::warn(text).with("error", error);
-                events.push(DiskEvent::LogLine(line));
+                events.push(DiskEvent::LogLine(LogLine::warn(text).with("error", error)));
             }
         }
         events.push(DiskEvent::Answer { id, from, is_saved });

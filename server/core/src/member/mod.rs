@@ -102,12 +102,10 @@ impl Member {
     ) -> Member {
         let database = Database { image: disk.database, size: disk.database_size };
         for flag in config.ignored_flags() {
-            let line = LogLine::warn("this flag has no effect yet").with("flag", flag);
-            out.push(Output::LogLine(line));
+            out.log(LogLine::warn("this flag has no effect yet").with("flag", flag));
         }
         if config.asks_for_v2_api() {
-            let text = "--enable-v2 has no effect: detcd does not serve the v2 API";
-            out.push(Output::LogLine(LogLine::warn(text)));
+            out.log(LogLine::warn("--enable-v2 has no effect: detcd does not serve the v2 API"));
         }
         let mut member = Member { config, seed, phase: Phase::Stopped, database };
         let metadata = disk.log.as_ref().map(|log| &log.metadata[..]);
@@ -213,7 +211,7 @@ impl Member {
                     out.push(Output::PeerCall { id, url, call, timeout });
                 }
                 Action::Resolve(host) => out.push(Output::Resolve(host)),
-                Action::Log(line) => out.push(Output::LogLine(line)),
+                Action::Log(line) => out.log(line),
                 Action::Failed(stop) => self.stop(stop, out),
                 Action::Finished(decision) => self.decided(decision, log.take(), now, out),
             }
@@ -253,7 +251,7 @@ impl Member {
     ) {
         let database = &self.database.image;
         if let Some(refusal) = bootstrap::refuse_lost_log(&self.config, database) {
-            out.push(Output::LogLine(refusal.line));
+            out.log(refusal.line);
             return self.stop(refusal.stop, out);
         }
         let (entries, hard_state) = match founders {

@@ -171,7 +171,7 @@ impl Store {
         response
     }
 
-    /// Makes everything older than `revision` unreadable; `compact_slice` removes it.
+    /// Makes everything older than `revision` unreadable; `compact_within` removes it.
     ///
     /// # Errors
     ///
@@ -204,13 +204,8 @@ impl Store {
         self.compactions.push_back(compaction);
     }
 
-    /// Continues physical compaction for at most so many visited changes. Returns the units spent
-    /// and whether all compactions are finished.
-    pub fn compact_slice(&mut self, changes: u64) -> (u64, bool) {
-        self.compact_within(changes, u64::MAX)
-    }
-
-    /// Like `compact_slice`, but also stops once `units` are spent, as on large values.
+    /// Continues physical compaction until it has visited `changes` changes or spent `units` of
+    /// work. Returns the units spent, and whether all compactions are finished.
     pub fn compact_within(&mut self, changes: u64, units: u64) -> (u64, bool) {
         let mut budget = Budget::new(changes, units);
         while let Some(compaction) = self.compactions.front_mut() {

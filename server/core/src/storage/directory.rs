@@ -72,8 +72,7 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
 
 impl Directory {
     fn log(&mut self, text: &str, data_dir: &str, kind: &str) {
-        let line = LogLine::info(text);
-        self.lines.push(line.with("data-dir", data_dir).with("dir-type", kind));
+        self.lines.push(LogLine::info(text).with("data-dir", data_dir).with("dir-type", kind));
     }
 
     fn fail(&mut self, exit_code: u8, reason: String) {

@@ -213,8 +213,7 @@ impl<'a> Registry<'a> {
                     Err(error) => {
                         // The token may have expired. It is cached because logins are expensive.
                         self.token = None;
-                        let text = "no answer from the discovery service";
-                        let line = LogLine::warn(text);
+                        let line = LogLine::warn("no answer from the discovery service");
                         let line = line.with("endpoint", endpoint.as_str());
                         (self.log)(line.with("error", error));
                     }

@@ -60,8 +60,7 @@ fn members_by(
         return Err(wrong.join("\n"));
     }
     for member in &members {
-        let line = LogLine::info("got bootstrap from DNS for etcd-server");
-        log(line.with("node", member.as_str()));
+        log(LogLine::info("got bootstrap from DNS for etcd-server").with("node", member.as_str()));
     }
     let is_own = |member: &String| member.split('=').next() == Some(&config.name);
     match members.iter().any(is_own) {

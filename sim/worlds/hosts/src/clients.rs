@@ -78,18 +78,16 @@ pub fn socket_of(event: &Event) -> Option<SocketId> {
 impl Connections {
     /// No connections or endpoints yet. Each stream has a flow-control window of `window_bytes`.
     pub fn new(host: HostId, encoding: Encoding, window_bytes: u64) -> Connections {
-        let (endpoints, tls, operations, open) = Default::default();
-        let (server_names, certificates) = Default::default();
         Connections {
-            endpoints,
-            tls,
-            server_names,
-            certificates,
-            operations,
+            endpoints: Vec::new(),
+            tls: None,
+            server_names: BTreeMap::new(),
+            certificates: None,
+            operations: BTreeMap::new(),
             host,
             encoding,
             window_bytes,
-            open,
+            open: Vec::new(),
             unflushed: Vec::new(),
         }
     }

@@ -35,8 +35,9 @@ pub struct Host {
     child: Option<Child>,
     /// Signals go to the process group that the child leads.
     has_group: bool,
-    is_paused: bool,
-    is_stopping: bool,
+    pub is_paused: bool,
+    /// The process was asked to stop.
+    pub is_stopping: bool,
     /// The servers and tools that wrote to the log, oldest first.
     incarnations: Vec<Incarnation>,
     /// How many disks were set aside.
@@ -107,19 +108,24 @@ impl Host {
     /// Copies the member's own file system to the machine's disk, so that its files persist.
     pub fn keep_disk(&mut self) -> std::io::Result<()> {
         let Some(disk) = self.small_disk.take() else { return Ok(()) };
-        let directory = self.directory.join("disk");
+        let directory = self.disk();
         std::fs::remove_file(&directory)?;
         copy_directory(&disk.path(), &directory)
     }
 
+    /// The directory that serves as the member's disk.
+    fn disk(&self) -> PathBuf {
+        self.directory.join("disk")
+    }
+
     /// Where a path is on the member's disk, which neither `/` nor `..` leaves.
     pub fn data(&self, path: &str) -> PathBuf {
-        self.directory.join("disk").join(detsim_hosts::path(path))
+        self.disk().join(detsim_hosts::path(path))
     }
 
     /// A symbolic link on the member's disk, or in its place.
     pub fn find_link(&self) -> Option<PathBuf> {
-        let disk = self.directory.join("disk");
+        let disk = self.disk();
         let is_own = disk.read_link().ok() == self.small_disk.as_ref().map(SmallDisk::path);
         if is_own { find_link(&disk) } else { Some(disk) }
     }
@@ -130,12 +136,12 @@ impl Host {
         if aside.exists() {
             std::fs::remove_dir_all(&aside)?;
         }
-        copy_directory(&self.directory.join("disk"), &aside)
+        copy_directory(&self.disk(), &aside)
     }
 
     /// Restores the copy saved by `remember`.
     pub fn roll_back(&mut self) -> std::io::Result<()> {
-        let disk = self.directory.join("disk");
+        let disk = self.disk();
         let aside = self.directory.join("remembered");
         if !aside.exists() {
             return Ok(());
@@ -151,12 +157,12 @@ impl Host {
             return Err(std::io::Error::other("a running process has the disk open"));
         }
         self.set_disk_aside("copy")?;
-        copy_directory(&other.directory.join("disk"), &self.directory.join("disk"))
+        copy_directory(&other.disk(), &self.disk())
     }
 
     /// Empties the disk, and keeps what it held before this `event` beside it.
     fn set_disk_aside(&mut self, event: &str) -> std::io::Result<()> {
-        let disk = self.directory.join("disk");
+        let disk = self.disk();
         if std::fs::read_dir(&disk).is_ok_and(|mut entries| entries.next().is_some()) {
             self.former_disks += 1;
             let name = format!("disk-{}-before-{event}", self.former_disks);
@@ -180,16 +186,6 @@ impl Host {
     /// The process ID, until the process is reaped.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
-    }
-
-    /// Whether the process is paused.
-    pub fn is_paused(&self) -> bool {
-        self.is_paused
-    }
-
-    /// Whether the process was asked to stop.
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping
     }
 
     /// How the last process ended.
@@ -255,7 +251,7 @@ impl Host {
 
     fn spawn(&mut self, mut command: Command, program: &Path) -> Result<(), WorldError> {
         assert!(self.child.is_none(), "the world asks for one process at a time");
-        let disk = self.directory.join("disk");
+        let disk = self.disk();
         std::fs::create_dir_all(&disk).map_err(io_error(&disk))?;
         let log = self.log_path();
         let file = self.begin_incarnation(Instant::now()).map_err(io_error(&log))?;

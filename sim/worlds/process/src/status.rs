@@ -41,7 +41,7 @@ impl ProcessWorld {
             }
             _ => return None,
         };
-        status.ready = !self.members[member].host.is_stopping();
+        status.ready = !self.members[member].host.is_stopping;
         status.identity = self.members[member].identity;
         Some(MemberStatus { leader: self.index_of(leader), ..status })
     }
@@ -49,7 +49,7 @@ impl ProcessWorld {
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
     fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
         let Member { host, app, .. } = &mut self.members[member];
-        if !host.is_running() || host.is_paused() || app.is_some() || host.is_removed() {
+        if !host.is_running() || host.is_paused || app.is_some() || host.is_removed() {
             return None;
         }
         let mut outcome = self.call_status(member);

@@ -55,8 +55,7 @@ impl Logins {
         if let Err(error) = signed.touch(token, now.wall)
             && auth.is_enabled()
         {
-            let line = LogLine::warn("failed to parse a JWT token");
-            out.log(line.with("error", error));
+            out.log(LogLine::warn("failed to parse a JWT token").with("error", error));
         }
     }
 
@@ -121,8 +120,7 @@ impl Logins {
         out: &mut Outputs,
     ) -> Action {
         if !matches!(result, Ok(WorkResult::PasswordMatches(true))) {
-            let line = LogLine::info("invalid password");
-            out.log(line.with("user-name", &login.request.name));
+            out.log(LogLine::info("invalid password").with("user-name", &login.request.name));
             return refuse_login(&login, ApiError::AuthFailed, out);
         }
         let command = Command::Authenticate(pb::InternalAuthenticateRequest {
@@ -146,8 +144,7 @@ impl Logins {
     ) -> Action {
         let revision = auth.revision();
         if answer.is_ok() && login.revision != revision {
-            let text = "revision when password checked became stale; retrying";
-            out.log(LogLine::info(text));
+            out.log(LogLine::info("revision when password checked became stale; retrying"));
             return log_in(login, auth, out);
         }
         let caller = Caller { user: login.request.name.clone(), revision };

@@ -523,8 +523,7 @@ fn restarted(config: &Config, metadata: &[u8], out: &mut Vec<Action>) {
     if config.discovers() {
         let text = "discovery token is ignored since cluster already initialized; \
                     valid logs are found";
-        let line = LogLine::warn(text).with("wal-dir", config.wal_dir());
-        out.push(Action::Log(line));
+        out.push(Action::Log(LogLine::warn(text).with("wal-dir", config.wal_dir())));
     }
     out.push(match restart(metadata) {
         Ok((id, cluster)) => Action::Finished(Decision::Restart { id, cluster }),
@@ -548,8 +547,7 @@ fn starting_line(identity: Identity, out: &mut Vec<Action>) {
 
 /// Fails with the line that etcd logs for any startup error; its message is historical.
 fn fatal(reason: String, out: &mut Vec<Action>) {
-    let line = LogLine::fatal("discovery failed").with("error", reason.as_str());
-    out.push(Action::Log(line));
+    out.push(Action::Log(LogLine::fatal("discovery failed").with("error", reason.as_str())));
     out.push(Action::Failed(Stop { exit_code: 1, reason }));
 }
 

@@ -131,8 +131,7 @@ impl DowngradeMonitor {
                 return None;
             }
         }
-        let line = LogLine::info("the cluster has been downgraded").with("cluster-version", target);
-        out.log(line);
+        out.log(LogLine::info("the cluster has been downgraded").with("cluster-version", target));
         Some(Action::Read(ReadWaiter::Downgrade(PendingDowngrade::Cancel(None))))
     }
 }
@@ -245,7 +244,6 @@ fn target(text: &str) -> Result<Version, ApiError> {
 }
 
 fn rejected(error: ApiError, out: &mut Outputs) -> ApiError {
-    let text = "reject downgrade request";
-    out.log(LogLine::warn(text).with("error", error.text()));
+    out.log(LogLine::warn("reject downgrade request").with("error", error.text()));
     error
 }

@@ -100,8 +100,7 @@ impl StorageVersion {
         let mut rows = Vec::new();
         for (step, change) in schema::migration(&stored, &target) {
             rows.push(change);
-            let line = LogLine::info("updated storage version");
-            out.log(line.with("new-storage-version", step));
+            out.log(LogLine::info("updated storage version").with("new-storage-version", step));
         }
         self.stored = (target > schema::UNWRITTEN_VERSION).then_some(target);
         assert!(self.target(term, facts, membership).is_none(), "a migration reaches its target");

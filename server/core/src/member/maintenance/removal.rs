@@ -64,8 +64,7 @@ impl Removal {
     pub fn begin(&mut self, store: &Store, now: Monotonic, out: &mut Outputs) {
         let revision = store.compact_revision();
         self.begun.push_back((revision, now));
-        let line = LogLine::info("compact tree index");
-        out.log(line.with("revision", revision));
+        out.log(LogLine::info("compact tree index").with("revision", revision));
     }
 
     /// Logs the compactions that the last batch has finished. One that was resumed has no hash.

@@ -87,8 +87,7 @@ impl Transfers {
 
 /// The line for a transfer that no client waits for.
 fn failure(error: &ApiError) -> Output {
-    let line = LogLine::warn("leadership transfer failed");
-    Output::LogLine(line.with("error", error.text()))
+    Output::LogLine(LogLine::warn("leadership transfer failed").with("error", error.text()))
 }
 
 /// Checks a `MoveLeader` request.

@@ -123,8 +123,7 @@ impl Server {
     fn apply_new_term(&mut self, now: Now, out: &mut Outputs) {
         let action = self.waiting.reads.first_commit_in_term(now.monotonic);
         if action.is_some() {
-            let text = "first commit in current term: resending ReadIndex request";
-            out.log(LogLine::info(text));
+            out.log(LogLine::info("first commit in current term: resending ReadIndex request"));
         }
         self.read_actions(action, now, out);
         // A leader may commit its own removal together with the first entry of its term.
@@ -209,8 +208,7 @@ impl Server {
         match data.check("a new raft entry", self.config.v2_data_policy()) {
             Ok(line) => out.extend_lines(line),
             Err(error) => {
-                let line = LogLine::fatal("illegal v2store content");
-                out.log(line.with("error", error));
+                out.log(LogLine::fatal("illegal v2store content").with("error", error));
                 self.ending.stop(1, "illegal v2store content");
             }
         }

@@ -20,8 +20,8 @@ use crate::proto::v3electionpb::LeaderResponse;
 use crate::time::Now;
 
 /// A client that observes an election.
-#[derive(Debug)]
-struct Observer {
+#[derive(Debug, Default)]
+pub struct Observer {
     /// The election; `None` until the request arrives.
     name: Option<Bytes>,
     /// Whether the observer's read index has been applied.
@@ -38,32 +38,18 @@ struct Observer {
 }
 
 /// All observers, by stream.
-#[derive(Debug, Default)]
-pub struct Observers(BTreeMap<StreamId, Observer>);
-
-impl Observers {
-    pub fn stream_count(&self) -> usize {
-        self.0.len()
-    }
-}
+pub type Observers = BTreeMap<StreamId, Observer>;
 
 impl Server {
     pub(super) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
         let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        let observer = Observer {
-            name: None,
-            is_served: false,
-            reported: None,
-            window,
-            search: None,
-            is_outdated: false,
-        };
-        self.concurrency.observers.0.insert(id, observer);
+
+        self.concurrency.observers.insert(id, Observer { window, ..Observer::default() });
     }
 
     /// Handles the request that names the election to observe.
     pub(super) fn observe(&mut self, id: StreamId, name: Bytes, now: Now, out: &mut Outputs) {
-        if let Some(observer) = self.concurrency.observers.0.get_mut(&id)
+        if let Some(observer) = self.concurrency.observers.get_mut(&id)
             && observer.name.is_none()
         {
             observer.name = Some(name);
@@ -73,24 +59,24 @@ impl Server {
 
     /// The key and range end of the election that a stream observes.
     pub(super) fn observed_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
-        self.concurrency.observers.0.get(&id)?.name.as_deref().map(keys_of)
+        self.concurrency.observers.get(&id)?.name.as_deref().map(keys_of)
     }
 
     pub(super) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
-        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
+        if let Some(observer) = self.concurrency.observers.get_mut(&id) {
             observer.is_served = true;
             self.observe_send(id, now, out);
         }
     }
 
     pub(super) fn observe_fail(&mut self, id: StreamId, error: ApiError, out: &mut Outputs) {
-        if self.concurrency.observers.0.contains_key(&id) {
+        if self.concurrency.observers.contains_key(&id) {
             self.stream_end(id, Err(CallError::Relayed(error)), out);
         }
     }
 
     pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
-        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
+        if let Some(observer) = self.concurrency.observers.get_mut(&id) {
             let was_blocked = observer.window <= 0;
             observer.window = observer.window.saturating_add_unsigned(bytes);
             if was_blocked {
@@ -100,14 +86,14 @@ impl Server {
     }
 
     pub(super) fn observe_close(&mut self, id: StreamId) {
-        if let Some(work) = self.concurrency.observers.0.remove(&id).and_then(|it| it.search) {
+        if let Some(work) = self.concurrency.observers.remove(&id).and_then(|it| it.search) {
             self.waiting.work.take(work);
         }
     }
 
     /// Looks for the current leader key, to send it to a client.
     fn observe_send(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
-        let Some(observer) = self.concurrency.observers.0.get_mut(&id) else { return };
+        let Some(observer) = self.concurrency.observers.get_mut(&id) else { return };
         observer.is_outdated = observer.search.is_some();
         if !observer.is_served || observer.window <= 0 || observer.is_outdated {
             return;
@@ -122,7 +108,7 @@ impl Server {
             _ => self.search(Search::Observer(id), &name, now, out),
         };
         if let Some(work) = work {
-            self.concurrency.observers.0.entry(id).and_modify(|it| it.search = Some(work));
+            self.concurrency.observers.entry(id).and_modify(|it| it.search = Some(work));
         }
     }
 
@@ -135,7 +121,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(observer) = self.concurrency.observers.0.get_mut(&id) else { return };
+        let Some(observer) = self.concurrency.observers.get_mut(&id) else { return };
         observer.search = None;
         let is_outdated = observer.is_outdated;
         if let Some(kv) = leader {
@@ -155,7 +141,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let observer = &self.concurrency.observers.0[&id];
+        let observer = &self.concurrency.observers[&id];
         let name = observer.name.as_ref().expect("it was searched");
         let known = Some((kv.key.clone(), kv.create_revision, kv.mod_revision));
         let is_same = observer.reported.as_ref().is_some_and(|it| it.1 == kv.create_revision);
@@ -174,7 +160,7 @@ impl Server {
         let header = Some(self.header(revision));
         let response = LeaderResponse { header, kv: Some(kv) };
         let bytes = response.encoded_len() as u64;
-        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
+        if let Some(observer) = self.concurrency.observers.get_mut(&id) {
             observer.reported = known;
             observer.window = observer.window.saturating_sub_unsigned(bytes);
         }
@@ -184,7 +170,7 @@ impl Server {
 
     /// Notifies the observers of elections whose keys the last entry changed.
     pub(super) fn observers_advance(&mut self, now: Now, out: &mut Outputs) {
-        if self.concurrency.observers.0.is_empty() {
+        if self.concurrency.observers.is_empty() {
             return;
         }
         let changes = self.state.store.last_changes();
@@ -196,7 +182,7 @@ impl Server {
                 || observer.name.as_deref().is_some_and(is_changed)
         };
         let concerned =
-            self.concurrency.observers.0.iter().filter(|(_, observer)| concerns(observer));
+            self.concurrency.observers.iter().filter(|(_, observer)| concerns(observer));
         let ids: Vec<StreamId> = concerned.map(|(id, _)| *id).collect();
         for id in ids {
             self.observe_send(id, now, out);
@@ -205,7 +191,7 @@ impl Server {
 
     /// Updates all observers after the store was replaced.
     pub(super) fn observers_resync(&mut self, now: Now, out: &mut Outputs) {
-        let ids: Vec<StreamId> = self.concurrency.observers.0.keys().copied().collect();
+        let ids: Vec<StreamId> = self.concurrency.observers.keys().copied().collect();
         for id in ids {
             self.observe_send(id, now, out);
         }

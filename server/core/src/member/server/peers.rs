@@ -44,8 +44,7 @@ impl Server {
             return self.ending.stop(0, REMOVED);
         }
         let reason = "server is stopping";
-        let line = LogLine::fatal("listener failed").with("error", reason);
-        out.log(line);
+        out.log(LogLine::fatal("listener failed").with("error", reason));
         self.ending.stop(1, reason);
     }
 

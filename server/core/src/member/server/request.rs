@@ -71,15 +71,12 @@ impl Server {
         if self.state.membership.cluster_version().is_none() {
             return Err(ApiError::NotCapable);
         }
-        if self.is_learner() {
-            let is_served = match request {
-                Request::Status(_) => true,
-                Request::Range(range) => range.serializable,
-                _ => false,
-            };
-            if !is_served {
-                return Err(ApiError::NotSupportedForLearner);
-            }
+        let is_for_learners = matches!(
+            request,
+            Request::Status(_) | Request::Range(pb::RangeRequest { serializable: true, .. })
+        );
+        if self.is_learner() && !is_for_learners {
+            return Err(ApiError::NotSupportedForLearner);
         }
         if options.require_leader && self.consensus.leader().is_none() {
             return Err(ApiError::NoLeader);

@@ -195,8 +195,7 @@ impl Server {
             CompatVersion::V3_5 => "saved snapshot",
             _ => "saved snapshot to disk",
         };
-        let line = LogLine::info(text).with("snapshot-index", mark.index);
-        out.log(line);
+        out.log(LogLine::info(text).with("snapshot-index", mark.index));
         self.compact_log(mark.index, now, out);
     }
 
@@ -204,8 +203,7 @@ impl Server {
     fn compact_log(&mut self, index: u64, now: Now, out: &mut Outputs) {
         self.snapshots.compacted_at = self.applied.index();
         if self.snapshots.holds_log(now.monotonic) {
-            let text = "skip compaction since there is an inflight snapshot";
-            return out.log(LogLine::info(text));
+            return out.log(LogLine::info("skip compaction since there is an inflight snapshot"));
         }
         let kept = self.config.snapshot_catchup_entries;
         if self.config.planted.is(Defect::RaftLogKept) {
@@ -248,8 +246,7 @@ impl Server {
     }
 
     fn transfer_line(&self, text: &str, to: MemberId) -> Output {
-        let line = LogLine::info(text).with("from", self.id());
-        Output::LogLine(line.with("to", to))
+        Output::LogLine(LogLine::info(text).with("from", self.id()).with("to", to))
     }
 
     fn pin(&mut self, to: MemberId, now: Now, out: &mut Outputs) {
@@ -391,8 +388,7 @@ impl Server {
                 .with("incoming-leader-snapshot-term", mark.term)
         };
         let applied = self.applied.index();
-        let line = LogLine::info("applied incoming Raft snapshot");
-        out.log(line.with("snapshot-index", mark.index));
+        out.log(LogLine::info("applied incoming Raft snapshot").with("snapshot-index", mark.index));
         out.log(log_line("applying snapshot", &self.snapshots, applied));
         let consistent = (recovered.mark.index, recovered.mark.term);
         out.log(LogLine::info("restored mvcc store").with("consistent-index", consistent.0));

@@ -65,7 +65,7 @@ impl Server {
     pub(in crate::member) fn stream_count(&self) -> usize {
         let kept = self.hub.counts().streams
             + self.maintenance.exports.stream_count()
-            + self.concurrency.observers.stream_count()
+            + self.concurrency.observers.len()
             + self.waiting.range_streams.stream_count()
             + self.leases.stream_count();
         kept.max(self.streams.open.len())

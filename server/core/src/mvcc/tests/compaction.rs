@@ -61,7 +61,7 @@ fn slices_spend_no_more_than_their_budget() {
     world.store.note_written();
     let mut slices = 0;
     loop {
-        let (spent, is_done) = world.store.compact_slice(1);
+        let (spent, is_done) = world.store.compact_within(1, u64::MAX);
         assert!(spent <= 1);
         slices += 1;
         if is_done {
@@ -75,7 +75,7 @@ fn slices_spend_no_more_than_their_budget() {
         _ => None,
     });
     assert_eq!(removed.collect::<Vec<_>>(), [2, 3, 5]);
-    assert_eq!(world.store.compact_slice(100), (0, true));
+    assert_eq!(world.store.compact_within(100, u64::MAX), (0, true));
     assert_eq!(world.store.finished_compact_revision(), 6);
 }
 

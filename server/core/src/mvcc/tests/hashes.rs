@@ -47,7 +47,7 @@ fn hashes_do_not_depend_on_physical_compaction_progress() {
     world.compact(6);
     for _ in 0..20 {
         assert_eq!(hash(&world, 8), Ok((2_730_413_920, 6, 8)));
-        world.store.compact_slice(1);
+        world.store.compact_within(1, u64::MAX);
     }
     assert_eq!(world.store.finished_compact_revision(), 6);
     assert_eq!(world.store.compaction_hashes()[0].hash, 2_800_989_244);

@@ -76,7 +76,7 @@ impl World {
 
     pub(super) fn compact_fully(&mut self, revision: i64) {
         self.compact(revision);
-        assert!(self.store.compact_slice(u64::MAX).1);
+        assert!(self.store.compact_within(u64::MAX, u64::MAX).1);
     }
 }
 

@@ -210,7 +210,7 @@ impl Run {
             3 if self.draw.one_in(3) => self.restart(),
             4..7 => {
                 let budget = self.draw.below(6);
-                let (spent, _) = self.sliced.store.compact_slice(budget);
+                let (spent, _) = self.sliced.store.compact_within(budget, u64::MAX);
                 assert!(spent <= budget);
             }
             _ => self.request(),
@@ -257,7 +257,7 @@ impl Run {
         for world in self.worlds() {
             assert_eq!(world.store.compact(revision).err(), expected, "{revision}");
         }
-        assert!(self.eager.store.compact_slice(u64::MAX).1);
+        assert!(self.eager.store.compact_within(u64::MAX, u64::MAX).1);
         let newest = self.model.hashes.iter().rev().take(10).rev();
         let hashes = self.eager.store.compaction_hashes().iter();
         assert!(
@@ -286,7 +286,7 @@ impl Run {
         let scheduled = store.compact_revision();
         self.reborn = restored(store, finished, scheduled);
         let budget = self.draw.below(20);
-        self.reborn.store.compact_slice(budget);
+        self.reborn.store.compact_within(budget, u64::MAX);
     }
 
     fn check(&mut self) {

@@ -86,8 +86,7 @@ fn begin(
         let start = Recovery { disk, engine, layout: &layout, existed, index: mark.index };
         (database, image) = start.recover(database, image, lines)?;
     } else if has_log {
-        let text = "No snapshot found. Recovering WAL from scratch!";
-        lines.push(LogLine::info(text));
+        lines.push(LogLine::info("No snapshot found. Recovering WAL from scratch!"));
     }
     let version = image.cluster_version().map_err(Failure::fatal(REFUSED))?;
     if !existed && version.is_some() {

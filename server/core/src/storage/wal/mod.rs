@@ -354,8 +354,7 @@ impl Wal {
         if !self.settings.planted.is(Defect::WalNoDirsync) {
             self.disk.sync_dir(&self.dir).map_err(WalError::io("fsync", &self.dir))?;
         }
-        let line = LogLine::info("created a new WAL segment");
-        self.lines.push(line.with("path", &*path));
+        self.lines.push(LogLine::info("created a new WAL segment").with("path", &*path));
         tail.renamed(path);
         let ended = std::mem::replace(&mut self.tail, tail).into_file();
         self.held.push((std::mem::replace(&mut self.tail_name, name), ended));

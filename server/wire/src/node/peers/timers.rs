@@ -62,8 +62,7 @@ impl PeerConnections {
                 Role::Reader { last_read, from, .. }
                     if last_read.after(self.read_timeout) <= now =>
                 {
-                    let text = "lost TCP streaming connection with remote peer";
-                    let line = LogLine::warn(text);
+                    let line = LogLine::warn("lost TCP streaming connection with remote peer");
                     let line = line.with("remote-peer-id", from);
                     context.actions.push(NodeAction::LogLine(line));
                     silent.push(*number);

@@ -129,9 +129,11 @@ impl Clients {
             answered: VecDeque::new(),
             events: BTreeMap::new(),
         };
-        let key = "key".into();
-        let range_end = "kez".into();
-        let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
+        let create = pb::WatchCreateRequest {
+            key: "key".into(),
+            range_end: "kez".into(),
+            ..Default::default()
+        };
         let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         for index in indices.take(watchers) {
             clients.callers[index].call("/etcdserverpb.Watch/Watch", &framed(&create));

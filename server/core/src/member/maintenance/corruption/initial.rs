@@ -108,7 +108,7 @@ impl InitialCheck {
                 Err(NoHash::Failed(_)) => continue,
             };
             is_different |= differs;
-            out.push(Output::LogLine(self.line(text, peer)));
+            out.log(self.line(text, peer));
         }
         let id = self.identity.member;
         if is_different {
@@ -116,13 +116,12 @@ impl InitialCheck {
             for (level, text) in
                 [(Level::Error, "checkInitialHashKV failed"), (Level::Fatal, "discovery failed")]
             {
-                out.push(Output::LogLine(LogLine::new(level, text).with("error", reason.as_str())));
+                out.log(LogLine::new(level, text).with("error", reason.as_str()));
             }
             return Progress::Failed(Stop { exit_code: 1, reason });
         }
         let text = "initial corruption checking passed; no corruption";
-        let line = LogLine::info(text).with("local-member-id", id);
-        out.push(Output::LogLine(line));
+        out.log(LogLine::info(text).with("local-member-id", id));
         Progress::Passed
     }
 

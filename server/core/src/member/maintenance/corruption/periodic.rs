@@ -155,8 +155,7 @@ impl PeriodicCheck {
     /// Aborts the check.
     pub fn failed(&mut self, error: ApiError, out: &mut Outputs) {
         self.stage = Stage::Idle;
-        let line = LogLine::warn("failed to check hash KV");
-        out.log(line.with("error", error.text()));
+        out.log(LogLine::warn("failed to check hash KV").with("error", error.text()));
     }
 }
 

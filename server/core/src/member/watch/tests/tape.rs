@@ -171,7 +171,7 @@ impl Written for Stored {
             writes.iter().map(|write| pb::RequestOp { request: Some(op(write)) }).collect();
         let request = pb::TxnRequest { success, ..Default::default() };
         self.store.txn(&request, &mut self.lessor).expect("nothing forbids these writes");
-        self.store.compact_slice(5);
+        self.store.compact_within(5, u64::MAX);
     }
 
     fn compact(&mut self, revision: i64) {

@@ -42,7 +42,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
                 return Ok(true);
             }
             word if word.starts_with('-') => {
-                return Err(format!("`{word}` is no option.\n{USAGE}"));
+                return Err(format!("`{word}` is not an option.\n{USAGE}"));
             }
             word => words.push(word),
         }

@@ -88,7 +88,7 @@ fn a_typo_is_an_error_and_runs_nothing() {
     let repository = Repository::new("typos");
     let error = |arguments: &[&str]| run(&repository.0, arguments).unwrap_err();
     assert!(error(&["good", "godo"]).starts_with("There is no job `godo`."));
-    assert!(error(&["good", "--only"]).starts_with("`--only` is no option."));
+    assert!(error(&["good", "--only"]).starts_with("`--only` is not an option."));
     assert!(error(&["--parallel"]).starts_with("No job is named."));
     assert!(repository.is_stale("good"));
     for (right, wrong, expected) in [

@@ -56,7 +56,9 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
         let header: String =
             source.text.lines().take_while(|line| line.starts_with("//!")).collect();
         if lines > LINES_MAX {
-            let message = format!("{lines} lines, {LINES_MAX} are allowed even to a state machine");
+            let message = format!(
+                "{lines} lines, {LINES_MAX} are allowed even with a reason: split the file"
+            );
             findings.add(path, 0, "file-length", message);
         } else if lines > LINES_LONG && !header.contains("Long because") {
             let message =

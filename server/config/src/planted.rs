@@ -259,7 +259,7 @@ impl fmt::Display for Defect {
 
 /// A name that is not a defect's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no defect is called {0}")]
+#[error("no defect is called {0}: `detsim list` shows the names")]
 pub struct UnknownDefect(String);
 
 impl FromStr for Defect {
@@ -351,6 +351,6 @@ mod tests {
         let named = [Defect::WatchLeak, Defect::ReadLocal];
         assert_eq!(on, if IS_BUILT_IN { &named[..] } else { &[] });
         let unknown = "read.local,reed".parse::<Planted>().unwrap_err();
-        assert_eq!(unknown.to_string(), "no defect is called reed");
+        assert_eq!(unknown.to_string(), "no defect is called reed: `detsim list` shows the names");
     }
 }

@@ -235,9 +235,9 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
 fn upgrade(config: &Config, image: &DiskImage) -> Option<LogLine> {
     let cluster = image.database.cluster_version().ok()??;
     let own = Version::parse(config.compat.cluster_version()).ok()?;
-    let text = "the cluster will be of this server's version once all its members are, and etcd of \
-                the old one does not start from it then; `--compat-version` stays with the old one, \
-                `etcdctl downgrade enable` goes back to it";
+    let text = "the cluster will be upgraded to this server's version once all members run it, and \
+                the older etcd then refuses the data directory; set `--compat-version` to keep \
+                the old version, or return to it with `etcdctl downgrade enable`";
     let line = LogLine::warn(text).with("cluster-version", cluster.short());
     (cluster < own).then(|| line.with("server-version", own.short()))
 }

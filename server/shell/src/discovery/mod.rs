@@ -259,9 +259,12 @@ impl<'a> Registry<'a> {
         let reply: Value = serde_json::from_slice(&answer.body)?;
         match answer.head.start {
             h1::Start::Response { status: 200 } => Ok(reply),
-            _ => {
-                Err(io::Error::other(reply["message"].as_str().unwrap_or("it refuses").to_owned()))
-            }
+            _ => Err(io::Error::other(
+                reply["message"]
+                    .as_str()
+                    .unwrap_or("the discovery service refused the request")
+                    .to_owned(),
+            )),
         }
     }
 

@@ -57,9 +57,9 @@ impl Collector {
                     ChannelEvent::Ended { stream, ending } if stream == call => {
                         return match ending {
                             Ending::Done => Ok(()),
-                            Ending::Unprocessed => {
-                                Err(io::Error::other("the collector accepts no calls"))
-                            }
+                            Ending::Unprocessed => Err(io::Error::other(
+                                "the trace collector did not process the call",
+                            )),
                             Ending::Failed(_, text) => Err(io::Error::other(text)),
                         };
                     }

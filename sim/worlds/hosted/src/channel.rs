@@ -113,11 +113,15 @@ impl<F: Fn() -> Vec<String>> Dialer<F> {
     fn draw(&self, random: &mut Stream) -> Result<String, Status> {
         let started = (self.started)();
         let member = match (&*self.options.members, &*started) {
-            ([], []) => return Err(Status::unavailable("the scenario has started no member")),
+            ([], []) => {
+                return Err(Status::unavailable("the scenario has not started any member yet"));
+            }
             ([], members) | (members, _) => random.pick(members),
         };
         if !started.contains(member) {
-            let what = format!("the scenario has started no member named `{member}`");
+            let what = format!(
+                "the scenario has started no member named `{member}`: check `ChannelOptions::members`"
+            );
             return Err(Status::unavailable(what));
         }
         Ok(member.clone())

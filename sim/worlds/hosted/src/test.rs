@@ -141,9 +141,10 @@ impl<S: Simulator> Test<S> {
                 Ok(seed) => Ok(seed..=seed),
                 Err(_) => Err(invalid(format!("{SEED}: expected a number, found `{given}`"))),
             },
-            None if self.seeds.is_empty() => {
-                Err(invalid(format!("there are no seeds in the range {:?}", self.seeds)))
-            }
+            None if self.seeds.is_empty() => Err(invalid(format!(
+                "there are no seeds in the range {:?}: give a range that is not empty",
+                self.seeds
+            ))),
             None => Ok(self.seeds.clone()),
         }
     }
@@ -170,7 +171,7 @@ impl<S: Simulator> Test<S> {
             application(sim, cluster);
             let mut record = run::run(&Setup { scenario: self.name(), script, seed }, &mut world);
             if record.verdict == Verdict::Passed && !world.is_finished() {
-                let what = "the scenario ended before all clients had returned".to_owned();
+                let what = "the scenario ended before all clients had returned: let it `run` longer, or give the clients less to do".to_owned();
                 let at = world.now();
                 let event = Observed::ApplicationUnfinished;
                 record.execution.deviations.push(Deviation::new(at, event, what));

@@ -42,7 +42,11 @@ pub struct Snapshot {
 impl Snapshots {
     /// The snapshot with this name, or an error if there is none.
     pub fn get(&self, name: &str) -> Result<Snapshot, WorldError> {
-        let none = || WorldError::Harness(format!("no snapshot {name} was saved"));
+        let none = || {
+            WorldError::Harness(format!(
+                "no snapshot {name} was saved: save it first, and wait until that has succeeded"
+            ))
+        };
         self.0.get(name).filter(|it| !it.file.is_empty()).cloned().ok_or_else(none)
     }
 
@@ -266,7 +270,7 @@ pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
 fn read(image: &DatabaseImage) -> Result<Imported, String> {
     let to_text = |error: SchemaError| error.to_string();
     let mut changes = Vec::new();
-    let rows = image.bucket(bucket::KEY).ok_or("there are no keys")?;
+    let rows = image.bucket(bucket::KEY).ok_or("the bucket `key` is missing")?;
     rows.try_each(|key, row| -> Result<(), String> {
         let (revision, is_delete) =
             Revision::from_bucket_key(key).ok_or("a row of the bucket `key` has no revision")?;

@@ -85,7 +85,11 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
             HostState::Running if !testbed.kernel.has_process(host_of(member)) => {
                 // An application may exit at any time, before the runner has heard of it.
                 let is_app = testbed.hosts[member].is_app;
-                return if is_app { Ok(()) } else { Err(testbed.error(member, "is not running")) };
+                return if is_app {
+                    Ok(())
+                } else {
+                    Err(testbed.error(member, "is not running: start it first"))
+                };
             }
             HostState::Idle => testbed.need_unmounted(member)?,
             HostState::Running | HostState::Any => {}

@@ -116,7 +116,7 @@ impl Testbed {
         links: impl Fn(HostId) -> LinkQuality,
     ) -> Result<MemberIndex, WorldError> {
         if let Some(taken) = self.names.index_where(|it| it == name) {
-            return Err(self.error(taken, "is already the name of a member"));
+            return Err(self.error(taken, "is already the name of a member: choose another name"));
         }
         let member = MemberIndex(self.names.len());
         assert_eq!(self.kernel.add_host(&name.0, links), host_of(member));

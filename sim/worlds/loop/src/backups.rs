@@ -129,7 +129,10 @@ impl LoopWorld {
     fn need_tools(&self, index: MemberIndex) -> Result<(), WorldError> {
         self.shared.testbed.need_idle(index)?;
         if self.shared.disk(index).is_hung() {
-            return Err(self.shared.testbed.error(index, "has a hung disk, so no tool can run"));
+            return Err(self
+                .shared
+                .testbed
+                .error(index, "has a hung disk, so no tool can run: recover the disk first"));
         }
         Ok(())
     }

@@ -70,7 +70,10 @@ impl LoopWorld {
         if let Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Resume(it) = *fault
             && let Some(Process::Tool(_)) = self.processes[it]
         {
-            return Err(testbed.error(it, "is running an offline tool, which takes no signals"));
+            return Err(testbed.error(
+                it,
+                "is running an offline tool, which takes no signals: wait until it has ended",
+            ));
         }
         trace(testbed, fault);
         match *fault {

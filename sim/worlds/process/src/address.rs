@@ -50,7 +50,7 @@ impl Addresses {
     fn from(first: u32) -> Result<Addresses, WorldError> {
         let mut bases = (first..first + BLOCKS).map(|it| FIRST_PORT + (it % BLOCKS) as u16 * PORTS);
         let found = bases.find_map(Addresses::reserve);
-        found.ok_or_else(|| WorldError::Harness("no free range of ports on 127.0.0.1".to_owned()))
+        found.ok_or_else(|| WorldError::Harness("no free range of ports on 127.0.0.1: run fewer real clusters at once, or lower `--jobs`".to_owned()))
     }
 
     fn reserve(base: u16) -> Option<Addresses> {
@@ -119,7 +119,9 @@ impl Addresses {
             || self.claimed.iter().any(is_same);
         let is_local = ip.is_loopback() || ip.is_unspecified();
         if is_local && !is_own && TcpStream::connect(address).is_ok() {
-            let why = format!("{url} is in use by a program that this run has not started");
+            let why = format!(
+                "{url} is in use by a program that this run has not started: stop that program, or choose another port"
+            );
             return Err(WorldError::Harness(why));
         }
         self.claimed.insert(address);

@@ -123,7 +123,7 @@ impl ProcessWorld {
         match self.members.iter().find_map(|member| member.host.find_link()) {
             None => Ok(()),
             Some(link) => Err(WorldError::Harness(format!(
-                "{} is a symbolic link, which may point outside the member's directory",
+                "{} is a symbolic link, which may point outside the member's directory: remove it",
                 link.display()
             ))),
         }

@@ -108,7 +108,9 @@ impl ProcessWorld {
     fn copy_disk(&mut self, from: MemberIndex, to: MemberIndex) -> Result<(), WorldError> {
         self.refuse_links()?;
         let Ok([source, target]) = self.members.get_disjoint_mut([from.0, to.0]) else {
-            return Err(WorldError::Harness("cannot copy a disk onto itself".to_owned()));
+            return Err(WorldError::Harness(
+                "cannot copy a disk onto itself: name two different members".to_owned(),
+            ));
         };
         let copied = target.host.copy_disk(&source.host);
         copied.map_err(|error| WorldError::Harness(format!("cannot copy a disk: {error}")))?;

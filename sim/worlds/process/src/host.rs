@@ -154,7 +154,9 @@ impl Host {
     /// Replaces the disk's content with a copy of `other`'s.
     pub fn copy_disk(&mut self, other: &Host) -> std::io::Result<()> {
         if self.is_running() || other.is_running() {
-            return Err(std::io::Error::other("a running process has the disk open"));
+            return Err(std::io::Error::other(
+                "a running process has the disk open: stop both members first",
+            ));
         }
         self.set_disk_aside("copy")?;
         copy_directory(&other.disk(), &self.disk())
@@ -288,7 +290,9 @@ impl Host {
         let pid = Pid::from_child(self.child.as_ref().expect("it was just signalled"));
         let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(pid), changes).map_err(|error| {
-            WorldError::Harness(format!("cannot wait for SIGSTOP to act: {error}"))
+            WorldError::Harness(format!(
+                "cannot wait for the process to stop after SIGSTOP: {error}"
+            ))
         })?;
         self.is_paused = true;
         Ok(())
@@ -375,7 +379,7 @@ impl Host {
         };
         let send = if self.has_group { kill_process_group } else { kill_process };
         send(Pid::from_child(child), signal)
-            .map_err(|error| WorldError::Harness(format!("signal: {error}")))
+            .map_err(|error| WorldError::Harness(format!("cannot signal the process: {error}")))
     }
 }
 

@@ -236,7 +236,9 @@ impl ProcessWorld {
         let began = Instant::now();
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
 
-        let polling = |error| WorldError::Harness(format!("polling: {error}"));
+        let polling = |error| {
+            WorldError::Harness(format!("cannot set up polling for the clients' sockets: {error}"))
+        };
         let sockets = ClientHost::new(began).map_err(polling)?;
         let (relays, connections) = if capabilities.has(Capability::Apps) {
             let (relays, overheard) = Relays::tapped(sockets.waker().map_err(polling)?);
@@ -470,7 +472,7 @@ impl Hosts for ProcessWorld {
         self.reap();
         if self.members[member].host.is_running() {
             let name = &self.names[member].0;
-            return Err(WorldError::Harness(format!("{name} is already running")));
+            return Err(WorldError::Harness(format!("{name} is already running: stop it first")));
         }
         self.refuse_links()?;
         if let Some(program) = &launch.program {

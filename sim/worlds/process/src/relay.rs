@@ -135,7 +135,9 @@ impl Relays {
         at: &str,
         upstream: &str,
     ) -> Result<(), WorldError> {
-        let harness = |error: std::io::Error| WorldError::Harness(format!("relay {at}: {error}"));
+        let harness = |error: std::io::Error| {
+            WorldError::Harness(format!("cannot start a TCP relay at {at}: {error}"))
+        };
         let upstream: SocketAddr = upstream.parse().expect("the world made this address");
         let listener = TcpListener::bind(at).map_err(harness)?;
         self.listening.push(listener.local_addr().map_err(harness)?);

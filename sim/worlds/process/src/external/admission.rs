@@ -18,7 +18,7 @@ pub fn refusal(script: &Script) -> Option<String> {
 fn why_not(statement: &Statement) -> Option<&'static str> {
     match statement {
         Statement::Cluster { flags, .. } => {
-            (!flags.is_empty()).then_some("the members have their own flags")
+            (!flags.is_empty()).then_some("the members already run with their own flags: remove the flags from this line")
         }
         Statement::Do(Action::Start(start)) => {
             (start.wipe || !start.flags.is_empty()).then_some(CHANGES)
@@ -27,10 +27,10 @@ fn why_not(statement: &Statement) -> Option<&'static str> {
         Statement::Operation(operation) => {
             use Request::{Delete, Get, Put, Txn};
             (!matches!(operation.request, Put { .. } | Get { .. } | Delete { .. } | Txn { .. }))
-                .then_some("only `put`, `get`, `delete` and `txn` keep to the run's own keys")
+                .then_some("only `put`, `get`, `delete` and `txn` are confined to the run's own keys")
         }
         Statement::Option(options) => (options.has("dialects") || options.has("gateway"))
-            .then_some("clients speak only plain gRPC"),
+            .then_some("clients speak only plain gRPC to an existing cluster: remove `dialects` and `gateway`"),
         Statement::Expect(
             Expect::Ready { .. } | Expect::Performance(_) | Expect::Finding(_) | Expect::Checked(_),
         )
@@ -54,7 +54,7 @@ fn why_not_workload(Named { kind, settings }: &Named) -> Option<&'static str> {
         "kubernetes" => (settings.number("compactors") != Some(0))
             .then_some("it would compact the cluster: add `compactors=0`"),
         _ => Some(
-            "only `kv`, `register`, `set`, `append`, `wr`, `watch` and `kubernetes` keep to their own keys",
+            "only `kv`, `register`, `set`, `append`, `wr`, `watch` and `kubernetes` are confined to the run's own keys",
         ),
     }
 }

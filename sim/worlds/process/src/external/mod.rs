@@ -117,11 +117,14 @@ impl ExternalWorld {
     /// If no endpoint serves, or the user may not read the prefix.
     pub fn connect(cluster: &Cluster, checked: bool) -> Result<ExternalWorld, WorldError> {
         let began = Instant::now();
-        let mut sockets =
-            ClientHost::new(began).map_err(|it| WorldError::Harness(format!("polling: {it}")))?;
+        let mut sockets = ClientHost::new(began).map_err(|it| {
+            WorldError::Harness(format!("cannot set up polling for the clients' sockets: {it}"))
+        })?;
         for (host, port) in &cluster.endpoints {
             let found = (&**host, *port).to_socket_addrs();
-            let found = found.map_err(|error| WorldError::Harness(format!("{host}: {error}")))?;
+            let found = found.map_err(|error| {
+                WorldError::Harness(format!("cannot resolve {host}: {error}. Check `--endpoints`"))
+            })?;
             // `localhost` has an IPv6 address too, at which etcd does not listen by default.
             let address = found.min_by_key(SocketAddr::is_ipv6);
             sockets.endpoints.push(Endpoint { address, generation: 0 });
@@ -173,7 +176,9 @@ impl ExternalWorld {
         let reply =
             self.ask(&list, Duration::ZERO).map_err(|it| format!("cannot read {prefix}: {it}"))?;
         if !matches!(&reply.body, Body::Range(found) if found.kvs.is_empty()) {
-            return Err(format!("the prefix {prefix} has keys already"));
+            return Err(format!(
+                "the prefix {prefix} has keys already: run again, which chooses another prefix"
+            ));
         }
         let _ = self.ask(&Call::Status, Duration::ZERO);
         let fields = self.clients.response(self.last_own).fields.into_iter();
@@ -296,8 +301,9 @@ impl ExternalWorld {
         let key = Blob::text(&format!("{}end", self.namespace.prefix));
         let last =
             self.ask(&Call::Put(Put { key, value: Blob::text("end"), ..Put::default() }), PATIENCE);
-        let last =
-            last.map_err(|error| format!("the cluster did not serve at the end: {error}"))?;
+        let last = last.map_err(|error| {
+            format!("the cluster did not accept a write at the end of the run: {error}")
+        })?;
         let until = self.now().after(PATIENCE);
         while let Some(observer) = self.observer.as_mut() {
             if observer.next > last.header.revision {
@@ -309,7 +315,10 @@ impl ExternalWorld {
                     "the cluster was compacted before detsim had watched its own writes".to_owned()
                 );
             } else if self.now() > until {
-                return Err("a watch of the run's keys did not catch up".to_owned());
+                return Err(
+                    "the watch with which detsim follows its own writes did not catch up in time"
+                        .to_owned(),
+                );
             }
             self.turn(PAUSE);
         }

@@ -24,8 +24,9 @@ impl Cores {
         if count >= free.len() {
             let wanted = count + taken;
             let all = free.len() + taken;
-            let what =
-                format!("members ask for {wanted} cores and clients need one, but there are {all}");
+            let what = format!(
+                "members ask for {wanted} cores and clients need one, but there are {all}: give the members fewer"
+            );
             return Err(io::Error::other(what));
         }
         let cores = free[free.len() - count..].to_vec();

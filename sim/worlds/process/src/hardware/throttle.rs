@@ -32,7 +32,7 @@ impl Throttle {
             "dev"
         }));
         let device = device
-            .map_err(|_| io::Error::other("the temporary directory is on no block device"))?;
+            .map_err(|_| io::Error::other("the temporary directory is not on a block device: set TMPDIR to a directory on a disk"))?;
         let legacy = Path::new(ROOT).join("blkio");
         let is_legacy = legacy.exists();
         let name =

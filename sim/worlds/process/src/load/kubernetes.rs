@@ -114,7 +114,11 @@ fn pods() -> pb::RangeRequest {
 }
 
 fn expect(what: &str, found: u64, expected: u64) -> io::Result<()> {
-    let wrong = || io::Error::other(format!("{found} {what}, not {expected}"));
+    let wrong = || {
+        io::Error::other(format!(
+            "the server's response is wrong: {found} {what}, but expected {expected}"
+        ))
+    };
     (found == expected).then_some(()).ok_or_else(wrong)
 }
 

@@ -232,7 +232,7 @@ fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
     let limit = Timespec::try_from(left).map_err(io::Error::other)?;
     let ready = poll(&mut sockets, Some(&limit))?;
     if ready == 0 && until.is_none() {
-        return Err(io::Error::other("the server does not answer"));
+        return Err(io::Error::other("the server has not responded for two minutes"));
     }
     let sockets = sockets.iter().enumerate();
     Ok(sockets.filter(|(_, it)| !it.revents().is_empty()).map(|(index, _)| index).collect())

@@ -14,7 +14,8 @@ pub const PATH: &str = ".ci/results.jsonl";
 /// How long a job's steps may take. Machines differ, so a slower job is pointed out but passes.
 const SECONDS_MAX: u64 = 30 * 60;
 
-/// Follows a commit if the tree had changes. Git knows no such commit, so the result is stale.
+/// The suffix of a commit hash if the tree had uncommitted changes. Git knows no such commit, so
+/// the result is stale.
 const CHANGED: &str = "+";
 
 /// How a job ended.
@@ -68,7 +69,8 @@ fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Documents count too, because tests run their commands.
+/// Whether the working tree equals this commit. Documents count too, because tests run their
+/// commands.
 fn is_unchanged_since(root: &Path, commit: &str) -> bool {
     let others = format!(":!{PATH}");
     let untracked = git(root, &["ls-files", "--others", "--exclude-standard", "--", &others]);

@@ -21,19 +21,19 @@ pub struct Table {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Job {
-    /// What it is called on the command line.
+    /// The job's name on the command line.
     pub name: String,
-    /// What it checks, in one line.
+    /// What the job checks, in one line.
     pub about: String,
     /// The arguments of each call of `.ci/need.sh`.
     #[serde(default)]
     pub needs: Vec<String>,
     /// Commands for bash.
     pub steps: Vec<String>,
-    /// Whether it runs for every change.
+    /// Whether the job runs for every change.
     #[serde(default)]
     pub quick: bool,
-    /// Whether it can fail for lack of CPU time.
+    /// Whether the job can fail for lack of CPU time.
     #[serde(default)]
     pub realtime: bool,
     #[serde(default)]

@@ -59,7 +59,8 @@ fn document(word: &str) -> Option<(&str, Option<&str>)> {
         .then_some((name, heading))
 }
 
-/// Describes what the repository lacks of a citation. `next` are the words after the name.
+/// Returns a message for each cited document or section that does not exist. `next` are the words
+/// after the name.
 fn missing(tree: &Tree, name: &str, heading: Option<&str>, next: &[&str]) -> Vec<String> {
     let named = tree.ending(name).filter(|(path, _)| path.rsplit('/').next() == Some(name));
     let texts: Vec<&str> = named.map(|(_, source)| source.text.as_str()).collect();

@@ -9,7 +9,7 @@ struct Ignored<'a> {
     line: usize,
     /// The job that its reason ends with, or nothing.
     job: &'a str,
-    /// What selects the test: its name, or that of its module if a macro makes it.
+    /// The filter that selects the test: its name, or its module's name if a macro generates it.
     filter: String,
 }
 

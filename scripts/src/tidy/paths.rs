@@ -15,7 +15,7 @@ use super::{Findings, Tree};
 /// The directory whose texts are about other software.
 const FINDINGS: &str = "findings/";
 
-/// What looks like a path of ours and is none, with all below it.
+/// Words that look like paths in this repository but are not. Paths below them are exempt too.
 const FOREIGN: &[&str] = &[
     // What our programs write.
     "reports/out",

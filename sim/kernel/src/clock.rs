@@ -50,7 +50,7 @@ fn later(nanos: u64, duration: Duration) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Wall(pub i64);
 
-/// What a host's clocks show.
+/// A reading of both clocks of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     /// The clock that never jumps.

@@ -12,8 +12,8 @@ use crate::seed::Stream;
 use crate::storage::Storage;
 use crate::{Event, HostId, Kernel, Scheduled};
 
-/// A slow process takes only as many events at once as it can handle in this time. Otherwise each
-/// batch would be larger than the last, and the process would fall silent for ever longer.
+/// A slow process batches only as many events as it can handle in this time. Otherwise each batch
+/// would be larger than the last, and the gaps between its responses would grow without bound.
 const BATCH_NS: u64 = 10_000_000;
 
 #[derive(Debug)]
@@ -38,11 +38,11 @@ struct Process<M, T> {
     is_paused: bool,
     busy_until: u64,
     waiting: VecDeque<Event<M, T>>,
-    /// How many of `waiting` it has taken since `Kernel::next` returned.
+    /// How many events of `waiting` the process has taken since `Kernel::next` returned.
     batched: u64,
     /// When a `Scheduled::Runnable` is due.
     runnable_at: Option<u64>,
-    /// The reading of the monotonic clock at which it wants to be woken.
+    /// The reading of the monotonic clock at which the process wants to be woken.
     deadline: Option<Monotonic>,
     /// When a `Scheduled::Deadline` is due; not after the deadline.
     armed_at: u64,
@@ -111,8 +111,9 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Ends a process. Its sockets are closed, and its completed writes stay in the page cache.
-    /// If another process uses the disk, its operations in flight complete too, since that one may
-    /// have seen them, and its files stay open until they are dropped.
+    /// If another process shares the disk, the operations in flight complete too, because the other
+    /// process may have seen their effects. The killed process's files then stay open until their
+    /// handles are dropped.
     pub fn kill(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         assert!(host.process.take().is_some(), "{} runs a process", host.name);
@@ -245,7 +246,8 @@ impl<M, T> Kernel<M, T> {
         self.hosts[id.0].process.is_some()
     }
 
-    /// When what a host sends now leaves it.
+    /// The time at which data sent now leaves the host. It is later than now while the process is
+    /// busy.
     pub(crate) fn departure(&self, id: HostId) -> u64 {
         self.hosts[id.0].process.as_ref().map_or(self.now, |it| it.busy_until.max(self.now))
     }
@@ -296,7 +298,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// A deadline that moves away leaves its entry in the queue, which then arms the next.
+    /// Queues an entry for the process's deadline, unless an earlier entry exists. Entries cannot
+    /// be cancelled, so one that fires too early calls this again.
     fn arm(&mut self, id: HostId) {
         let Some(Monotonic(deadline)) = self.hosts[id.0].process().deadline else { return };
         let Time(at) = self.hosts[self.machine(id).0].clocks.when(deadline, self.now);

@@ -78,7 +78,7 @@ impl Settings {
     }
 }
 
-/// What a process has to handle. `M` is the type of messages, and `T` that of tasks.
+/// An event that a process must handle. `M` is the type of messages, and `T` is the type of tasks.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event<M, T> {
     /// A listener has accepted a connection. The new socket inherits the listener's token.
@@ -108,7 +108,7 @@ pub enum Event<M, T> {
 enum Scheduled<M, T> {
     /// A segment reaches the host of a socket.
     Segment(SocketId, Segment<M>),
-    /// A carrier has brought a segment there.
+    /// A segment reaches the host of a socket after crossing the external network (the carrier).
     Carried(SocketId, Segment<M>),
     /// A socket sends or repeats its SYN; the first was sent at this time.
     Syn(SocketId, u64),

@@ -100,9 +100,9 @@ impl Streams {
 #[derive(Clone, Debug)]
 pub struct Stream {
     rng: ChaCha8Rng,
-    /// Its key before any branch.
+    /// The stream's ChaCha key before any branch.
     root: [u8; 32],
-    /// The branch that it draws from.
+    /// The branch for which `rng` is seeded.
     branch: u64,
     /// The run's current branches, and this stream's source.
     chance: Option<(Arc<Branches>, RandomSource)>,

@@ -1,5 +1,6 @@
-//! What a Linux file system has beyond names and content: modes, owners, times and links. The disk
-//! only stores attributes. They are durable at once, and changing them takes no time.
+//! The attributes that a Linux file system has beyond names and content: modes, owners, times and
+//! links. The disk only stores attributes. They are durable at once, and changing them takes no
+//! time.
 
 use std::io;
 
@@ -10,13 +11,13 @@ use super::{Disk, lock};
 /// The attributes of a file or a directory. A symbolic link, a FIFO or a socket is an empty file.
 #[derive(Clone, Debug, Default)]
 pub struct Attributes {
-    /// Its `st_mode`, if one was set.
+    /// The `st_mode`, if one was set.
     pub mode: Option<u64>,
-    /// The IDs of its user and its group, if they were set.
+    /// The IDs of the owning user and group, if they were set.
     pub owner: Option<(u32, u32)>,
-    /// Its time of access, in nanoseconds since 1970.
+    /// The time of the last access, in nanoseconds since 1970.
     pub accessed: i64,
-    /// Its time of modification.
+    /// The time of the last modification, in nanoseconds since 1970.
     pub modified: i64,
     /// The target of a symbolic link.
     pub target: String,

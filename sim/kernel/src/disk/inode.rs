@@ -62,7 +62,7 @@ pub(super) struct Inode {
     pub handles: u32,
 }
 
-/// What happens to a write on its way to the medium.
+/// Whether a write reaches the medium as intended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delivery {
     Faithful,
@@ -93,7 +93,7 @@ impl Inode {
         Inode { pages: Pages::over(base), ..Inode::default() }
     }
 
-    /// What a process sees.
+    /// The content as a process sees it, including unsynced changes.
     pub fn pages(&self) -> &Pages {
         &self.pages
     }

@@ -4,7 +4,7 @@
 //! Storage code runs at one instant of virtual time and never blocks; its operations are assigned
 //! successive completion times. The owner calls `begin` before and `completion` after, and may kill
 //! the process or cut the power at any time in between, which undoes the operations that end later.
-//! A power loss leaves a state that a real disk could leave (see `inode` and `names`), drawn from
+//! A power loss leaves a state that a real disk could leave (see `inode` and `names`), chosen with
 //! the disk's own random stream.
 //!
 //! Invariants: the same calls with the same seed give the same content and `trace_hash`; a
@@ -72,10 +72,10 @@ pub enum Fault {
     NamesOnly,
 }
 
-/// What `stat` tells of a file or a directory.
+/// The part of `stat` that the disk keeps for a file or a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
-    /// Its inode's number, which is never reused.
+    /// The inode number, which is never reused.
     pub inode: u64,
     /// A file's length in bytes; `None` for a directory.
     pub len: Option<u64>,
@@ -108,7 +108,7 @@ fn lock<T>(cell: &Mutex<T>) -> MutexGuard<'_, T> {
 pub struct Disk {
     state: Arc<Mutex<State>>,
     epoch: u64,
-    /// Whose lanes it issues operations in: see `share`.
+    /// The user of the disk that this handle belongs to. Each user has its own lanes: see `share`.
     user: usize,
 }
 
@@ -151,8 +151,8 @@ impl Disk {
         lock(&self.state).writes_back = true;
     }
 
-    /// An independent copy of the disk, whose faults are drawn from `seed`. Existing handles still
-    /// refer to the original.
+    /// An independent copy of the disk, whose random faults follow from `seed`. Existing handles
+    /// still refer to the original.
     #[must_use]
     pub fn fork(&self, seed: u64) -> Disk {
         let mut state = lock(&self.state).clone();
@@ -228,13 +228,13 @@ impl Disk {
         lock(&self.state).trace_sink = Some((label, lines));
     }
 
-    /// Describes the disk as it is without faults. What the model leaves open stays as it was.
+    /// Sets the disk's speed without faults. Fields of the model that are `None` keep their values.
     pub fn set_model(&self, model: &DiskModel) {
         let own = &mut lock(&self.state).queue.model;
         *own = Some(model.over(&own.take().unwrap_or_default()));
     }
 
-    /// How much it was used since its last process ended, or its last fault of IOPS.
+    /// The disk's usage since its last process ended, or since the last IOPS fault ended.
     pub fn usage(&self) -> DiskUsage {
         lock(&self.state).queue.usage()
     }

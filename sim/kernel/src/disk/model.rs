@@ -17,7 +17,7 @@ const SMALL_SYNC_BYTES: u64 = 2 * PAGE_BYTES;
 /// A disk that was idle may use the IOPS of this much time at once.
 const SLICE_NS: u64 = 100_000_000;
 
-/// The whole of a distribution, in the unit of `SyncTime::Percentiles`.
+/// A share of 100 %, in the unit of `SyncTime::Percentiles`.
 pub const WHOLE: u32 = 1_000_000;
 
 /// How long a sync takes.
@@ -85,7 +85,7 @@ pub enum Throttling {
 }
 
 impl Throttling {
-    /// Their names in scenarios and on the command line.
+    /// The names of the modes in scenarios and on the command line.
     pub const WORDS: [(&str, Throttling); 2] =
         [("smooth", Throttling::Smooth), ("blk-throttle", Throttling::BlkThrottle)];
 }
@@ -95,17 +95,18 @@ impl Throttling {
 pub struct DiskUsage {
     /// The median time of a sync that no limit holds up.
     pub sync_ns: u64,
-    /// The time in which its limit on IOPS allows the requests so far.
+    /// The least time that the IOPS limit requires for the requests so far.
     pub iops_ns: u64,
-    /// The time in which its bandwidth allows the bytes so far.
+    /// The least time that the bandwidth limit requires for the bytes so far.
     pub bandwidth_ns: u64,
-    /// Those bytes. They are counted only if the disk has a limit.
+    /// The bytes written so far. They are counted only if the disk has a limit.
     pub bytes: u64,
-    /// The syncs that have sent them.
+    /// The number of syncs that have written those bytes.
     pub syncs: u64,
 }
 
-/// A disk without faults. What is `None` is as on a good solid-state disk.
+/// The speed of a disk without faults. A field that is `None` behaves as on a good solid-state
+/// disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskModel {
     /// How long a sync takes if no limit holds it up.
@@ -121,7 +122,7 @@ pub struct DiskModel {
 }
 
 impl DiskModel {
-    /// This model, with what it leaves open taken from an earlier one.
+    /// This model, with each field that is `None` taken from `earlier`.
     #[must_use]
     pub fn over(&self, earlier: &DiskModel) -> DiskModel {
         DiskModel {
@@ -143,10 +144,10 @@ impl DiskModel {
     }
 }
 
-/// What a sync sends to the device.
+/// The write requests and bytes that one sync sends to the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Writeback {
-    /// Those for a file's pages.
+    /// The number of requests for the file's pages, without those for metadata.
     requests: u64,
     bytes: u64,
 }
@@ -155,8 +156,9 @@ impl Writeback {
     /// A sync without pages of a file still sends a block of metadata.
     pub const LEAST: Writeback = Writeback { requests: 0, bytes: PAGE_BYTES };
 
-    /// That of writes, each an offset and a length. If they begin a page, the file system also has
-    /// to record that this page is in use. An append within the last page needs no such metadata.
+    /// The writeback of these writes, each given as an offset and a length. If a write begins a new
+    /// page, the file system also has to record that this page is in use. An append within the last
+    /// page needs no such metadata.
     pub fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
         let mut begins_page = false;
         let writes =
@@ -179,9 +181,9 @@ impl Writeback {
 /// The allowance that all of a disk's syncs share.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Throttle {
-    /// When the device has earned what it has spent so far.
+    /// The time at which the rate limit has covered all requests so far.
     paid_at: u64,
-    /// When it has transferred the bytes so far.
+    /// The time at which the device has transferred all bytes so far.
     written_at: u64,
     /// See `DiskUsage`.
     pub iops_ns: u64,

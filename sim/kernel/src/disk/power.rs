@@ -1,5 +1,5 @@
-//! Decides which unsynced changes survive a power loss. One style is drawn for the whole disk, so
-//! some power losses resemble an in-order device and others the worst legal one.
+//! Decides which unsynced changes survive a power loss. One style is chosen at random for the whole
+//! disk, so some power losses resemble an in-order device and others the worst legal one.
 
 use crate::seed::{Draw, Stream};
 
@@ -21,7 +21,7 @@ pub(super) enum Survival {
     Sectors,
 }
 
-/// What becomes of one change.
+/// The effect of a power loss on one unsynced change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Persistence {
     /// All of it survives.

@@ -25,7 +25,7 @@ const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
 /// runs every five.
 const WRITEBACK_NS: u64 = 35_000_000_000;
 
-/// One of those who use a disk at the same time, such as the successive processes of a host.
+/// One of the concurrent users of a disk: a host's own process, or a sidecar.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct User {
     /// Watch for its nth operation of these kinds from now; `seen` gets the start and end times.
@@ -173,7 +173,8 @@ impl State {
         }
     }
 
-    /// Keeps only what was counted and traced.
+    /// Empties the disk and ends its faults. Keeps its configuration, its fault counts and its
+    /// trace.
     pub fn wipe(&mut self, rng: Stream) {
         let model = self.queue.model.take();
         *self = State {
@@ -205,7 +206,7 @@ impl State {
         self.operation_after(0, kind, what, content)
     }
 
-    /// The same for one that a limit holds up for so many nanoseconds.
+    /// Like `operation`, for an operation that a rate limit delays by `waits` nanoseconds.
     fn operation_after(&mut self, waits: u64, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
         self.syncs += u64::from(kind == Kind::Sync);
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
@@ -644,7 +645,8 @@ impl State {
         }
     }
 
-    /// Ends the lying-sync faults, and makes the falsely synced and all later changes durable.
+    /// Ends the faults `SyncsLie` and `NamesLie`, and makes all changes that they left volatile
+    /// durable.
     fn end_faked_syncs(&mut self, now: u64) {
         if std::mem::take(&mut self.faults.names_lie) {
             let end = self.queue.free_at().max(now);

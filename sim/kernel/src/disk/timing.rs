@@ -223,7 +223,7 @@ impl Queue {
             .map_or_else(DiskModel::default, |model| DiskModel { sync: None, ..*model });
         if self.iops_fault.is_some() {
             limits.iops = self.iops_fault;
-            // That is how the fault is injected into real processes.
+            // Use `blk-throttle`, because the process world injects this fault that way.
             limits.throttle.get_or_insert(Throttling::BlkThrottle);
         }
         if limits.iops.or(limits.bandwidth).is_none() {

@@ -1,8 +1,8 @@
 //! Directed links between hosts: how long a segment takes.
 //!
 //! A link behaves as it appears through TCP: a lost segment is delayed by a retransmission timeout.
-//! Acknowledgements are never lost, so a link that is cut in one direction still carries the
-//! reverse traffic of established connections.
+//! Acknowledgements are never lost, so a link that is partitioned in one direction still carries
+//! the reverse traffic of established connections.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub(super) struct Link {
     quality: LinkQuality,
     latency_ns: (u64, u64),
     draws: Stream,
-    /// When the last byte of what was sent is on the wire.
+    /// The time at which all data sent so far has been put on the wire.
     busy_until: u64,
     /// See `LinkUsage`.
     sending_ns: u64,
@@ -139,7 +139,8 @@ impl Link {
         Some(at)
     }
 
-    /// After what delays a datagram arrives: never if it is lost, and twice if it is duplicated.
+    /// The delays after which copies of a datagram arrive: none if it is lost, and two if it is
+    /// duplicated.
     pub fn datagram(&mut self) -> Vec<u64> {
         if self.is_cut || self.happens(self.quality.loss_per_10k, FaultEffect::MessageRepeated) {
             return Vec::new();
@@ -173,15 +174,16 @@ impl Link {
 /// The speed of one direction between two hosts, and how much it was used.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkUsage {
-    /// Its mean latency now, without the tail.
+    /// The current mean latency, without the tail.
     pub latency_ns: u64,
-    /// For how long its bandwidth was in use, if that has a limit.
+    /// The total time spent sending. It is counted only while the bandwidth is limited.
     pub sending_ns: u64,
-    /// The longest that one of its connections has waited in all with TCP's largest window.
+    /// The largest total time that any one connection has waited with TCP's maximum window in
+    /// flight.
     pub window_full_ns: u64,
 }
 
-/// What a sender's TCP learns about the way to a host and back.
+/// The properties of the round trip to a host that a sender's TCP depends on.
 pub(super) struct Path {
     /// How long an acknowledgement takes.
     pub back_ns: u64,

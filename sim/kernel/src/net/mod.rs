@@ -40,7 +40,7 @@ pub(crate) struct Network<M> {
     addresses: BTreeMap<usize, Vec<Ipv4Addr>>,
     /// Decides where writes are split into segments.
     splits: Stream,
-    /// What waits for the carrier, if there is one.
+    /// The segments that wait for the carrier; `None` without a carrier.
     parcels: Option<Vec<Parcel>>,
     /// See `Kernel::timed_out`.
     timed_out: Vec<(u64, HostId, HostId)>,
@@ -72,7 +72,7 @@ impl<M> Network<M> {
         }
     }
 
-    /// Who has an address, or the one that its host name stands for now.
+    /// The binding of a `host:port` address. A host name is looked up in the DNS table.
     fn resolve(&self, address: &str) -> Option<Binding> {
         let by_name = || {
             let (name, port) = address.rsplit_once(':')?;
@@ -99,8 +99,8 @@ impl<M, T> Kernel<M, T> {
         Ok(())
     }
 
-    /// Sends a datagram to the process that listens at `address`, which gets it as a task. A link
-    /// that is cut or lossy drops it.
+    /// Sends a datagram to the process that listens at `address`, which gets it as a task. A
+    /// partitioned link drops it, and a lossy link may.
     pub fn send_datagram(&mut self, from: HostId, address: &str, task: impl Fn() -> T) {
         let Some(Binding { host, listener: Some(_) }) = self.network.resolve(address) else {
             return;
@@ -140,7 +140,8 @@ impl<M, T> Kernel<M, T> {
 
 /// Faults of links. Each concerns the direction `from` → `to`.
 impl<M, T> Kernel<M, T> {
-    /// Cuts a link. What is sent waits at the sender, and no connection can be made either way.
+    /// Partitions a link. Segments wait at the sender, and no connection can be made in either
+    /// direction.
     pub fn cut(&mut self, from: HostId, to: HostId) {
         self.network.links.get_mut(from, to).is_cut = true;
     }
@@ -155,7 +156,8 @@ impl<M, T> Kernel<M, T> {
     /// Sets a link's quality; `None` restores that of the healthy link.
     pub fn set_quality(&mut self, from: HostId, to: HostId, quality: Option<&LinkQuality>) {
         let Some(latency_ns) = self.network.links.get_mut(from, to).set(quality) else { return };
-        // What has queued up behind a bandwidth limit is not left to trickle in.
+        // The bandwidth limit has ended, so the segments that queued behind it arrive at normal
+        // speed.
         let by = self.now + latency_ns;
         let connections = &self.network.connections;
         self.queue.expedite(by, |scheduled| match scheduled {

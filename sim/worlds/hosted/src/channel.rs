@@ -24,22 +24,24 @@ use crate::simulator::Runtime;
 
 /// A connection with open calls is pinged after this silence. etcd refuses pings below 5 s apart.
 const KEEP_ALIVE: Duration = Duration::from_secs(6);
-/// It is closed if the ping is not answered in this time.
+/// The connection is closed if the ping is not answered in this time.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What tonic's generated clients take, and `etcd_client::Channel::Custom`.
+/// A gRPC transport that tonic's generated clients and `etcd_client::Channel::Custom` accept.
 ///
-/// It has one connection at a time, which its clones share. Once that has broken, or a call on it
-/// has timed out, the next call dials a member that is drawn anew. No call is repeated. One that
-/// gets no answer fails with `Unavailable` or `DeadlineExceeded`.
+/// A channel has one connection at a time, which its clones share. After that connection breaks or
+/// a call times out, the next call dials a member chosen at random. Calls are never retried: a call
+/// without a response fails with `Unavailable` or `DeadlineExceeded`.
 pub type Channel = BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>;
 
 /// How a channel behaves.
 #[derive(Clone, Debug)]
 pub struct ChannelOptions {
-    /// The names of the members to draw from. If empty, as by default: all that were started.
+    /// The names of the members that the channel may dial. If the list is empty, as by default, it
+    /// may dial any member that was started.
     pub members: Vec<String>,
-    /// How long a call waits for its answer, or a stream for its beginning. By default 5 s.
+    /// How long a call waits for its response, or a stream for its response headers. By default 5
+    /// s.
     pub timeout: Duration,
 }
 
@@ -137,10 +139,10 @@ async fn dial<R: Runtime>(member: &str) -> Result<SendRequest<Body>, BoxError> {
     let mut builder = Builder::new(Host::<R>(PhantomData));
     builder.timer(Host::<R>(PhantomData));
     builder.keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
-    // This one is measured on the real clock, so it must never be over.
+    // h2 measures this duration on the real clock, so it must never expire.
     builder.reset_stream_duration(Duration::MAX);
     let (sender, connection) = builder.handshake(stream).await?;
-    // Its calls get its error.
+    // The connection's error is ignored here, because its open calls fail with it.
     R::spawn(async move { drop(connection.await) });
     Ok(sender)
 }

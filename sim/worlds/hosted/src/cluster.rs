@@ -12,7 +12,7 @@ use crate::channel::{self, Channel, ChannelOptions};
 use crate::relay::{Report, Reporter};
 use crate::simulator::Simulator;
 
-/// A text is not an action of the scenario language.
+/// The text given to `Cluster::inject` is not an action of the scenario language.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot inject `{text}`: {why}")]
 pub struct InvalidAction {
@@ -26,7 +26,7 @@ struct State<S: Simulator> {
     /// The scenario's text, which declares the names that actions use.
     scenario: String,
     streams: Streams,
-    /// How many random streams were handed out.
+    /// How many random streams were handed out. The count names the next stream.
     drawn: u64,
     /// Each member's name, and whether it was ever started.
     members: Vec<(String, bool)>,
@@ -57,8 +57,8 @@ impl<S: Simulator> Cluster<S> {
         channel::open::<S>(options, self.random(), move || cluster.members())
     }
 
-    /// The names of the members that have been started so far, which are also those of their
-    /// hosts. Each serves clients at port 2379. There are none before the simulation's first step.
+    /// The names of the members that have been started so far. Each member's host has the same
+    /// name. Each serves clients at port 2379. There are none before the simulation's first step.
     pub fn members(&self) -> Vec<String> {
         let state = self.state();
         let started = state.members.iter().filter(|(_, is_started)| *is_started);
@@ -72,8 +72,9 @@ impl<S: Simulator> Cluster<S> {
         state.streams.stream(&format!("application/{}", state.drawn))
     }
 
-    /// Does at once what an `at` line of the scenario could: `kill leader`, `partition n1 | rest`,
-    /// `heal`. The run fails if the scenario is not in a `run` then, or a fault hits nobody.
+    /// Immediately performs an action that an `at` line of the scenario could contain, such as
+    /// `kill leader` or `heal`. The run fails if the scenario is not executing a `run` statement at
+    /// that time, or if the fault has no target.
     ///
     /// # Errors
     ///
@@ -85,7 +86,7 @@ impl<S: Simulator> Cluster<S> {
         }
         let text = format!("{}\nat 0s {action}", self.state().scenario);
         let script = Registry::BUILT_IN.parse("", &text).map_err(|errors| {
-            // Its line and column are of a text that the caller has never seen.
+            // Drop the line and column, which refer to a text that the caller has never seen.
             let error = errors[0].to_string();
             invalid(error.split_once(": ").map_or(&error, |(_, why)| why))
         })?;
@@ -96,8 +97,9 @@ impl<S: Simulator> Cluster<S> {
         Ok(())
     }
 
-    /// Changes the simulation after its current step, as only its owner can: to crash or restart
-    /// one of the application's hosts, for instance.
+    /// Runs `change` on the simulation after its current step, for example to crash or restart one
+    /// of the application's hosts. Tasks cannot do that themselves, because it needs exclusive
+    /// access to the simulation.
     pub fn with_sim(&self, change: impl FnOnce(&mut S::Sim) + Send + 'static) {
         self.state().changes.push(Box::new(change));
     }

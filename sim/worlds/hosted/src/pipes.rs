@@ -14,15 +14,16 @@ use crate::relay::Dial;
 struct Pipe {
     /// The receiving socket.
     socket: SocketId,
-    /// Until the connection ends.
+    /// The queue of bytes for the pipe; `None` once the connection has ended.
     sender: Option<UnboundedSender<Bytes>>,
-    /// The connection's end and what follows it, which must not overtake the bytes in the pipe.
+    /// The FIN or RST that ended the connection, and any later segments. They wait here so that
+    /// they do not overtake the bytes in the pipe.
     rest: Vec<Cargo>,
 }
 
 #[derive(Debug, Default)]
 pub struct Pipes {
-    /// By `HostId`, each host's name and the orders for its relay.
+    /// Each host's name and the queue of dial requests for its relay task, by `HostId`.
     hosts: Vec<(String, UnboundedSender<Dial>)>,
     open: BTreeMap<u64, Pipe>,
     numbers: BTreeMap<SocketId, u64>,
@@ -30,14 +31,14 @@ pub struct Pipes {
 }
 
 impl Pipes {
-    /// Adds the kernel's next host. Returns the orders for its relay.
+    /// Adds the kernel's next host. Returns the queue of dial requests for its relay task.
     pub fn add_host(&mut self, name: &str) -> UnboundedReceiver<Dial> {
         let (sender, dials) = unbounded_channel();
         self.hosts.push((name.to_owned(), sender));
         dials
     }
 
-    /// Sends off what has passed the world's links.
+    /// Moves the segments that have crossed the loop world's links into their pipes.
     pub fn send(&mut self, world: &mut LoopWorld) {
         for parcel in world.take_parcels() {
             let number = match (self.numbers.get(&parcel.socket), &parcel.cargo) {
@@ -50,7 +51,7 @@ impl Pipes {
             };
             let pipe = self.open.get_mut(&number).expect("both maps have the same pipes");
             match (&pipe.sender, parcel.cargo) {
-                // A pipe that takes no more has been reported as broken.
+                // If the send fails, the relay task has already reported the pipe as broken.
                 (Some(sender), Cargo::Bytes(bytes)) => drop(sender.send(bytes)),
                 (_, cargo) => {
                     pipe.sender = None;
@@ -75,14 +76,15 @@ impl Pipes {
         pipe
     }
 
-    /// Bytes have come out of a pipe.
+    /// Delivers bytes that have come out of a pipe to the receiving socket.
     pub fn read(&self, world: &mut LoopWorld, number: u64, bytes: Bytes) {
         if let Some(pipe) = self.open.get(&number) {
             world.deliver_cargo(pipe.socket, Cargo::Bytes(bytes));
         }
     }
 
-    /// All bytes have come out of a pipe.
+    /// Handles the end of a pipe. If the connection has ended, delivers the segments that waited
+    /// for the pipe's bytes. Otherwise the pipe has ended too early, and the connection is reset.
     pub fn closed(&mut self, world: &mut LoopWorld, number: u64) {
         match self.open.get(&number) {
             Some(pipe) if pipe.sender.is_some() => self.broken(world, number),

@@ -27,21 +27,21 @@ pub enum Link {
     Application(MemberIndex, u64),
 }
 
-/// What the world is told from within the other simulator.
+/// An event that a task in the other simulator reports to the world.
 #[derive(Debug)]
 pub enum Report {
-    /// The application has connected. Dropping the queue of its answers closes the connection.
+    /// The application has connected. Dropping the sender of its responses closes the connection.
     Accepted(MemberIndex, Link, UnboundedSender<Bytes>),
     Read(Link, Bytes),
-    /// The other end has closed it, and all its bytes were read.
+    /// The other end has closed the connection, and all its bytes were read.
     Closed(Link),
-    /// It was refused or reset.
+    /// The connection was refused or reset.
     Broken(Link),
     /// The application asks for a fault.
     Asked(Box<Action>),
 }
 
-/// An order to open a pipe. Dropping the sender of its bytes closes it.
+/// A request to open a pipe to a host. Dropping the sender of `bytes` closes the pipe.
 #[derive(Debug)]
 pub struct Dial {
     pub pipe: u64,
@@ -49,12 +49,12 @@ pub struct Dial {
     pub bytes: UnboundedReceiver<Bytes>,
 }
 
-/// The way to the world.
+/// The queue through which tasks send reports to the world.
 #[derive(Clone, Debug)]
 pub struct Reporter(pub UnboundedSender<Report>);
 
 impl Reporter {
-    /// Tells the world, unless the run is over.
+    /// Sends a report to the world. It is dropped if the run is over.
     pub fn tell(&self, report: Report) {
         let _ = self.0.send(report);
     }
@@ -92,7 +92,7 @@ async fn fill_pipe<R: Runtime>(Dial { pipe, host, mut bytes }: Dial) -> io::Resu
     }
 }
 
-/// Writes all that waits as one segment, since a simulator's buffers count segments.
+/// Writes all queued bytes as one segment, since a simulator's buffers count segments.
 async fn write_queued(
     stream: &mut (impl AsyncWriteExt + Unpin),
     mut output: Vec<u8>,
@@ -110,7 +110,7 @@ async fn accept_pipes<R: Runtime>(world: Reporter) {
     while let Ok(mut stream) = R::accept(&listener).await {
         let world = world.clone();
         R::spawn(async move {
-            // The dialer reports a pipe that breaks before it is named.
+            // If the pipe breaks before its number arrives, the dialing side reports that.
             let Ok(pipe) = stream.read_u64().await else { return };
             let (_open, nothing) = unbounded_channel();
             serve::<R>(stream, Link::Pipe(pipe), nothing, world).await;
@@ -139,7 +139,8 @@ async fn serve<R: Runtime>(
     let mut input = vec![0; READ_BYTES];
     let end = loop {
         tokio::select! {
-            // Otherwise the order is drawn from a generator that no seed reaches.
+            // Without `biased`, tokio orders the branches with a generator that the seed does not
+            // control.
             biased;
             read = stream.read(&mut input) => match read {
                 Ok(0) => break Report::Closed(link),

@@ -12,7 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// What the software of a host returns.
 pub type HostResult<T = ()> = Result<T, Box<dyn Error>>;
 
-/// What tasks on a simulator's hosts call. Each function panics anywhere else.
+/// The network and timers of a simulator. These functions panic unless a task on one of its hosts
+/// calls them.
 pub trait Runtime: 'static {
     /// A TCP connection.
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
@@ -34,13 +35,13 @@ pub trait Runtime: 'static {
     fn now() -> std::time::Instant;
 }
 
-/// A simulation, as its owner drives it.
+/// A simulation that can be set up and advanced step by step.
 pub trait Simulator: Runtime {
     /// The name of its world.
     const NAME: &'static str;
     /// The simulator's own settings.
     type Config;
-    /// What the application's hosts are added to.
+    /// The type to which the application adds its hosts.
     type Sim;
 
     /// The settings of a network within one data centre.
@@ -49,7 +50,8 @@ pub trait Simulator: Runtime {
     fn new(config: Self::Config, seed: u64) -> Self;
     /// The simulation, for the application.
     fn sim(&mut self) -> &mut Self::Sim;
-    /// Adds a host that others find by its name. The address is for a simulator that chooses none.
+    /// Adds a host that others find by its name. `ip` is used only by a simulator that does not
+    /// assign addresses itself.
     fn add_host(
         &mut self,
         name: &str,
@@ -69,7 +71,7 @@ pub trait Simulator: Runtime {
     fn is_finished(&self) -> bool;
 }
 
-/// A task as the software of a host, which fails if that host is restarted.
+/// Wraps a future as the software of a host. A future runs only once, so restarting the host fails.
 pub fn run_once<F: Future<Output = HostResult> + 'static>(
     host: &str,
     task: F,

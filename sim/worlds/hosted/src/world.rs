@@ -35,7 +35,8 @@ pub struct HostedWorld<S: Simulator> {
     cluster: Cluster<S>,
     reports: UnboundedReceiver<Report>,
     pipes: Pipes,
-    /// The application's connections: their sockets in the loop world, and the way back.
+    /// For each connection of the application, its socket in the loop world, and the queue that
+    /// carries responses back to the application.
     sockets: BTreeMap<Link, SocketId>,
     answers: BTreeMap<SocketId, UnboundedSender<Bytes>>,
     /// When the simulator takes its next step.
@@ -82,7 +83,7 @@ impl<S: Simulator> HostedWorld<S> {
         self.pipes.send(&mut self.inner);
         for (socket, bytes) in self.inner.take_answers() {
             match (self.answers.get(&socket), bytes) {
-                // A connection that takes no more has been reported as ended.
+                // If the send fails, the relay task has already reported the connection as ended.
                 (Some(answers), Some(bytes)) => drop(answers.send(bytes)),
                 _ => {
                     self.answers.remove(&socket);
@@ -96,7 +97,7 @@ impl<S: Simulator> HostedWorld<S> {
         stepped.err().filter(|_| !std::mem::replace(&mut self.has_failed, true))
     }
 
-    /// Handles a report. Returns what the runner must see before the next.
+    /// Handles a report. Returns an event if the runner must see one before the next report.
     fn handle(&mut self, report: Report) -> Option<WorldEvent> {
         let inner = &mut self.inner;
         match report {

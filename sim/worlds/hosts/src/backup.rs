@@ -24,7 +24,7 @@ use prost::Message;
 
 use crate::disk::{DiskTimes, VirtualDisk, digest};
 
-/// What errors call an imported file.
+/// The name of an imported file in error messages.
 const NAME: &str = "the database";
 
 /// The snapshot files of a run, by name.
@@ -35,7 +35,8 @@ pub struct Snapshots(pub BTreeMap<String, Snapshot>);
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub file: Bytes,
-    /// It comes from outside the run and may be large, so disks share its bytes.
+    /// The file comes from outside the run and may be large, so disks share its bytes instead of
+    /// copying them.
     pub is_imported: bool,
 }
 
@@ -50,7 +51,7 @@ impl Snapshots {
         self.0.get(name).filter(|it| !it.file.is_empty()).cloned().ok_or_else(none)
     }
 
-    /// What the snapshot with this name holds; `None` if it cannot be read.
+    /// The content of the snapshot with this name; `None` if it cannot be read.
     pub fn content(&self, name: &str) -> Option<Imported> {
         import(&self.0.get(name)?.file).ok()
     }
@@ -82,7 +83,8 @@ struct Content {
     pub index: u64,
 }
 
-/// The file that the chunks of a snapshot make, if they are complete, and the outcome of saving it.
+/// Joins the chunks of a snapshot stream. Returns the file if the chunks are complete, and the
+/// outcome of the client's operation.
 pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, Outcome) {
     let disk = MemoryDisk::new();
     let at = NamedPath::new(name, format!("{name}.db"));
@@ -119,7 +121,7 @@ fn content(file: Vec<u8>) -> Result<Content, BackupError> {
     Ok(Content { revision, index: image.consistent_index()?.unwrap_or(0) })
 }
 
-/// What is in a file, if it is an intact database of etcd.
+/// Summarizes a file's content; `None` unless it is an intact database of etcd.
 pub fn identify(file: &Bytes) -> Option<Database> {
     use bucket::{ALARM, AUTH_ROLES, AUTH_USERS, KEY, LEASE};
     let disk = disk_with(NAME, file);
@@ -146,8 +148,8 @@ pub fn identify(file: &Bytes) -> Option<Database> {
     })
 }
 
-/// The newest revision, given that of the last row, and the compact revision, which is -1 if there
-/// was no compaction.
+/// Returns the current revision and the compact revision, which is -1 if there was no compaction.
+/// `newest` is the revision of the last row.
 fn revisions(image: &DatabaseImage, newest: Option<i64>) -> Result<(i64, i64), SchemaError> {
     let compacted = [image.scheduled_compact_revision()?, image.finished_compact_revision()?];
     let compacted = compacted.into_iter().flatten().fold(-1, i64::max);
@@ -190,7 +192,7 @@ pub enum ImportError {
 ///
 /// # Errors
 ///
-/// If it cannot be read, or no cluster can start from it.
+/// If the file cannot be read, or no cluster can start from it.
 pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
     let (name, file) = match *origin {
         Origin::File(ref path) => {
@@ -209,7 +211,7 @@ pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
 
 /// A database of about so many bytes, in which each key `/preloaded/N` was written once.
 fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
-    /// What a row takes besides its value.
+    /// The bytes that a row needs in addition to its value.
     const OVERHEAD: u64 = 80;
     let disk = MemoryDisk::new();
     let value = Bytes::from(vec![b'v'; value_bytes]);

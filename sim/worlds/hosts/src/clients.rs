@@ -32,9 +32,10 @@ pub enum Encoding {
 pub struct Connections {
     /// The `host:port` of each endpoint.
     pub endpoints: Vec<String>,
-    /// With `--tls`, what all connections use.
+    /// The TLS settings of all connections, if `--tls` is given.
     pub tls: Option<&'static dyn Connector>,
-    /// Otherwise, the endpoints that use TLS, each with the name that its certificate must have.
+    /// Without `--tls`: the endpoints that use TLS, each with the name that its certificate must
+    /// have.
     pub server_names: BTreeMap<usize, String>,
     /// The certificates for those endpoints.
     pub certificates: Option<Box<dyn Connector>>,
@@ -45,7 +46,7 @@ pub struct Connections {
     encoding: Encoding,
     window_bytes: u64,
     open: Vec<Option<Connection>>,
-    /// With [`Encoding::BatchedBytes`], those that may have something to write.
+    /// With [`Encoding::BatchedBytes`], the connections that may have unsent output.
     unflushed: Vec<ConnectionId>,
 }
 
@@ -58,7 +59,7 @@ struct Connection {
     codec: Option<Codec>,
 }
 
-/// The clients' sockets, for the length of a call on the clients.
+/// The clients' sockets, borrowed for one call of a method of `Clients`.
 pub struct KernelSockets<'a> {
     kernel: &'a mut Kernel,
     connections: &'a mut Connections,
@@ -103,7 +104,7 @@ impl Connections {
         Clients::new(Settings { calls_per_connection, window_update_bytes })
     }
 
-    /// Lends the sockets to a call on the clients, and sends what that has written.
+    /// Runs `call` with the sockets, and then sends the output that it has queued.
     pub fn lend(&mut self, kernel: &mut Kernel, call: impl FnOnce(&mut KernelSockets<'_>)) {
         call(&mut KernelSockets { kernel, connections: self });
         for id in self.unflushed.drain(..) {

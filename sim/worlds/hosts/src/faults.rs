@@ -83,7 +83,8 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         testbed.need_member(member)?;
         match state {
             HostState::Running if !testbed.kernel.has_process(host_of(member)) => {
-                // An application may exit at any time, before the runner has heard of it.
+                // An application may have exited without the runner knowing yet, so that is not an
+                // error.
                 let is_app = testbed.hosts[member].is_app;
                 return if is_app {
                     Ok(())
@@ -103,7 +104,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
             world.killed(member, killed("signal: killed"));
         }
         Fault::PowerLoss(members) => members.into_iter().for_each(|it| cut_power(world, it)),
-        // The kernel has no part in these: `before_fault` has told the process.
+        // These faults do not involve the kernel. `before_fault` has already applied them.
         Fault::Stop(_) | Fault::Stall(..) | Fault::Cores(..) | Fault::Install(..) => {}
         Fault::Pause(member) => kernel.pause(host_of(member)),
         Fault::Resume(member) => kernel.resume(host_of(member)),
@@ -154,7 +155,8 @@ fn members_of(fault: &NetworkFault) -> Vec<MemberIndex> {
     ends.into_iter().filter_map(member).collect()
 }
 
-/// The kernel cannot tell raft's messages apart, so a cut of one class is left to `before_fault`.
+/// The kernel cannot tell raft's messages apart, so a partition that drops only one class is left
+/// to `before_fault`.
 fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
     match *fault {
         NetworkFault::Cut { from, to, class: MessageClass::All } => {
@@ -197,8 +199,9 @@ fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
         DiskFault::SyncsLie => disk.inject(DeviceFault::SyncsLie),
         DiskFault::NamesLie => disk.inject(DeviceFault::NamesLie),
         DiskFault::Lose(missing) => is_damaged = !disk.lose_segments(wal_dir, *missing).is_empty(),
-        // An interrupted commit has overwritten pages of the state that bbolt falls back to, and
-        // etcd cannot notice that. Only in a world that sees their internals are all members detcd.
+        // After an interrupted commit, the pages of the older state that bbolt would fall back to
+        // may be overwritten, and etcd cannot notice that. So the damage is skipped, unless all
+        // members are detcd, as in a world that sees their internals.
         DiskFault::FileDamage(FileDamage::RotMeta)
             if !testbed.capabilities.has(Capability::Internals)
                 && !disk.has_finished_its_commit(snap_dir) => {}

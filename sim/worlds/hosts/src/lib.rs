@@ -41,7 +41,7 @@ pub enum Frame {
     Server(ServerFrame),
 }
 
-/// What a process has scheduled for itself.
+/// A task that a process has scheduled for itself.
 #[derive(Debug)]
 pub enum Task {
     /// A member of the loop world opens its data directory.

@@ -1,4 +1,4 @@
-//! What a world on the kernel must provide, so that this crate can do the rest.
+//! The trait that a world on the kernel implements, so that this crate can provide `World` for it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use detsim_world::{Backups, Exit, GuestProcess, World, WorldError, WorldEvent};
 
 use crate::{Event, Testbed};
 
-/// What is installed on a member's host, besides its disk.
+/// The host name, files and tools of a member's host, apart from its disk.
 #[derive(Debug, Default)]
 pub struct Installation {
     pub hostname: String,
@@ -26,7 +26,7 @@ pub struct Installation {
 pub trait OnKernel: World {
     /// The world's kernel, hosts and clients.
     fn testbed(&self) -> &Testbed;
-    /// The same, to change them.
+    /// The testbed, for changing it.
     fn testbed_mut(&mut self) -> &mut Testbed;
     /// Hands an event of the kernel to the clients, or to a host's process.
     fn dispatch(&mut self, host: HostId, event: Event);
@@ -35,7 +35,8 @@ pub trait OnKernel: World {
         self.testbed_mut().happened.pop_front()
     }
     /// Adds a fault to the trace, and does the part of it that the kernel cannot, such as calling a
-    /// signal handler. The fault fits the state of its hosts. An unknown fault is only traced.
+    /// signal handler. The caller has checked that the fault suits the state of its hosts. An
+    /// unknown fault is only traced.
     fn before_fault(&mut self, fault: &Fault) -> Result<(), WorldError>;
     /// Drops a process that a fault has ended in the kernel, and records its exit.
     fn killed(&mut self, member: MemberIndex, exit: Exit);
@@ -47,7 +48,7 @@ pub trait OnKernel: World {
     fn enter_generation(&mut self, member: MemberIndex, generation: usize);
     /// See `Simulation::internals`.
     fn take_internals(&mut self) -> Internals;
-    /// What a sidecar finds on a member's host.
+    /// The files and tools that a sidecar process finds on a member's host.
     fn installation(&self, _member: MemberIndex) -> Installation {
         Installation::default()
     }

@@ -22,15 +22,15 @@ use crate::backup::{self, Snapshot, Snapshots};
 use crate::clients::Connections;
 use crate::{CLIENTS, Event, Kernel, client_address, host_at, host_of, killed};
 
-/// What every world knows of a member's or an application's host, beyond the kernel.
+/// The state of a member's or an application's host that the kernel does not track.
 #[derive(Debug, Default)]
 pub struct Host {
     pub is_app: bool,
-    /// The directories of its WAL and of its snapshots, at which disk faults aim.
+    /// The WAL directory and the snapshot directory. Disk faults damage the files in them.
     pub dirs: (String, String),
-    /// How its last process ended.
+    /// How the host's last process ended.
     pub exit: Option<Exit>,
-    /// Where its process is to be killed.
+    /// The point at which the host's process is to be killed.
     pub crash_point: Option<CrashPoint>,
 }
 
@@ -205,7 +205,7 @@ impl Testbed {
         DiskState { changes: disk.changes(), pending_errors, busy_until: Time(disk.busy_until().0) }
     }
 
-    /// See `Simulation::files`. Those of a sidecar are listed with its member.
+    /// See `Simulation::files`. A sidecar shares its member's disk, so its own list is empty.
     pub fn files(&self, host: MemberIndex) -> Vec<DiskFile> {
         if self.kernel.machine(host_of(host)) != host_of(host) {
             return Vec::new();
@@ -275,7 +275,7 @@ impl Testbed {
         unreadable.map(|(endpoint, error)| (MemberIndex(endpoint), error))
     }
 
-    /// Takes what has happened to the clients' operations, and sets their timer.
+    /// Queues the clients' new events for the runner, and sets the timer for their next deadline.
     fn collect_from_clients(&mut self) {
         let due = self.clients.next_deadline();
         // No fault touches the clients' clock, so it reads virtual time.

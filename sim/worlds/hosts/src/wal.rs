@@ -22,19 +22,20 @@ pub struct Appended {
     pub previous_term: Option<u64>,
 }
 
-/// A reader for the life of one process: the next one may find its WAL repaired or replaced.
+/// Reads the WAL of one process. A restart needs a new reader, because it may repair or replace the
+/// WAL.
 #[derive(Debug, Default)]
 pub struct WalReader {
-    /// The ID of the cluster, once a segment has told it.
+    /// The cluster ID from the WAL's metadata record; 0 until that is read.
     pub cluster: u64,
-    /// The index of the last snapshot that it has recorded.
+    /// The index of the last snapshot record.
     pub snapshot: u64,
-    /// The commit index of its last hard state.
+    /// The commit index in the last hard state.
     pub commit: u64,
-    /// As in `WalSync`.
+    /// The term and vote in the last hard state, and the term and index of the last entry.
     pub vote: (u64, u64),
     pub last: (u64, u64),
-    /// The name of the segment that it reads, and where the next record begins.
+    /// The name of the current segment, and the offset of its next record.
     segment: String,
     offset: u64,
     /// The inodes of that segment and of its directory.
@@ -51,7 +52,8 @@ impl WalReader {
         let mut appended = Vec::new();
         let directory = disk.metadata(dir).map_or(0, |it| it.inode);
         if let Some((segment, _)) = self.inodes.filter(|(_, it)| *it != directory) {
-            // A script has moved or removed the directory, and the server writes on.
+            // A script has moved or removed the directory, and the server still writes to its open
+            // segment.
             self.read_segment(disk, segment, &mut appended);
             return appended;
         }
@@ -79,7 +81,7 @@ impl WalReader {
     /// The next record, unless it is missing, damaged, or only partly written so far.
     fn next_record(&mut self, disk: &Disk, inode: u64) -> Option<walpb::Record> {
         let frame = disk.peek_inode(inode, self.offset, 8)?.try_into().ok()?;
-        // The top byte tells the padding, which follows from the length too.
+        // The top byte holds the padding, which is ignored because the length determines it.
         let length = u64::from_le_bytes(frame) & u64::MAX >> 8;
         let begins = self.offset + 8;
         let bytes = disk.peek_inode(inode, begins, length).filter(|it| !it.is_empty())?;

@@ -17,7 +17,7 @@ const PURGE_DELAY_MS: c_long = 1_000;
 /// `mi_option_arena_purge_mult`: how many times as long whole segments are kept.
 const ARENA_PURGE_MULT: mi_option_t = 24;
 
-/// `MiMalloc`, without its detour for alignment where a word's is enough.
+/// `MiMalloc`, but blocks that need no more than word alignment skip its slower aligned path.
 struct Allocator;
 
 // SAFETY: every block is mimalloc's, and `mi_malloc` aligns its blocks at least to a word.

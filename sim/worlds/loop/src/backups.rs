@@ -100,7 +100,7 @@ impl Backups for LoopWorld {
         Ok((imported, size))
     }
 
-    /// The `snapshot status` of a saved snapshot.
+    /// The content of a saved snapshot; `None` if it cannot be read.
     fn backup_content(&mut self, name: &str) -> Option<Imported> {
         self.shared.testbed.snapshots.content(name)
     }

@@ -250,7 +250,7 @@ impl Measured {
     }
 }
 
-/// A run that has ended, and what it cost.
+/// The history, internals and measurement of a run that has ended.
 struct Recorded {
     history: History,
     internals: Internals,

@@ -49,7 +49,8 @@ impl Shared {
         true
     }
 
-    /// Counts a raft message toward a member's crash point. Returns its side if this is it.
+    /// Counts a raft message toward a member's crash point. If the message triggers the crash,
+    /// returns whether it crashes before or after sending.
     #[inline]
     pub(super) fn count_message(&mut self, index: MemberIndex, kind: MessageType) -> Option<Side> {
         let CrashPoint { side, occasion, count, .. } =

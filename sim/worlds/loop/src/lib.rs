@@ -73,13 +73,14 @@ pub struct Options {
     pub thrifty_reads: bool,
     /// See `Config::prompt_renewals`.
     pub prompt_renewals: bool,
-    /// What links carry.
+    /// Whether links carry typed messages or encoded bytes.
     pub wire: Wire,
     /// Clients call the JSON gateway, which needs `Wire::Bytes`.
     pub gateway: bool,
-    /// Their connections draw dialects, which needs that too.
+    /// Each client connection encodes its requests in a way chosen at random, to imitate different
+    /// client libraries. This needs `Wire::Bytes`.
     pub dialects: bool,
-    /// Bounds of the time that work on a view takes.
+    /// The shortest and the longest duration of background work, such as a large range.
     pub work: (Duration, Duration),
     /// How long disk operations take.
     pub disk: DiskTimes,
@@ -87,7 +88,7 @@ pub struct Options {
     pub wal: WalSettings,
     /// How databases are laid out and transferred.
     pub engine: BoltEngine,
-    /// What the members' page caches do.
+    /// The behaviour of the members' page caches.
     pub page_cache: PageCache,
     /// See `Config::archiving`.
     pub archiving: Archiving,
@@ -125,26 +126,27 @@ impl Options {
     }
 }
 
-/// What the world knows of a member's host, beyond the testbed.
+/// The state of a member's host that the testbed does not track.
 #[derive(Debug, Default)]
 struct Host {
-    /// What its processes logged.
+    /// The log lines of all processes that have run on the host.
     log: HostLog,
-    /// The last known identity of a member here, and whether that still runs.
+    /// The IDs of the last member on this host, and whether that member still runs.
     identity: Option<(MemberId, ClusterId)>,
     runs_member: bool,
-    /// Its process reaches its crash point once it has sent its snapshot to this peer.
+    /// The host's process is to crash once it has sent its snapshot to this peer.
     crashes_after: Option<MemberId>,
 }
 
-/// All that a process may touch besides itself.
+/// The world's state outside the processes, which a process borrows while it handles an event.
 struct Shared {
     options: Options,
     testbed: Testbed,
     hosts: Vec<Host>,
     /// The classes of raft messages that links drop.
     class_cuts: BTreeSet<(HostId, HostId, MessageClass)>,
-    /// Members take clients' connections for ones with TLS, whose records are not simulated.
+    /// Members treat client connections as if they used TLS. The encryption itself is not
+    /// simulated.
     is_secure: bool,
     observer: Observer,
     /// The payloads of log entries that starting members have read.
@@ -248,11 +250,12 @@ fn with_wire(options: &detsim_world::options::Options, seed: u64, wire: Wire) ->
     }
 }
 
-/// What the loop world can do, if it is built and set up for it.
+/// All capabilities of the loop world. Some need a Cargo feature or a wrapper.
 pub const CAPABILITIES: &[Capability] =
     with_kernel_capabilities![Apps, ExactLatency, Internals, MessageClasses, PlantedDefects];
 
-/// Those that are left with a carrier: all but the first two.
+/// The capabilities that remain when another simulator carries the traffic: all except `Apps` and
+/// `ExactLatency`.
 pub const CARRIED_CAPABILITIES: &[Capability] = CAPABILITIES.split_at(2).1;
 
 fn capabilities() -> Capabilities {

@@ -33,12 +33,12 @@ impl Outside {
 
 /// The calls of a carrier: see [`detsim_kernel::net::Parcel`].
 impl LoopWorld {
-    /// Takes what is to be carried, oldest first.
+    /// Takes the segments that the other simulator must carry, oldest first.
     pub fn take_parcels(&mut self) -> Vec<Parcel> {
         self.shared.testbed.kernel.take_parcels()
     }
 
-    /// Lets what was carried arrive now.
+    /// Delivers a segment that the other simulator has carried.
     pub fn deliver_cargo(&mut self, socket: SocketId, cargo: Cargo) {
         self.shared.testbed.kernel.deliver_cargo(socket, cargo);
     }
@@ -49,7 +49,8 @@ impl LoopWorld {
     }
 }
 
-/// The calls of programs outside the world. Those on a connection that has ended do nothing.
+/// Socket operations for programs outside the world. They do nothing on a connection that has
+/// ended.
 impl LoopWorld {
     /// Connects to a member's client port. The program may write at once.
     pub fn dial(&mut self, member: MemberIndex) -> SocketId {

@@ -13,10 +13,11 @@ use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};
 /// The exit code of a Rust panic.
 const PANICKED: i32 = 101;
 
-/// What runs on a host.
+/// The process that runs on a host.
 pub(super) enum Process {
     Detcd(Box<Detcd>),
-    /// `detcdutl`, whose work is done, and which exits with this result when its disk is.
+    /// A run of `detcdutl`. Its code has already run, and it exits with this result when its disk
+    /// operations complete.
     Tool(Result<(), Exit>),
 }
 
@@ -144,13 +145,13 @@ impl LoopWorld {
         }
     }
 
-    /// Ends a member that has panicked, or broken a rule that the world holds it to.
+    /// Ends a member that has panicked, or violated a rule that the world enforces.
     pub(super) fn panicked(&mut self, index: MemberIndex, reason: String) {
         self.shared.log(index, LogLine::fatal(format!("panic: {reason}")));
         self.exit(index, Exit { code: PANICKED, reason });
     }
 
-    /// A process exits.
+    /// Ends a process that has exited by itself, and reports the exit to the runner.
     fn exit(&mut self, index: MemberIndex, exit: Exit) {
         self.shared.testbed.kernel.kill(host_of(index));
         self.shared.testbed.fact(("exit", index, exit.code, &exit.reason));
@@ -158,7 +159,7 @@ impl LoopWorld {
         self.shared.testbed.happened.push_back(WorldEvent::Exited { member: index, exit });
     }
 
-    /// A process has ended at its crash point.
+    /// Records that a process has ended at its crash point.
     fn crashed(&mut self, index: MemberIndex) {
         let exit = self.shared.testbed.crashed(index);
         self.forget(index, exit);

@@ -15,10 +15,10 @@ use send_wrapper::SendWrapper;
 /// What the software of a host or a client returns. An error fails the run.
 pub type Result<T = ()> = HostResult<T>;
 
-/// The address before that of the application's first host.
+/// The application's hosts get the addresses that follow this one.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 128, 0);
 
-/// A madsim runtime, with the application's hosts. These and the cluster take `10.0.0.0/16`.
+/// A madsim runtime, with the application's hosts. They share `10.0.0.0/16` with the cluster.
 pub struct Sim {
     runtime: Runtime,
     nodes: Vec<NodeId>,

@@ -31,7 +31,7 @@ pub struct Addresses {
     /// The scheme of all URLs: `http` or `https`.
     pub scheme: &'static str,
     base: u16,
-    /// The addresses at which no stranger listened when a member was first given them.
+    /// Addresses outside the block that were free when a member was first given them.
     claimed: BTreeSet<SocketAddr>,
     _reservation: UdpSocket,
 }
@@ -86,7 +86,8 @@ impl Addresses {
 
     /// Replaces simulated addresses with real ones. Member 0 has `10.0.0.1:2380` for peers and
     /// `10.0.0.1:2379` for clients. Every other IPv4 address moves into 127.0.0.0/8, because
-    /// members dial what a scenario invents, and on a real network somebody may be there.
+    /// members dial any address that a scenario names, and on a real network it may belong to
+    /// another machine.
     pub fn localize(&self, text: &str) -> String {
         let is_separator = |c: char| !c.is_ascii_digit() && c != '.' && c != ':';
         let chunks = text.split_inclusive(is_separator).map(|chunk| {
@@ -97,15 +98,16 @@ impl Addresses {
         chunks.collect::<String>().replace("http://127.", &format!("{}://127.", self.scheme))
     }
 
-    /// Localizes the values of flags. The name of a directory is no address.
+    /// Localizes the values of flags. Directories are skipped, even if their names look like
+    /// addresses.
     pub fn localize_flags(&self, flags: &mut Flags) {
         for (_, value) in flags.iter_mut().filter(|(name, _)| !name.ends_with("-dir")) {
             *value = self.localize(value);
         }
     }
 
-    /// Fails if a URL names a port of this machine on which a stranger listens. That may be the
-    /// user's own etcd, which members and workloads would then write to.
+    /// Fails if a URL names a port of this machine on which another program listens. That may be
+    /// the user's own etcd, which members and workloads would then write to.
     pub fn claim(&mut self, url: &str) -> Result<(), WorldError> {
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let address = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");

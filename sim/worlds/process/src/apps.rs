@@ -22,9 +22,9 @@ const READ_BYTES_MAX: u64 = 16 << 20;
 #[derive(Debug, Default)]
 pub struct App {
     pub output: Output,
-    /// The files of its running process, each at the first byte that was not read.
+    /// The output files of the running process, each positioned at its first unread byte.
     files: Vec<(Stream, File)>,
-    /// What is not read yet was written after this.
+    /// The time of the last read. Unread output was written after it.
     read_at: Time,
 }
 
@@ -35,7 +35,8 @@ pub struct Connections {
     taps: Taps<u64>,
     /// The host that has dialed each connection.
     dialers: BTreeMap<u64, Option<MemberIndex>>,
-    /// Each holds bytes back in a relay, until it is dropped.
+    /// Each sender blocks a request in a relay until it is dropped, so that the call is recorded
+    /// first.
     pub holds: Vec<SyncSender<()>>,
 }
 
@@ -45,7 +46,7 @@ impl Connections {
         Connections { overheard, taps, dialers, holds }
     }
 
-    /// What the relays have seen since the last call.
+    /// Decodes the traffic that the relays have seen since the last call.
     pub fn take_events(&mut self) -> Vec<WorldEvent> {
         let mut all = Vec::new();
         for overheard in self.overheard.try_iter() {
@@ -92,7 +93,7 @@ impl ProcessWorld {
         let created =
             std::fs::create_dir_all(member.host.data("")).and_then(|()| File::create(&sdk));
         let claims = created.and_then(|_| File::open(&sdk)).map_err(io_error(&sdk))?;
-        // A proxy of this machine must not get what is meant for the members.
+        // Keep requests to the members away from an HTTP proxy that this machine may configure.
         let direct = std::env::var("no_proxy").unwrap_or_default() + ",127.0.0.1";
         let own = [(app::SDK_OUTPUT, sdk.display().to_string()), ("no_proxy", direct)];
         program.environment.extend(own.map(|(name, value)| (name.to_owned(), value)));
@@ -113,12 +114,14 @@ impl ProcessWorld {
         let since = std::mem::replace(read_at, before);
         let now = || Time::ZERO.after(self.began.elapsed());
         for (stream, file) in files.iter_mut() {
-            // Up to the present end, which a process that keeps writing cannot put off.
+            // Read only up to the current end, or a process that keeps writing would keep this loop
+            // going.
             let end = file.metadata().map_or(0, |it| it.len());
             let unread = end.saturating_sub(file.stream_position().unwrap_or(0));
             for _ in 0..unread.div_ceil(READ_BYTES_MAX) {
                 let mut bytes = Vec::new();
-                // What was read before an error is in `bytes`, and the rest is read next time.
+                // After an error, `bytes` has the part that was read, and the next call reads the
+                // rest.
                 let _ = file.take(READ_BYTES_MAX).read_to_end(&mut bytes);
                 events.extend(output.write(*stream, &bytes, (since, now())));
             }

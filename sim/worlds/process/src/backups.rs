@@ -60,7 +60,7 @@ impl Backups for ProcessWorld {
         self.run_tool(member, command)
     }
 
-    /// Runs `etcdutl snapshot status` on a saved snapshot.
+    /// The content of a saved snapshot; `None` if it cannot be read.
     fn backup_content(&mut self, name: &str) -> Option<Imported> {
         backup::import(&std::fs::read(self.backup_file(name)).ok()?.into()).ok()
     }

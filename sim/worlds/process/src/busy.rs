@@ -8,7 +8,8 @@ use detsim_record::Time;
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The times in which the clients' thread mostly ran or waited for a processor.
+/// The periods in which the clients' thread was running or runnable at least two thirds of the
+/// time.
 #[derive(Debug, Default)]
 pub(crate) struct Busy {
     /// The time and value of the last sample.
@@ -32,7 +33,8 @@ impl Busy {
     }
 }
 
-/// How long this thread has been on a processor or a run queue; zero if Linux does not tell.
+/// How long this thread has been on a processor or a run queue; zero if the system does not report
+/// it.
 pub(crate) fn runnable() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     text.split(' ').take(2).filter_map(|it| it.parse().ok()).map(Duration::from_nanos).sum()

@@ -16,7 +16,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 const WINDOW_BYTES: u32 = 64 << 10;
 const READ_BYTES: usize = 64 << 10;
 
-/// The token of the waker. Those of connections are their IDs.
+/// The poll token of the waker. A connection's token is its ID.
 const WAKER: Token = Token(usize::MAX);
 
 /// Where clients reach a server.
@@ -30,9 +30,9 @@ pub struct Endpoint {
 
 #[derive(Debug)]
 struct Connection {
-    /// Its endpoint's index, and what that was when it was dialed.
+    /// The index of the endpoint, and its address and generation at the time of the dial.
     to: (usize, Endpoint),
-    /// `None` once it has failed.
+    /// `None` if the dial failed at once.
     stream: Option<TcpStream>,
     is_established: bool,
     tls: Option<Session>,
@@ -43,7 +43,7 @@ struct Connection {
 /// The clients' sockets.
 #[derive(Debug)]
 pub struct ClientHost {
-    /// By the number that `Sockets::connect` takes.
+    /// The endpoints, indexed by the number that is passed to `Sockets::connect`.
     pub endpoints: Vec<Endpoint>,
     pub tls: Option<&'static Tls>,
     /// The name that each endpoint's certificate must have, unless that is the loopback address.
@@ -127,13 +127,13 @@ impl ClientHost {
         })
     }
 
-    /// What ends the wait of `turn` from another thread. There can be one.
+    /// Creates the waker with which another thread ends the wait in `turn`. Call it at most once.
     pub(crate) fn waker(&self) -> io::Result<Waker> {
         Waker::new(self.poll.registry(), WAKER)
     }
 
-    /// Sends what the clients have written, waits up to `limit` for something to happen, and tells
-    /// them of it.
+    /// Sends the clients' output, waits up to `limit` for socket events, and passes them to the
+    /// clients.
     pub fn turn(&mut self, clients: &mut Clients, limit: Duration) {
         self.flush(clients);
         let limit = match clients.events.is_empty() {
@@ -141,13 +141,15 @@ impl ClientHost {
             false => Duration::ZERO,
         };
         // A signal interrupts the wait, and nothing else can go wrong with it.
-        // mio would round it up to whole milliseconds, which measured requests would be late by.
+        // mio would round the timeout up to whole milliseconds, which would delay measured
+        // requests.
         let limit = Timespec::try_from(limit).expect("it is short");
         let _ = poll(&mut [PollFd::new(self.poll.registry(), PollFlags::IN)], Some(&limit));
         let _ = self.poll.poll(&mut self.events, Some(Duration::ZERO));
         let ready = self.events.iter().map(|event| event.token()).filter(|it| *it != WAKER);
         let ready: Vec<ConnectionId> = ready.map(|token| token.0).collect();
-        // Before the timers: what came in time counts, even if this thread was late.
+        // Read before firing timers, so that a response that arrived in time counts even if this
+        // thread is late.
         ready.into_iter().for_each(|id| self.receive(clients, id));
         clients.tick(self);
         self.flush(clients);
@@ -168,7 +170,7 @@ impl ClientHost {
         let Some(connection) = &mut self.open[id] else { return };
         let mut plain = Vec::new();
         let read = connection.read(&mut self.buffer, &mut plain);
-        // A server that breaks the protocol is left, as gRPC's own clients leave it.
+        // Close the connection if the server violates the protocol, as gRPC's own clients do.
         let frames = connection.codec.decode(&plain);
         let is_lost = read.is_err() || frames.is_err();
         self.failure = read.err().or(self.failure.take());
@@ -235,7 +237,7 @@ impl Sockets for ClientHost {
     }
 
     fn close(&mut self, id: ConnectionId) {
-        // Its last frames cancel calls, which the end of the connection does too.
+        // Unsent frames are dropped. They only cancel calls, which closing the connection does too.
         self.open[id].take().expect("it is open");
     }
 }

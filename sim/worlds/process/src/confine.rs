@@ -110,7 +110,8 @@ impl ProcessWorld {
         self.members[owner].host.data(path)
     }
 
-    /// The same for a tool. It runs on the member's disk, and quotes paths in its errors.
+    /// Like `place`, but relative if possible. A tool runs in the member's disk directory, and
+    /// quotes paths in its errors.
     pub(crate) fn place_for_tool(&self, member: MemberIndex, path: &str) -> PathBuf {
         let place = self.place(member, path);
         let relative = detsim_hosts::path(path);

@@ -19,7 +19,8 @@ const DAY_NS: i64 = 86_400 * SECOND_NS;
 const ZONE_NS: i64 = 900 * SECOND_NS;
 
 impl ProcessWorld {
-    /// Reads what the members left, which have ended. The directory lives as long as the result.
+    /// Collects the members' logs after their processes have ended. The result keeps the run's
+    /// directory from being removed.
     pub(super) fn collect_evidence(&mut self) -> Evidence {
         let mut evidence = Evidence::default();
         let began = self.began;
@@ -66,8 +67,8 @@ pub fn add_once(names: &mut Vec<String>, name: &str) {
 }
 
 /// The lines of a process that lived from `started` to `ended`, in a run that began at this Unix
-/// time. A line without a time has that of the line before it. Those at the end are what the
-/// runtime printed as the process died.
+/// time. A line without a timestamp gets the time of the previous line. Such lines at the end of
+/// the log get the time `ended`, because the runtime printed them as the process died.
 fn events(log: &str, (started, ended): (Time, Time), began_unix_ns: i64) -> Vec<LogEvent> {
     let mut events = Vec::new();
     let mut timed = 0;

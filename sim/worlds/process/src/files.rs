@@ -113,7 +113,7 @@ fn copy_sparsely(from: &File, to: &File) -> io::Result<()> {
     let zeros = vec![0; CHUNK_BYTES];
     let mut at = 0;
     loop {
-        // Most file systems know what was never written. With the others, it is read.
+        // Skip holes with `SEEK_DATA`. If the file system does not support that, read through them.
         at = match seek(from, SeekFrom::Data(at)) {
             Err(Errno::NXIO) => return Ok(()),
             found => found.unwrap_or(at),

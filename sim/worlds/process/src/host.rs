@@ -50,11 +50,11 @@ pub struct Host {
 pub struct Incarnation {
     /// Where its lines begin in the log, in bytes.
     log_start: u64,
-    /// Up to this byte, its lines do not say that it was removed.
+    /// The offset up to which `is_removed` has searched the log without a match.
     log_searched: u64,
-    /// When it was started.
+    /// When the process was started.
     pub started: Instant,
-    /// When it was seen to have ended.
+    /// When the process was found to have ended.
     pub ended: Option<Instant>,
 }
 
@@ -220,7 +220,8 @@ impl Host {
     /// Adds to the log what a tool printed that ran from `started` until now.
     pub fn log_tool(&mut self, started: Instant, printed: &[u8]) -> std::io::Result<()> {
         if self.is_running() {
-            // The server has the log, and the tool's exit says why it could not work.
+            // The running server owns the log file. The tool's exit status still says why it
+            // failed.
             return Ok(());
         }
         self.begin_incarnation(started)?.write_all(printed)?;
@@ -309,7 +310,8 @@ impl Host {
     pub fn reap(&mut self) -> Option<Exit> {
         let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(Pid::from_child(self.child.as_ref()?)), ended).ok()??;
-        // Until it is reaped, its ID names only the group with its own children.
+        // Kill the children that remain in its process group. That is safe before reaping, because
+        // the ID cannot be reused yet.
         let _ = self.signal(Signal::KILL);
         let status = self.child.as_mut()?.wait().ok()?;
         self.child = None;

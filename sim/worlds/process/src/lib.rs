@@ -67,7 +67,7 @@ const REAP_EVERY: Duration = Duration::from_millis(5);
 /// The directory of the certificates, beside those of the members.
 const CERTIFICATES: &str = ".tls";
 
-/// What the process world can do, if the machine and the servers allow it.
+/// The capabilities of the process world. The machine or the servers may rule some out.
 pub const CAPABILITIES: &[Capability] = &[
     Capability::RealProcesses,
     Capability::SharedFiles,
@@ -92,14 +92,14 @@ pub struct ProcessWorld {
     servers: Vec<Server>,
     /// Holds `NAME.log` and `NAME/` of each member, and the saved snapshots.
     directory: Arc<Scratch>,
-    /// Only if links may break: a dead member's address then accepts connections and closes them,
-    /// instead of refusing them.
+    /// The TCP relays, which exist only if the scenario breaks links or runs applications. With
+    /// them, a dead member's address accepts connections and closes them, instead of refusing them.
     relays: Option<Relays>,
-    /// Only if there may be applications.
+    /// Present only if the run may have applications.
     connections: Option<Connections>,
-    /// Only if a user watches the run.
+    /// Present only if a user watches the run.
     audience: Option<Audience>,
-    /// The endpoints, as the audience has last been told them.
+    /// The list of endpoints that was last announced to the user.
     announced: String,
     addresses: Addresses,
     began: Instant,
@@ -119,7 +119,7 @@ pub struct ProcessWorld {
 /// A user who watches a run, calls its members with programs of their own, and ends it.
 #[derive(Clone, Debug)]
 pub struct Audience {
-    /// Is told the endpoints, and what the runner has just done or seen.
+    /// Called with the endpoints whenever they change, and with each event of the run.
     pub announce: fn(Time, &str),
     /// Ends the run once it is set.
     pub interrupt: Arc<AtomicBool>,
@@ -128,7 +128,7 @@ pub struct Audience {
 #[derive(Debug)]
 struct Member {
     host: Host,
-    /// Only on the host of an application.
+    /// The application's output, if this host runs an application instead of a member.
     app: Option<App>,
     /// The WAL directory.
     log: PathBuf,
@@ -136,7 +136,7 @@ struct Member {
     snap: PathBuf,
     /// The member ID that the process reported in a status response.
     identity: Option<u64>,
-    /// What faults have done to its files.
+    /// Counts of the damage that faults have done to the member's files.
     effects: detsim_language::fault::EffectCounts,
     /// How many cores are reserved for it.
     cores: usize,
@@ -171,8 +171,8 @@ fn failed(error: ServerError) -> WorldError {
     error.in_world(NAME)
 }
 
-/// What a world with these servers can do, of what is needed. Relays and small disks change how
-/// members run, so a world has them only on demand.
+/// The capabilities among `needs` that this machine and these servers provide. Relays and small
+/// disks change how members run, so a world has them only on demand.
 fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
     let is_offered = |capability: &&Capability| CAPABILITIES.contains(capability);
     let mut capabilities =
@@ -217,8 +217,8 @@ impl ProcessWorld {
         ProcessWorld::before(None, programs, needs)
     }
 
-    /// Like [`ProcessWorld::new`], and before an audience, if any. That gets the same ports each
-    /// time, as long as they are free.
+    /// Like [`ProcessWorld::new`], for a run that a user may watch. Such a run gets the same ports
+    /// each time, as long as they are free.
     ///
     /// # Errors
     ///
@@ -287,7 +287,7 @@ impl ProcessWorld {
         Ok(())
     }
 
-    /// Has the clients do what a run's options ask for.
+    /// Applies a run's options to the clients.
     pub fn use_options(&mut self, options: &detsim_world::options::Options, seed: u64) {
         self.clients.follow(options, seed);
         self.sockets.set_window(options.client_window());
@@ -314,7 +314,8 @@ impl ProcessWorld {
         }
     }
 
-    /// A call that follows the end of a process is refused, and not lost on an old connection.
+    /// Makes clients dial a member anew. A call after the end of its process is then refused,
+    /// instead of being lost on an old connection.
     fn retire_connections(&mut self, member: MemberIndex) {
         for endpoint in [public(member), direct(member)] {
             self.sockets.endpoints[endpoint].generation += 1;
@@ -550,7 +551,7 @@ impl Clients for ProcessWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
         let call = detsim_world::with_urls(call, |url| self.addresses.localize(url));
         self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
-        // At once: a fault may be next.
+        // Send the request now, because the runner may inject a fault next.
         self.sockets.flush(&mut self.clients);
     }
 

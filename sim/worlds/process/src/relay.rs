@@ -1,10 +1,11 @@
-//! TCP relays that cut and degrade links between processes. Each member has one relay for peers and
-//! one for clients.
+//! TCP relays that partition and degrade links between processes. Each member has one relay for
+//! peers and one for clients.
 //!
-//! A relay identifies the dialing member by the socket's owner, which works only on Linux. A cut
-//! holds back one direction's bytes but keeps connections open, like packet loss; healing releases
-//! them, like retransmission. Relays carry bytes, not messages: a loss stalls the whole connection
-//! for a retransmission timeout, and nothing is duplicated or reordered, as TCP guarantees.
+//! A relay identifies the dialing member by the socket's owner, which works only on Linux. A
+//! partition holds back one direction's bytes but keeps connections open, like packet loss; healing
+//! releases them, like retransmission. Relays carry bytes, not messages: a loss stalls the whole
+//! connection for a retransmission timeout, and nothing is duplicated or reordered, as TCP
+//! guarantees.
 
 #[cfg(target_os = "linux")]
 mod owner;
@@ -58,7 +59,7 @@ pub enum Dialers {
 struct Shared {
     state: Mutex<Links>,
     changed: Condvar,
-    /// Only if there may be applications.
+    /// Present only if the run may have applications.
     tap: Option<Tap>,
 }
 
@@ -76,7 +77,7 @@ struct Links {
     /// The process groups of applications, by host.
     apps: BTreeMap<MemberIndex, Option<u32>>,
     connections: BTreeMap<u64, Connection>,
-    /// Connections that were dialed during a cut and wait for it to heal.
+    /// Connections that were dialed during a partition and wait for it to heal.
     waiting: BTreeMap<u64, (Link, TcpStream)>,
     next_connection: u64,
 }
@@ -92,8 +93,8 @@ struct Connection {
 }
 
 impl Links {
-    /// Breaks and counts the connections between two ends that wait for a cut to heal. A dialer
-    /// that is `unnotified` finds out only then.
+    /// Breaks and counts the connections between two ends that wait for a partition to heal. A
+    /// dialer that is `unnotified` finds out only when it heals.
     fn break_waiting(&mut self, link: Link, unnotified: Option<End>) -> i64 {
         let before = self.waiting.len();
         self.waiting.retain(|_, (dialed, downstream)| {
@@ -155,7 +156,7 @@ impl Relays {
         };
     }
 
-    /// Cuts one direction of a link.
+    /// Partitions one direction of a link.
     pub fn cut(&self, link: Link) {
         self.shared.lock().cuts.insert(link);
     }
@@ -166,7 +167,7 @@ impl Relays {
         self.shared.changed.notify_all();
     }
 
-    /// Removes all cuts and degradations.
+    /// Heals all partitions, and ends all degradations.
     pub fn heal_all(&self) {
         let mut state = self.shared.lock();
         state.cuts.clear();
@@ -186,7 +187,7 @@ impl Relays {
         self.shared.changed.notify_all();
     }
 
-    /// Breaks the connections between two ends, whoever opened them.
+    /// Breaks the connections between two ends, regardless of which end opened them.
     pub fn reset(&self, link: Link) {
         self.break_connections(link, None);
     }
@@ -262,8 +263,8 @@ impl Shared {
         false
     }
 
-    /// Numbers a new connection and waits while its link is cut. `None` if it was reset meanwhile,
-    /// or on shutdown: what its dialer has already sent is then never delivered.
+    /// Numbers a new connection and waits while its link is partitioned. `None` if it was reset
+    /// meanwhile, or on shutdown: what its dialer has already sent is then never delivered.
     fn admit(&self, link: Option<Link>, downstream: &TcpStream) -> std::io::Result<Option<u64>> {
         let mut state = self.lock();
         state.next_connection += 1;
@@ -329,7 +330,7 @@ fn accept(
         let shared = Arc::clone(shared);
         std::thread::spawn(move || {
             // Connect first: if the member is not listening, the expensive owner lookup is
-            // unnecessary. With cuts, the dialer must be identified before connecting.
+            // unnecessary. During a partition, the dialer must be identified before connecting.
             let is_whole = shared.lock().cuts.is_empty();
             let early = is_whole.then(|| TcpStream::connect(upstream));
             let Ok(early) = early.transpose() else { return };
@@ -400,8 +401,8 @@ fn close(socket: &TcpStream) {
     let _ = socket.shutdown(Shutdown::Both);
 }
 
-/// Who holds the other end of a connection, if that is known, and whether it is a client whose
-/// calls the history would lack: an application, or a program outside the run.
+/// Identifies the process that dialed a connection, if possible. Also returns whether it is an
+/// application or a program outside the run, whose calls must be recorded at the relay.
 #[cfg(target_os = "linux")]
 fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<End>, bool) {
     let ends = downstream.peer_addr().ok().zip(downstream.local_addr().ok());

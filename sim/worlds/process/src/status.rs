@@ -11,7 +11,7 @@ use detsim_world::{MemberStatus, WorldEvent};
 
 use crate::{Member, ProcessWorld, direct};
 
-/// A member answers from memory or not at all.
+/// The timeout of a status call. It is short, because a healthy member responds from memory.
 const TIMEOUT: Duration = Duration::from_millis(250);
 /// The errors that a serving member returns for missing, stale or insufficient credentials.
 const REFUSALS: [&str; 4] = [

@@ -27,7 +27,8 @@ pub type Sim = turmoil::Sim<'static>;
 pub struct Turmoil {
     sim: Sim,
     is_finished: bool,
-    /// A step has panicked, as with `--cfg tokio_unstable` it does for any task. So would the next.
+    /// A step has panicked, so every later step would panic too. With `--cfg tokio_unstable`, a
+    /// panic in any task has this effect.
     is_poisoned: bool,
 }
 
@@ -68,9 +69,11 @@ impl Simulator for Turmoil {
 
     fn config() -> Builder {
         let mut builder = Builder::new();
-        // By default its epoch is the real time. This is that of the members.
+        // turmoil's clock starts at the real time by default. Start it where the members' clocks
+        // start.
         builder.epoch(UNIX_EPOCH + Duration::from_secs(1_735_689_600));
-        // With none, a host could dial another in the first step, before that has begun to listen.
+        // With zero latency, a connection could arrive in the first step, before its target
+        // listens.
         builder.min_message_latency(Duration::from_micros(100));
         builder.max_message_latency(Duration::from_millis(1)).enable_random_order();
         builder

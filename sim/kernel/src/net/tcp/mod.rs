@@ -1,9 +1,9 @@
 //! Simulated TCP connections. They carry bytes or typed messages in order, with flow control, and
 //! can be closed, reset or left half-open.
 //!
-//! If a link is cut or the receiving host has no power, segments wait at the sender. They are
-//! retransmitted with exponential back-off, until the connection times out.
-//! `sim/kernel/tests/linux.rs` holds the windows and the timers against measurements of Linux.
+//! If a link is partitioned or the receiving host has no power, segments wait at the sender. They
+//! are retransmitted with exponential back-off, until the connection times out.
+//! `sim/kernel/tests/linux.rs` compares the windows and the timers with measurements of Linux.
 
 mod sending;
 mod timeouts;
@@ -38,7 +38,7 @@ impl SocketId {
     }
 }
 
-/// Why nothing more arrives on a socket.
+/// The reason why nothing more arrives on a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
     /// The other end has closed it, and all its data has arrived.
@@ -75,9 +75,9 @@ impl<M> Segment<M> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TcpState {
-    /// It waits for the answer to its SYN.
+    /// The socket waits for the response to its first SYN.
     SynSent,
-    /// Its first SYN was not answered.
+    /// The first SYN got no response, or the connection is about to be refused.
     SynRepeated,
     Established,
     /// The host has dropped the connection, and the process has not closed the socket yet.
@@ -87,35 +87,35 @@ enum TcpState {
 
 #[derive(Debug)]
 struct Socket<M> {
-    /// The machine whose links it uses.
+    /// The machine whose links the socket uses.
     host: HostId,
-    /// Who gets its events: the machine's own process, or a sidecar.
+    /// The process that gets the socket's events: the machine's own process, or a sidecar.
     process: HostId,
     generation: u32,
     state: TcpState,
     token: u32,
-    /// Its process has made it, or has been told of it.
+    /// The process knows the socket: it has dialed, or has been sent `Event::Accepted`.
     is_known: bool,
-    /// It has dialed a connection that no carrier takes.
+    /// The connection that this socket has dialed does not use the external network.
     bypasses_carrier: bool,
-    /// What a connecting socket dials.
+    /// The address that a connecting socket dials.
     address: String,
-    /// When the last segment that it sent arrives.
+    /// When the socket's last sent segment arrives.
     last_arrival: u64,
-    /// The bytes that it has sent and the other process has not consumed.
+    /// The number of sent bytes that the receiving process has not consumed.
     unconsumed: u64,
-    /// Its process waits for a window update.
+    /// The process waits for a window update.
     is_blocked: bool,
-    /// What it cannot send now, each with the bytes that are left of it.
+    /// Segments that cannot be sent yet, each with the number of its unsent bytes.
     unsent: VecDeque<(Segment<M>, u64)>,
     window: Window,
-    /// When its last `Scheduled::Flush` is due.
+    /// When the latest `Scheduled::Flush` is due.
     flushes: u64,
-    /// For how long it has waited with the largest window.
+    /// The total time that the socket has waited with the maximum window in flight.
     window_full_ns: u64,
-    /// When it sent a segment that cannot arrive.
+    /// When the socket sent a segment that cannot arrive, as during a partition.
     stalled_since: Option<u64>,
-    /// When the retransmission that ends its last stall is sent.
+    /// The time of the retransmission that ends the latest stall.
     resumes: u64,
     timeouts: Timeouts,
     silence: Silence,
@@ -149,14 +149,14 @@ impl<M> Socket<M> {
         }
     }
 
-    /// Drops what it has not sent.
+    /// Drops the unsent segments.
     fn discard(&mut self) {
         self.unsent = VecDeque::new();
         self.stalled_since = None;
         self.resumes = 0;
     }
 
-    /// Whether its process must wait before it writes more.
+    /// Whether the process must wait before it writes more.
     fn is_full(&self, settings: &Settings) -> bool {
         self.unconsumed >= settings.window_bytes.unwrap_or(self.window.buffers())
     }
@@ -212,7 +212,8 @@ impl<M> Connections<M> {
         }
     }
 
-    /// Drops a socket's connection. Returns what its process must be told.
+    /// Drops a socket's connection. Returns the event for its process, unless the process does not
+    /// know the socket yet.
     fn reset<T>(&mut self, id: SocketId, reason: CloseReason) -> Option<Event<M, T>> {
         let [socket, _] = self.owned(id);
         socket.state = TcpState::Reset;
@@ -253,8 +254,8 @@ impl<M> Connections<M> {
     }
 }
 
-/// The calls of a process on its sockets. They panic on a socket that it has closed. What is sent
-/// on a connection that was reset is dropped.
+/// The calls of a process on its sockets. They panic on a socket that it has closed. Data sent on a
+/// connection that was reset is dropped.
 impl<M, T> Kernel<M, T> {
     /// Connects to `address`, which is `host:port`. `Event::Writable` or `Event::Closed` follows.
     pub fn connect(&mut self, host: HostId, address: String, token: u32) -> SocketId {
@@ -470,7 +471,8 @@ impl<M, T> Kernel<M, T> {
         let mut latency = |from, to| network.links.get_mut(from, to).latency();
         let answered = self.now + latency(here, there) + latency(there, here);
         let Some((listener, token)) = binding.and_then(|it| Some((it.host, it.listener?))) else {
-            // It is doomed, so `is_healthy` must not vouch for it.
+            // The connection will be refused, so leave `SynSent`, which `is_healthy` counts as
+            // healthy.
             socket.state = TcpState::SynRepeated;
             self.queue.push(answered, Scheduled::Segment(id, Segment::Rst));
             return None;

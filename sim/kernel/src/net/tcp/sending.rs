@@ -1,4 +1,5 @@
-//! Moves segments from a socket onto its link, as its window allows and unless the link is cut.
+//! Moves segments from a socket onto its link, as its window allows and unless the link is
+//! partitioned.
 
 use super::timeouts::retransmission;
 use super::{Segment, SocketId};
@@ -12,7 +13,7 @@ impl<M, T> Kernel<M, T> {
         let link = self.network.links.get_mut(socket.host, peer.host);
         link.effects.add_many(FaultEffect::MessageHeld, i64::from(link.is_cut));
         match segment {
-            // It rides on an acknowledgement, which no congestion window holds up.
+            // A window update is part of an ACK, which the congestion window does not delay.
             Segment::WindowUpdate => socket.unsent.push_front((segment, 0)),
             _ => {
                 let bytes = segment.bytes();
@@ -22,7 +23,7 @@ impl<M, T> Kernel<M, T> {
         self.flush(id);
     }
 
-    /// Sends as much of what waits at a socket as it may.
+    /// Sends as many of a socket's queued segments as its window allows.
     pub(crate) fn flush(&mut self, id: SocketId) {
         let leaves = self.departure(self.network.connections.sockets[id.index as usize].process);
         let Some([socket, peer]) = self.network.connections.pair(id) else { return };
@@ -71,15 +72,15 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Notes that what a socket has sent at a time is not acknowledged.
+    /// Notes that a segment that a socket sent at the time `since` will not be acknowledged.
     pub(super) fn stall(&mut self, id: SocketId, since: u64) {
         let [socket, _] = self.network.connections.pair(id).expect("one end is open");
         socket.stalled_since.get_or_insert(since);
         self.arm_timeout(id);
     }
 
-    /// Lets the stalled sockets on the links that satisfy `test`, and are not cut, go on at their
-    /// next retransmission. Some give up before that.
+    /// Resumes the stalled sockets at their next retransmission, on the links that satisfy `test`
+    /// and are not partitioned. A socket that times out before then stays stalled.
     pub(crate) fn retransmit(&mut self, test: impl Fn(HostId, HostId) -> bool) {
         for id in self.network.connections.select(|socket, peer| test(socket.host, peer.host)) {
             let [socket, peer] = self.network.connections.pair(id).expect("it was just found");

@@ -8,7 +8,7 @@ use crate::{HostId, Kernel, Scheduled};
 
 const SECOND: u64 = 1_000_000_000;
 const RETRANSMISSION_MAX_NS: u64 = 120 * SECOND;
-/// What `tcp_retries2 = 15` amounts to.
+/// The total time of the retransmissions that `tcp_retries2 = 15` allows.
 const RETRIES_NS: u64 = 924_600_000_000;
 /// The seconds after which a SYN is repeated, with the `tcp_syn_linear_timeouts` of Linux 6.5. At
 /// the last, the attempt fails.
@@ -127,7 +127,8 @@ impl<M, T> Kernel<M, T> {
         })
     }
 
-    /// A timeout that moves away leaves its entry in the queue, which then arms the next.
+    /// Queues an entry for the socket's next timeout, unless an earlier entry exists. Entries
+    /// cannot be cancelled, so one that fires too early calls this again.
     pub(super) fn arm_timeout(&mut self, id: SocketId) {
         let Some(at) = self.timeout(id).map(|at| at.max(self.now)) else { return };
         let [socket, _] = self.network.connections.owned(id);
@@ -155,7 +156,7 @@ impl<M, T> Kernel<M, T> {
         self.arm_timeout(id);
     }
 
-    /// Sends a keepalive probe. One that is acknowledged takes no time.
+    /// Sends a keepalive probe. A successful probe is acknowledged at once.
     fn probe(&mut self, id: SocketId) {
         let [socket, peer] = self.network.connections.owned(id);
         let is_cut = |from, to| self.network.links.get(from, to).is_cut;
@@ -173,7 +174,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Answers with a reset for a socket that is gone, whatever that has failed to send.
+    /// Sends RST on behalf of a socket that is gone. Its stalled segments are dropped, unless the
+    /// link is still partitioned.
     pub(super) fn refuse(&mut self, id: SocketId) {
         let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
         if socket.stalled_since.is_some() && !self.network.links.get(socket.host, peer.host).is_cut

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 const INITIAL_BYTES: u64 = 10 * 1_448;
 /// The largest send buffer, as in `net.ipv4.tcp_wmem`. It holds all that is in flight.
 const FLIGHT_BYTES_MAX: u64 = 4 << 20;
-/// What the buffers of both ends take together while nothing is read, and after they have grown.
+/// The combined size of the send and receive buffers: at first, and after they have grown fully.
 const BUFFER_BYTES: (u64, u64) = (300 << 10, 2 * FLIGHT_BYTES_MAX);
 
 /// The windows of one direction of a connection.
@@ -21,7 +21,8 @@ pub(super) struct Window {
     /// When each segment in flight is acknowledged, and its bytes.
     flight: VecDeque<(u64, u64)>,
     flight_bytes: u64,
-    /// The window grows no further than what was in flight justifies.
+    /// The limit on the congestion window's growth: a multiple of the most bytes that were in
+    /// flight.
     ceiling: u64,
     last_sent: u64,
 }
@@ -70,7 +71,7 @@ impl Window {
         self.congestion == FLIGHT_BYTES_MAX
     }
 
-    /// Has all that is in flight acknowledged by a time.
+    /// Moves the acknowledgements of all segments in flight to the time `by` at the latest.
     pub fn expedite(&mut self, by: u64) {
         self.flight.iter_mut().for_each(|(at, _)| *at = by.min(*at));
     }

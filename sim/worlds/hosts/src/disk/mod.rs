@@ -37,12 +37,13 @@ pub struct VirtualDisk {
     cache: PageCache,
 }
 
-/// What a process gets from the operating system's page cache.
+/// The behaviour of the page cache, as a process sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageCache {
-    /// Which files it can map.
+    /// Which files a process can map.
     pub maps: Maps,
-    /// How many of four reads of stored values need no disk.
+    /// The hit rate for reads of stored values, in quarters: 4 means that every read hits the
+    /// cache.
     pub hits_of_four: u64,
 }
 
@@ -86,7 +87,7 @@ impl VirtualDisk {
         VirtualDisk::over(self.disk.mount(), self.cache)
     }
 
-    /// An independent copy of the disk, whose faults are drawn from `seed`.
+    /// An independent copy of the disk, whose random faults follow from `seed`.
     #[must_use]
     pub fn fork(&self, seed: u64) -> VirtualDisk {
         VirtualDisk::over(self.disk.fork(seed), self.cache)
@@ -162,7 +163,8 @@ impl Disk for VirtualDisk {
 struct VirtualFile {
     file: kernel::File,
     cache: PageCache,
-    /// Lives for as long as the file's mapping may share pages.
+    /// Dropped when the file is written or closed. Mappings hold weak references to it, to detect
+    /// that they are stale.
     unchanged: Option<Arc<()>>,
 }
 

@@ -62,12 +62,12 @@ fn checksum(bytes: &[u8]) -> u64 {
     })
 }
 
-/// What the meta pages of a bbolt file say of it.
+/// A summary of the two meta pages of a bbolt file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetaPages {
-    /// How many of the two are valid.
+    /// The number of valid meta pages, 1 or 2.
     pub valid: usize,
-    /// The size of the database in bytes, up to the newer one's high-water mark.
+    /// The size of the database in bytes, up to the high-water mark of the newer meta page.
     pub size_bytes: u64,
 }
 

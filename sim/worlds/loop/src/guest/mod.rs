@@ -42,13 +42,14 @@ const LOOKUP: Duration = Duration::from_millis(1);
 /// How often the node is stepped before the kernel has its turn again, as in the shell.
 const TURN_STEPS: usize = 8;
 
-/// Why a process is to be ended.
+/// The reason for ending a member's process.
 #[derive(Debug)]
 pub enum End {
     Exit(Exit),
-    /// It has panicked, or broken a rule that the world holds it to.
+    /// The member has panicked, or violated a rule that the world enforces, such as the limit on
+    /// work per step.
     Panic(String),
-    /// It has reached a crash point at a raft message.
+    /// The member has reached a crash point at a raft message.
     Crash,
 }
 
@@ -60,25 +61,26 @@ pub struct Detcd {
     sockets: Sockets,
     typed: TypedClients,
     workers: Workers,
-    /// The results of work that reads a hung disk, with how long it takes after that.
+    /// Results of background work that has read from a hung disk. Each is delivered this long after
+    /// the disk recovers.
     hung_work: Vec<(Duration, Task)>,
     pub probe: Probe,
     /// The member has been ready to serve clients.
     pub is_ready: bool,
-    /// It was sent SIGTERM.
+    /// The process has been sent SIGTERM.
     pub is_stopping: bool,
     /// Empty between steps; kept for its capacity.
     actions: Vec<NodeAction>,
 }
 
-/// What a host's clocks show, as the member takes it.
+/// Reads a host's clocks, and converts the reading to the member's type.
 pub fn now(kernel: &Kernel, host: HostId) -> Now {
     let reading = kernel.clocks(host);
     let monotonic = Monotonic::from_nanos(reading.monotonic.0);
     Now { monotonic, wall: Wall::from_unix_nanos(reading.wall.0) }
 }
 
-/// A deadline of the member, as the kernel takes it.
+/// Converts a member's deadline to the kernel's type; `None` for no deadline.
 fn deadline(at: Monotonic) -> Option<detsim_kernel::Monotonic> {
     (at != Monotonic::NEVER).then(|| detsim_kernel::Monotonic(at.as_nanos()))
 }
@@ -187,7 +189,7 @@ impl Detcd {
         };
         self.node.core.step(now, &mut tap);
         if let Some(end) = tap.end {
-            // What it has sent so far is in its sockets' buffers.
+            // Messages sent before the end would already be in the socket buffers, so they go out.
             self.sockets.flush(&mut world.testbed.kernel, &mut self.node, now);
             return Err(end);
         }

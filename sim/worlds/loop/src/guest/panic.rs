@@ -13,7 +13,8 @@ thread_local! {
     static LOCATION: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Parts of the paths of the code that runs within a guard and is not the server's.
+/// Source directories of the simulator's code that runs inside `guard`. A panic there is our bug,
+/// not the member's.
 const OURS: [&str; 2] = ["sim/kernel/src/", "sim/worlds/"];
 
 static HOOK: Once = Once::new();
@@ -22,7 +23,7 @@ static HOOK: Once = Once::new();
 ///
 /// # Panics
 ///
-/// If the panic is the kernel's, or that of the guest's glue: it must not be blamed on the member.
+/// If the panic comes from the kernel or from this crate, so that it is not blamed on the member.
 pub(crate) fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(install);
     EXPECTED.set(true);

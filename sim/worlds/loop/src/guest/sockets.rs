@@ -16,27 +16,27 @@ use detsim_kernel::net::{CloseReason, SocketId, Timeouts};
 use super::super::{Shared, Wire};
 use super::typed::TypedClients;
 
-/// The tokens of the listeners. Those of connections are the node's numbers, which are smaller.
+/// The tokens of the listeners. A connection's token is its number in the node, which is smaller.
 pub const PEER_PORT: u32 = u32::MAX;
 pub const CLIENT_PORT: u32 = u32::MAX - 1;
 
-/// Where traces and the log say that clients are.
+/// The client address that appears in traces and in the member's log.
 const CLIENTS_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), 40_000);
 
 #[derive(Debug)]
 struct Socket {
     id: SocketId,
-    /// What the node has not taken yet.
+    /// Received bytes that the node has not consumed yet.
     input: BytesMut,
-    /// The node wants more than `input`, which ends within a frame.
+    /// `input` ends in an incomplete frame, so the node cannot consume it until more arrives.
     is_starved: bool,
-    /// Nothing follows `input`.
+    /// The other end has closed the connection, so nothing follows `input`.
     is_ended: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Sockets {
-    /// By the node's number.
+    /// The open sockets, by the node's connection number.
     open: BTreeMap<u32, Socket>,
     /// Client connections that wait for the member to be ready.
     backlog: BTreeMap<SocketId, BytesMut>,
@@ -165,7 +165,7 @@ impl Sockets {
         self.open.insert(number, Socket { id, input, is_starved: false, is_ended: false });
     }
 
-    /// Writes what the node has for its connections, and lets it read what it had to leave.
+    /// Sends the node's pending output, and offers it the input that it could not consume earlier.
     #[inline]
     pub fn flush(&mut self, kernel: &mut Kernel, node: &mut Node, now: Now) {
         if node.has_touched() {
@@ -186,7 +186,8 @@ impl Sockets {
                 kernel.consume(*id, (unread - input.len()) as u64);
                 *is_starved = input.len() == unread && node.wants_read(number);
             }
-            // What a real process adds is about its memory, its command line and its threads.
+            // A real process would add its memory use, command line and CPU profile. Here they are
+            // empty.
             match node.take_metrics_request(number) {
                 Some(MetricsRequest::Profile(_)) => node.profiled(number, &Ok(Vec::new())),
                 Some(request) => node.provide_metrics(number, request, "", now),

@@ -30,12 +30,12 @@ pub(super) enum Job {
     CloseLog,
 }
 
-/// What a worker is doing.
+/// The state of a worker, with the result of its job until the disk completes it.
 #[derive(Debug, Default)]
 enum WorkerState {
     #[default]
     Idle,
-    /// Its job waits for a hung disk.
+    /// The job waits for a hung disk.
     Hung(Job),
     /// The directory's content, and the corruption in its database, which opening may not notice.
     Opening(Box<(DiskImage, Vec<String>)>),
@@ -70,7 +70,7 @@ impl Workers {
         matches!(self.states[lane as usize].0, WorkerState::Hung(_))
     }
 
-    /// What the workers hold, and have done.
+    /// The workers' open transfers and temporary files, and their counters.
     pub fn counts(&self, world: &Shared) -> WorkerCounts {
         let (pins, receipts) = self.database.as_ref().map_or((0, 0), DatabaseWorker::transfers);
         let is_kept = |name: &&String| {
@@ -222,7 +222,7 @@ impl Workers {
         world.testbed.kernel.disk(host_of(self.index)).changes()
     }
 
-    /// Records a job, before which the disk had seen so many `changes`.
+    /// Records a job that has run. `changes` is the disk's count of changes before the job.
     fn observe_job(
         &mut self,
         world: &mut Shared,

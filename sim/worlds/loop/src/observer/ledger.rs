@@ -25,7 +25,7 @@ const REQUESTS_MAX: usize = 32;
 #[derive(Debug, Default)]
 struct Watched {
     log: WatchedLog,
-    /// The member's current or last cluster, once known.
+    /// The member's current or last cluster, once it is known.
     cluster: Option<Log>,
     /// The WAL metadata, which is unique to the member.
     metadata: Bytes,
@@ -37,10 +37,10 @@ struct Watched {
     found: Vec<RaftEvent>,
     /// Pending read index requests: their context, and the cluster's commit index at the time.
     requested: Vec<(u64, u64)>,
-    /// The last recorded read index, with its floor.
+    /// The last recorded read index, and the cluster's commit index when it was requested.
     read: (u64, u64),
-    /// What was known before a process found no log, as with a `--wal-dir` that is not mounted. It
-    /// holds again if that process has created none.
+    /// The previous state, kept when a process finds no log, as with a `--wal-dir` that is not
+    /// mounted. It is restored if that process creates no log either.
     missed: Option<Box<Watched>>,
 }
 

@@ -1,4 +1,4 @@
-//! Outlines of members' logs: the first index of each term, the last index, and the indices of
+//! Summaries of members' logs: the first index of each term, the last index, and the indices of
 //! configuration changes. Each log has a staged and a durable summary.
 //!
 //! By raft's log matching property, a summary identifies a log. Tracking a write takes one scan of
@@ -117,9 +117,9 @@ impl LogSummary {
 struct Piece {
     number: u64,
     first: u64,
-    /// 0 if it holds no entries.
+    /// The index of the last entry; 0 if the write has no entries.
     last: u64,
-    /// The term of its first entry.
+    /// The term of the write's first entry.
     term: u64,
     /// The first index and the term of each further run.
     later: Vec<(u64, u64)>,
@@ -221,7 +221,7 @@ impl WatchedLog {
     pub fn stage(&mut self, staged: &Staged, before: Option<LogSummary>) {
         match staged.write() {
             LogWrite::Snapshot(mark) => self.install(staged.number(), mark, before),
-            // Outlines do not track the commit index.
+            // Summaries do not track the commit index.
             write if write.is_commit() => {}
             write => self.write(staged.number(), write),
         }

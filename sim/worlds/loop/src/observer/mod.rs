@@ -354,7 +354,8 @@ impl Observer {
         let Ok(found) = view.range(&everything, Counting::Range) else { return 0 };
         let keys: Vec<_> = found.kvs.into_iter().map(convert::key_value).collect();
         let count = keys.len() as u64;
-        // Members that agree are sampled in a row.
+        // Members are sampled one after another, so share the previous sample's keys if they are
+        // equal.
         let same = self.internals.samples.last().filter(|last| *last.keys == keys);
         let keys = same.map_or_else(|| keys.into(), |last| last.keys.clone());
         self.internals.samples.push(Sample {

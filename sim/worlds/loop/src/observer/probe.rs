@@ -22,7 +22,7 @@ use super::{Seen, raft_view, trace};
 /// as many entries as it has keys, or samples would take quadratic time and memory.
 const SAMPLED: u64 = 1_024;
 
-/// A step has done too much.
+/// A member has exceeded the limit on work in one step.
 #[derive(Debug, Error)]
 #[error(
     "detcd did too much work while handling one input: {0} units, over the limit of \
@@ -30,7 +30,7 @@ const SAMPLED: u64 = 1_024;
 )]
 pub struct Overrun(u64);
 
-/// What a process's disk workers hold, and have done.
+/// The files, open transfers and counters of a process's disk workers.
 #[derive(Clone, Copy, Debug)]
 pub struct WorkerCounts {
     /// The files left by the last purge.
@@ -39,7 +39,7 @@ pub struct WorkerCounts {
     pub abandoned_transfers: u64,
 }
 
-/// The flags that a checker holds a process to. Its start is filled in later.
+/// The settings of a process that the checkers need. The caller fills in the start time, `at`.
 fn flags(member: MemberIndex, config: &Config) -> ProcessFlags {
     let ms = |time: Duration| time.as_millis() as u64;
     ProcessFlags {
@@ -59,7 +59,7 @@ fn flags(member: MemberIndex, config: &Config) -> ProcessFlags {
     }
 }
 
-/// What is known of one process.
+/// The observer's state for one member process.
 #[derive(Debug)]
 pub struct Probe {
     /// The member's index.
@@ -77,10 +77,11 @@ pub struct Probe {
     /// How many snapshots, and how many segments of the log, are kept; 0 for all.
     files_max: (u64, u64),
     request_timeout: Duration,
-    /// From the flag, since a member that misreads it would report the same.
+    /// The quota, taken from the flag and not from the member, so that the checkers notice a member
+    /// that misreads the flag.
     quota_bytes: Option<u64>,
     flags: ProcessFlags,
-    /// Acknowledgements of appends that no stream has carried.
+    /// The number of `MsgAppResp` messages that were sent by HTTP POST because no stream was open.
     pub posted_acknowledgements: u64,
 }
 

@@ -3,7 +3,7 @@
 
 use detcd::driver::disk::Lane;
 
-/// What a lane did before its process's first job.
+/// The name that stands for the previous job before a process has run any.
 const OPEN: &str = "open";
 
 /// The kinds of disk jobs that one process has run.

@@ -11,9 +11,9 @@ pub enum Field<'a> {
     /// A `range_end`.
     End(&'a mut Blob),
     Lease(&'a mut i64),
-    /// A revision that names a state.
+    /// A revision that names a state of the store, as in a range at that revision.
     Revision(&'a mut i64),
-    /// The first revision of those that are meant.
+    /// An inclusive lower bound on revisions, such as the start revision of a watch.
     Since(&'a mut i64),
 }
 

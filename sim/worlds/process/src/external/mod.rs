@@ -35,7 +35,7 @@ use crate::new_clients;
 
 /// The world's name.
 pub const NAME: &str = "external";
-/// What it can do at best.
+/// The capabilities of this world. TLS removes `Http`.
 pub const CAPABILITIES: &[Capability] = &[Capability::Http];
 
 /// The timeout of the world's own requests.
@@ -65,7 +65,7 @@ pub struct ExternalWorld {
     cluster: Cluster,
     capabilities: Capabilities,
     namespace: Namespace,
-    /// What the server says of itself: `3.7.5`.
+    /// The version that the server reports, such as `3.7.5`.
     pub version: String,
     began: Instant,
     names: Vec<MemberName>,
@@ -73,7 +73,7 @@ pub struct ExternalWorld {
     sockets: ClientHost,
     waiting: VecDeque<WorldEvent>,
     last_own: OpId,
-    /// The outcomes of the world's own requests that nobody has taken.
+    /// The outcomes of the world's own requests, until `ask` collects them.
     answers: Vec<(OpId, Outcome)>,
     /// The request that renews the token, while there is one.
     logging_in: Option<OpId>,
@@ -86,9 +86,9 @@ pub struct ExternalWorld {
 
 /// The watch that learns the run's revisions.
 struct Observer {
-    /// Its operation, or when it is opened again.
+    /// The watch's operation while it is open, or else the time at which to open it again.
     watch: Result<OpId, Time>,
-    /// The first revision that it has not seen.
+    /// The first revision that the watch has not seen.
     next: i64,
     revisions: BTreeSet<i64>,
     is_compacted: bool,
@@ -163,7 +163,8 @@ impl ExternalWorld {
         Ok(world)
     }
 
-    /// Returns the cluster's revision.
+    /// Logs in, checks that the prefix is empty, and reads the server's version. Returns the
+    /// cluster's revision.
     fn greet(&mut self) -> Result<i64, String> {
         if let Some(login) = self.login() {
             let reply =
@@ -198,7 +199,8 @@ impl ExternalWorld {
         }
     }
 
-    /// Sends a request of the world's own, as it is. Each goes to the next endpoint.
+    /// Sends one of the world's own requests, without translating its keys. Endpoints are used in
+    /// turn.
     fn send(&mut self, call: &Call) -> OpId {
         self.last_own.0 -= 1;
         let endpoint = self.last_own.0 as usize % self.cluster.endpoints.len();
@@ -209,7 +211,8 @@ impl ExternalWorld {
         self.last_own
     }
 
-    /// Sends it until it succeeds: to each endpoint once, and further for as long as `patience`.
+    /// Retries a request until it succeeds. It tries every endpoint once, and then continues until
+    /// `patience` has passed.
     fn ask(&mut self, call: &Call, patience: Duration) -> Result<Reply, String> {
         let until = self.now().after(patience);
         for tried in 1.. {
@@ -296,7 +299,7 @@ impl ExternalWorld {
         observer.is_compacted |= message.compact_revision > 0;
     }
 
-    /// Waits until the watch has seen all of the run's revisions. Says why it has not, if so.
+    /// Waits until the watch has seen all of the run's revisions. The error says why it could not.
     fn catch_up(&mut self) -> Result<(), String> {
         let key = Blob::text(&format!("{}end", self.namespace.prefix));
         let last =
@@ -330,7 +333,7 @@ impl ExternalWorld {
         let (key, range_end) = self.namespace.all();
         let all = DeleteRange { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
         if self.ask(&Call::DeleteRange(all), PATIENCE).is_ok() {
-            // Those that have expired are refused.
+            // Errors are ignored, because revoking a lease that has expired fails.
             std::mem::take(&mut self.leases)
                 .into_iter()
                 .for_each(|id| _ = self.ask(&Call::LeaseRevoke { id }, Duration::ZERO));
@@ -389,7 +392,8 @@ impl World for ExternalWorld {
     }
 
     fn conclude(&mut self, history: &mut History) {
-        // Replies name all other revisions. A lease deletes its keys without one.
+        // A successful write's response contains its revision. Only the watch reveals the revisions
+        // of writes with unknown outcomes, and of keys that an expired lease deleted.
         let is_unknown = |operation: &detsim_record::Operation| {
             !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
         };

@@ -9,14 +9,14 @@ use super::fields::{self, Field};
 /// The keys and leases of one run.
 #[derive(Clone, Debug)]
 pub struct Namespace {
-    /// Ends with a slash.
+    /// The prefix of all keys of the run. It ends with a slash.
     pub prefix: String,
     /// Random bits, which keep the lease IDs that workloads choose apart from all others.
     salt: i64,
 }
 
 impl Namespace {
-    /// Below `parent`, by a random number.
+    /// A namespace below `parent`, named after a random number.
     pub fn new(parent: &str, random: u64) -> Namespace {
         let prefix = format!("{}/{random:016x}/", parent.trim_end_matches('/'));
         Namespace { prefix, salt: (random >> 2 | 1 << 61) as i64 }

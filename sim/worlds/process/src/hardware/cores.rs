@@ -5,7 +5,8 @@ use std::process::{Child, Command};
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// Some of the cores that detsim may use. The thread that has taken them must drop them.
+/// Cores that are reserved for one member. They are removed from the affinity of the reserving
+/// thread, so the same thread must drop them.
 #[derive(Debug)]
 pub struct Cores(Vec<usize>);
 
@@ -17,7 +18,8 @@ fn allow(cores: &[usize], is_allowed: bool) -> io::Result<()> {
 }
 
 impl Cores {
-    /// The last `count` cores before those that are `taken`. One must be left for the clients.
+    /// Reserves the last `count` cores that are still free. `taken` is the number already reserved.
+    /// One must be left for the clients.
     pub fn take(count: usize, taken: usize) -> io::Result<Cores> {
         let own = sched_getaffinity(None)?;
         let free = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|core| own.is_set(*core)));

@@ -24,16 +24,16 @@ pub fn lacks(capability: Capability, directory: &Path) -> Option<String> {
     tried.err().map(|(needs, error)| format!("that needs {needs} ({error})"))
 }
 
-/// What a host's processes get. The default leaves them alone.
+/// The limits on the disk and cores of a host's processes. The default sets none.
 #[derive(Debug, Default)]
 pub struct Hardware {
     syncs: Option<SlowSyncs>,
     throttle: Option<Throttle>,
-    /// What a sync takes on the real disk, if the world can limit that.
+    /// The duration of a sync on the real disk. It is measured only if disks can be throttled.
     own_sync: Duration,
     cores: Option<Cores>,
     usual: DiskModel,
-    /// What faults have changed of that.
+    /// The parts of the disk model that faults currently override.
     faults: DiskModel,
 }
 
@@ -47,13 +47,13 @@ impl Hardware {
         Ok(Hardware { syncs, own_sync, throttle: throttle.transpose()?, ..Hardware::default() })
     }
 
-    /// Says what the disk is like without faults.
+    /// Sets the disk's speed without faults.
     pub fn describe_disk(&mut self, model: &DiskModel) -> io::Result<()> {
         self.usual = model.over(&self.usual);
         self.apply()
     }
 
-    /// Injects a fault that slows the disk down. Any other ends those.
+    /// Injects a fault that slows the disk down. Any other kind of fault ends all slowdowns.
     pub fn disk_fault(&mut self, fault: &DiskFault) -> io::Result<()> {
         match *fault {
             DiskFault::SyncLatency(time) => self.faults.sync = Some(SyncTime::Between(time)),

@@ -21,14 +21,15 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 /// How soon an idle thread notices that its process has been replaced.
 const IDLE: Duration = Duration::from_millis(100);
 
-/// What happens to each sync.
+/// The delay that is imposed on each sync.
 #[derive(Clone, Debug)]
 pub struct Delay {
     pub time: SyncTime,
-    /// It begins only when the one before has ended, as on a faulty device.
+    /// Each sync begins only when the previous one has ended, as on a faulty device.
     pub is_serial: bool,
-    /// If it is then performed, for a limit to count its writes: what that takes on this machine,
-    /// which is part of `time`. Otherwise it just succeeds. No power is cut in this world.
+    /// If set, the real sync runs after the delay, so that throttling counts its writes. The value
+    /// is the duration of a real sync, which is subtracted from `time`. If not set, the sync
+    /// succeeds without reaching the disk, which is safe because this world has no power losses.
     pub performed: Option<Duration>,
 }
 
@@ -51,7 +52,7 @@ pub struct SlowSyncs {
 }
 
 impl SlowSyncs {
-    /// Fails if this machine does not allow it.
+    /// Fails if this machine does not allow seccomp notifications.
     pub fn probe() -> io::Result<()> {
         std::thread::spawn(|| install_filter().map(drop)).join().expect("it does not panic")
     }
@@ -101,7 +102,8 @@ pub fn own_time(directory: &Path) -> io::Result<Duration> {
     Ok(times?.into_iter().nth(7).unwrap_or_default())
 }
 
-/// Makes the syncs of this thread and of its children wait. Returns where they are announced.
+/// Makes the syncs of this thread and of its children wait. Returns the descriptor that reports
+/// each waiting call.
 fn install_filter() -> io::Result<OwnedFd> {
     let step = |code: u32, jt: u8, k: u32| libc::sock_filter { code: code as u16, jt, jf: 0, k };
     let mut filter = [

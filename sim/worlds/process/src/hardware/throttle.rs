@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// A cgroup, which is removed with this. Its processes must have ended by then.
+/// A cgroup, which is removed on drop. Its processes must have ended by then.
 #[derive(Debug)]
 pub struct Throttle {
     group: PathBuf,
     /// The whole disk, as `MAJOR:MINOR`.
     device: String,
-    /// It is in the hierarchy `blkio` of cgroups version 1.
+    /// The group is in the `blkio` hierarchy of cgroups version 1.
     is_legacy: bool,
 }
 
 impl Throttle {
-    /// For the disk that holds this directory.
+    /// Creates a cgroup without limits for the block device that holds this directory.
     pub fn new(directory: &Path) -> io::Result<Throttle> {
         static MADE: AtomicU32 = AtomicU32::new(0);
         let number = fs::metadata(directory)?.dev();

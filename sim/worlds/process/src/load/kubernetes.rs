@@ -19,7 +19,8 @@ use prost::Message;
 use super::caller::Caller;
 use super::{CallId, STRIDE, wait};
 
-/// The kind of an object is this at its number. Events have a lease.
+/// Object number n has the kind `KINDS[n % 6]`, so half of all objects are pods. Events have a
+/// lease.
 const KINDS: [&str; 6] = ["pods", "pods", "pods", "secrets", "configmaps", "events"];
 const LEASE: i64 = 1;
 
@@ -44,13 +45,13 @@ pub enum Phase {
     Get,
     /// Lists the pods, which are half of the objects, in pages at one revision.
     ListPages,
-    /// Lists them by `RangeStream`.
+    /// Lists the pods with `RangeStream`.
     ListStream,
-    /// Lists them in one response.
+    /// Lists the pods in one response.
     ListWhole,
-    /// Counts them.
+    /// Counts the pods.
     Count,
-    /// Watches them from the first revision until the present.
+    /// Watches the pods from the first revision until the current one.
     CatchUp,
     /// Saves a snapshot.
     Save,
@@ -85,7 +86,7 @@ impl Phase {
 /// The clients of an API server, and what they know.
 pub struct ApiServer {
     callers: Vec<Caller>,
-    /// Values are slices of this.
+    /// Pseudo-random bytes, of which each value is a slice.
     noise: Bytes,
     /// Each object's last revision; 0 before it is created.
     revisions: Vec<i64>,

@@ -32,7 +32,7 @@ const STRIDE: u64 = 2_654_435_761;
 /// The time between two reports of progress.
 const PROGRESS: Duration = Duration::from_secs(5);
 
-/// What clients ask for.
+/// The kind of request that clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
     /// Writes.

@@ -17,7 +17,7 @@ const CHUNK: usize = 16 * 1024;
 /// The maximum number of chunks in flight.
 const UNDER_WAY: usize = 64;
 
-/// What a direction carries, on a connection that is shown to the world.
+/// The direction of a connection whose traffic is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tapped {
     Requests,
@@ -29,13 +29,13 @@ pub enum Tapped {
 pub struct Ends {
     /// The connection's number.
     pub number: u64,
-    /// What it carries, if the world is shown that.
+    /// Which direction this is, if the connection's traffic is recorded.
     pub tapped: Option<Tapped>,
     /// The link, if the dialer is known.
     pub link: Option<Link>,
     /// Where bytes come from.
     pub source: TcpStream,
-    /// Where they go.
+    /// Where bytes go.
     pub sink: TcpStream,
     /// The end that the sink leads to.
     pub to: Option<End>,

@@ -5,14 +5,14 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use detsim_record::MemberIndex;
 use mio::Waker;
 
-/// What has happened on the connection with this number.
+/// An event on a recorded connection, which is identified by its number.
 #[derive(Debug)]
 pub enum Overheard {
     /// The application on a host, or a program outside the run, has connected to a member.
     Opened(u64, Option<MemberIndex>, MemberIndex),
-    /// It has sent bytes. They go on when the sender is dropped.
+    /// The client has sent bytes. The relay forwards them when the `SyncSender` is dropped.
     Sent(u64, Vec<u8>, SyncSender<()>),
-    /// It is about to receive bytes.
+    /// The client is about to receive bytes.
     Received(u64, Vec<u8>),
     Closed(u64),
 }
@@ -29,7 +29,7 @@ impl Tap {
         (Tap { world, waker }, overheard)
     }
 
-    /// Tells the world, unless that is gone.
+    /// Sends an event to the world and wakes it. The event is dropped if the run is over.
     pub fn tell(&self, overheard: Overheard) {
         let _ = self.world.send(overheard);
         let _ = self.waker.wake();

@@ -10,7 +10,7 @@ impl Monotonic {
     /// The clock's origin.
     pub const ZERO: Monotonic = Monotonic(0);
 
-    /// Later than any reading: the deadline of what is never due.
+    /// Later than any reading: the deadline of a timer that never fires.
     pub const NEVER: Monotonic = Monotonic(u64::MAX);
 
     /// From nanoseconds.

@@ -145,7 +145,7 @@ pub fn version_cost(key: &[u8], value: &[u8]) -> u64 {
     PUT_OVERHEAD + key.len() as u64 + value.len() as u64
 }
 
-/// Quota cost of a transaction, in bytes: that of its more expensive branch. Only puts count.
+/// Quota cost of a transaction, in bytes: the cost of its more expensive branch. Only puts count.
 pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
     let cost = |ops: &[pb::RequestOp]| -> u64 {
         ops.iter()

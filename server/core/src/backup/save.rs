@@ -4,7 +4,7 @@ use super::{BackupError, NamedPath, has_hash};
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::storage::disk::{Disk, parent};
 
-/// What was saved.
+/// The result of saving a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// The file size.

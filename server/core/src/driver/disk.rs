@@ -122,7 +122,7 @@ pub enum DatabaseJob {
     Whole(DatabaseTaskId, DatabaseTask),
     /// Write a chunk of an incoming snapshot's database to disk.
     Receive {
-        /// As in `Incoming`.
+        /// The call that carries the snapshot.
         id: CallId,
         /// The raft snapshot message.
         message: RaftMessage,
@@ -131,7 +131,7 @@ pub enum DatabaseJob {
     },
     /// Discard a partially received database.
     Abandon(CallId),
-    /// Replace the member's database with that of the received snapshot at this index.
+    /// Replace the member's database with the database of the received snapshot at this index.
     Install(u64),
     /// Delete the databases of received snapshots older than this index.
     Release(u64),
@@ -204,7 +204,7 @@ pub struct SentDatabase {
     pub size_bytes: u64,
 }
 
-/// What the driver must do after a job completes.
+/// The driver's next step after a disk job completes.
 #[derive(Debug)]
 pub enum DiskEvent {
     /// Deliver an input to the member.
@@ -224,7 +224,7 @@ pub enum DiskEvent {
     Taken(CallId),
     /// Respond to the sender of a snapshot.
     Answer {
-        /// As in `Incoming`.
+        /// The call that carries the snapshot.
         id: CallId,
         /// The sender.
         from: MemberId,

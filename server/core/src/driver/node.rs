@@ -61,13 +61,14 @@ pub enum NodeAction {
     Trace(Bytes),
 }
 
-/// What a node's transport may fill.
+/// The queues between a node, its transport and its host.
 #[derive(Debug, Default)]
 pub struct Queues {
     /// Inputs for the member.
     pub inputs: Vec<Input>,
-    /// Inputs that follow the others of their round: a confirmed read index starts the next round
-    /// of reads, which those that came at the same time would otherwise just miss.
+    /// Inputs from peers, which are handled after the other inputs of their round. A confirmed read
+    /// index starts the next batch of reads, and reads that arrived at the same time would
+    /// otherwise just miss that batch.
     pub peer_inputs: Vec<Input>,
     /// Jobs for the disk.
     pub disk: DiskQueue,
@@ -117,7 +118,7 @@ pub trait Transport {
     /// Sees an output before it takes effect.
     fn on_output(&mut self, _output: &Output, _node: &mut Context<'_>) {}
 
-    /// Sees the member after the outputs of a step that spent so many units of `STEP_BUDGET`.
+    /// Called after the outputs of each step, with the units of `STEP_BUDGET` that it spent.
     fn on_step(&mut self, _spent: u64, _node: &mut Context<'_>) {}
 }
 
@@ -140,7 +141,7 @@ enum Phase {
 pub struct Node {
     config: Config,
     member: Option<Member>,
-    /// What the transport and the host fill and empty.
+    /// The queues that the node shares with the transport and the host.
     pub queues: Queues,
     /// The member has started, and its first outputs are still to take effect.
     is_new: bool,
@@ -179,7 +180,7 @@ impl Node {
         }
     }
 
-    /// Its settings.
+    /// The node's settings.
     pub fn config(&self) -> &Config {
         &self.config
     }

@@ -39,9 +39,9 @@ pub struct Opened {
 /// Why a data directory cannot be opened.
 #[derive(Debug)]
 pub enum OpenError {
-    /// It is not a member's data directory.
+    /// The directory is not a member's data directory.
     Refused(Stop),
-    /// It is unreadable or inconsistent.
+    /// The directory is unreadable or inconsistent.
     Failed(Failure),
 }
 

@@ -76,7 +76,7 @@ pub enum Dialed<C> {
     Broken,
 }
 
-/// What the driver is to do.
+/// An action on a peer connection, for the driver to perform.
 #[derive(Debug)]
 pub enum PeerAction<C> {
     /// Dial a stream after a delay, and report the result to `Peers::dialed`.
@@ -344,7 +344,8 @@ impl<C: Copy + PartialEq> Peers<C> {
 
     /// Handles a broken stream, and redials it if this member is the reader. `read_for` is how
     /// long it has read the stream, which counts towards the pause between dials. The first dial
-    /// must not wait: its refusal may be all that tells a member of its removal.
+    /// must not wait: a refused dial may be the only way in which a member learns that it was
+    /// removed.
     pub fn broken(&mut self, conn: C, read_for: Duration, out: &mut Vec<PeerAction<C>>) {
         let reads = |peer: &Peer<C>| peer.readers.iter().position(|r| *r == Reader::Up(conn));
         let writes = |peer: &Peer<C>| peer.writers.iter().position(|w| *w == Some(conn));

@@ -5,7 +5,7 @@ use crate::id::MemberId;
 use crate::member::io::{Note, Role};
 use crate::report::LogLine;
 
-/// What a process has logged of its role so far.
+/// The raft role that a process logged last.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RoleLog {
     role: Option<(Role, u64)>,

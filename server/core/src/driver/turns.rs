@@ -36,7 +36,7 @@ impl<T> Turns<T> {
     pub fn pop(&mut self) -> Option<T> {
         let ((due, _), item) = self.waiting.pop_first()?;
         self.now = due;
-        // Connections come and go, so those that have nothing to make up for are forgotten.
+        // Forget connections whose last turn has ended, so that closed ones do not accumulate.
         if self.waiting.is_empty() {
             self.ends.clear();
         } else if self.ends.len() > 2 * self.waiting.len() {

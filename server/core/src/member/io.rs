@@ -203,7 +203,7 @@ pub enum Input {
         id: RequestId,
         /// The call.
         request: Box<Request>,
-        /// Its metadata.
+        /// The call's metadata.
         options: CallOptions,
     },
     /// The client canceled a unary request and no longer waits for the reply.
@@ -214,7 +214,7 @@ pub enum Input {
         id: StreamId,
         /// Which method.
         kind: StreamKind,
-        /// Its metadata.
+        /// The call's metadata.
         options: CallOptions,
         /// The initial flow-control window.
         window_bytes: u64,
@@ -309,7 +309,7 @@ pub enum Input {
     SnapshotRead {
         /// The ID from the output.
         pin: PinId,
-        /// What `Maintenance.Snapshot` sends next.
+        /// The next message of the `Maintenance.Snapshot` stream.
         chunk: Box<Result<pb::SnapshotResponse, String>>,
     },
     /// A peer's snapshot and its database have been fully received.
@@ -381,7 +381,7 @@ pub enum Note {
     Loaded {
         /// The last index that the state includes.
         index: u64,
-        /// Its term.
+        /// The term of the entry at that index.
         term: u64,
         /// The store's revision.
         revision: i64,
@@ -422,7 +422,7 @@ pub enum Note {
         /// The new role.
         role: Role,
     },
-    /// A lease was granted, for so many seconds.
+    /// A lease was granted with this TTL, in seconds.
     Granted(i64),
     /// A compaction has removed its old versions, this long after it was applied.
     Compacted(Duration),
@@ -444,7 +444,7 @@ pub enum Output {
     Reply {
         /// The request.
         id: RequestId,
-        /// Its answer.
+        /// The response or the error.
         result: Box<Result<Response, CallError>>,
     },
     /// A message on a client's stream.
@@ -479,7 +479,7 @@ pub enum Output {
     DatabaseTask {
         /// Chosen by the member.
         id: DatabaseTaskId,
-        /// What to do.
+        /// The work to perform.
         task: DatabaseTask,
     },
     /// A snapshot to save or send.
@@ -521,7 +521,7 @@ pub enum Output {
     Ready,
     /// The member has stopped and accepts no further input.
     Stop(Stop),
-    /// For white-box checkers.
+    /// A report of internal state, for white-box checkers.
     Note(Note),
     /// The same events on several streams.
     Broadcast(Box<Broadcast>),
@@ -539,9 +539,9 @@ pub struct Broadcast {
 /// One watcher of a `Broadcast`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Recipient {
-    /// Its stream.
+    /// The watcher's stream.
     pub stream: StreamId,
-    /// Its id on the stream.
+    /// The watcher's ID on the stream.
     pub watch_id: i64,
     /// The bytes charged to the stream's window.
     pub bytes: u64,
@@ -621,12 +621,12 @@ impl Outputs {
         self.spent < STEP_BUDGET / 2
     }
 
-    /// Whether a request that costs at most so many units may run in this step.
+    /// Whether a request that costs at most `units` may run in this step.
     pub(super) fn affords(&self, units: u64) -> bool {
         self.has_budget() && units <= SLICE_BUDGET
     }
 
-    /// Notes that so many of the step's units go into what cannot be divided: one revision,
+    /// Records that the step spends `units` on work that cannot be split: one revision,
     /// the checks of one request, or a list of all leases.
     pub(super) fn exempt(&mut self, units: u64) {
         self.exempt = self.exempt.max(units);

@@ -58,7 +58,7 @@ use io::{Input, Output, Outputs, PeerAnswer, PeerCallError};
 use maintenance::corruption::{InitialCheck, Progress};
 use server::{Database, Server, Start};
 
-/// What a member finds on its disk when it starts.
+/// The contents of a member's disk at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DiskImage {
     /// The write-ahead log, if there is one.
@@ -438,9 +438,9 @@ impl Member {
         self.running().is_some_and(|running| running.cluster.publish.is_ready())
     }
 
-    /// What the gRPC health service reports. With the gate `StopGRPCServiceOnDefrag`, a member is
-    /// not serving while it defragments, so that clients with health checks use another one. Calls
-    /// that arrive anyway are answered.
+    /// Whether the gRPC health service reports `SERVING`. With the gate `StopGRPCServiceOnDefrag`,
+    /// a member is not serving while it defragments, so that clients with health checks use another
+    /// one. Calls that arrive anyway are answered.
     pub fn is_grpc_serving(&self) -> bool {
         self.running().is_none_or(|running| running.maintenance.tasks.is_grpc_serving())
     }

@@ -54,7 +54,7 @@ struct Load {
     deleted_bytes: u64,
     /// The size of the rows that are put.
     added_bytes: u64,
-    /// An estimate of what is copied to delete rows.
+    /// An estimate of the bytes that are copied to delete rows.
     copied_bytes: u64,
 }
 

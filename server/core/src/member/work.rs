@@ -39,7 +39,7 @@ pub struct Work {
     pub id: WorkId,
     /// The view of the store to read.
     pub view: View,
-    /// What to do.
+    /// The work to perform.
     pub job: Job,
     /// The queue to wait in.
     pub queue: WorkQueue,
@@ -64,7 +64,7 @@ pub enum WorkQueue {
     LongReads,
 }
 
-/// What is to be computed from a view.
+/// A computation on a view of the store.
 #[derive(Debug, Hash)]
 pub enum Job {
     /// A range read.
@@ -99,7 +99,7 @@ pub enum Job {
     },
 }
 
-/// What nobody needs, and takes long to free.
+/// A value that is no longer needed and takes long to free.
 #[derive(Debug)]
 pub struct Garbage {
     _value: Box<dyn Any + Send>,
@@ -114,7 +114,7 @@ impl Hash for Garbage {
 pub struct WorkDone {
     /// The ID of the `Work`.
     pub id: WorkId,
-    /// Its result.
+    /// The job's result.
     pub result: Result<WorkResult, ApiError>,
     /// Why a value could not be read from the database's file. The member stops then.
     pub read_failure: Option<String>,

@@ -21,7 +21,7 @@ pub enum MemberChange {
     Update {
         /// The member.
         id: MemberId,
-        /// Its new peer URLs.
+        /// The member's new peer URLs.
         peer_urls: Vec<String>,
     },
 }

@@ -81,7 +81,7 @@ impl Change {
         Ok(Change(Layout::Whole(Whole(whole))))
     }
 
-    /// Its revision, and whether it is a deletion.
+    /// The change's revision, and whether it is a deletion.
     #[inline]
     pub(super) fn stamp(&self) -> Stamp {
         match &self.0 {
@@ -144,15 +144,15 @@ impl Change {
         self.head().row_bytes
     }
 
-    /// Its row, if its value has to be read from there.
+    /// The change's row in the database, if the value has to be read from there.
     #[inline]
     pub fn stored_row(&self) -> Option<StoredRow> {
         let Layout::Archived(record) = &self.0 else { return None };
         record.stored_row(&record.head())
     }
 
-    /// Makes sure that its value is in memory while `pins` live, unless that would wait for the
-    /// disk or they have read too much. Returns whether it is.
+    /// Keeps the change's value in memory while `pins` live. Returns false if that would wait for
+    /// the disk, or if `pins` have already read too many bytes.
     #[inline]
     #[must_use]
     pub fn try_pin(&self, pins: &mut Pins) -> bool {
@@ -205,17 +205,17 @@ impl Change {
         self.head().with(self.owned_key(), Bytes::new())
     }
 
-    /// Its key in the `key` bucket.
+    /// The key of the change's row in the `key` bucket.
     pub fn bucket_key(&self) -> Vec<u8> {
         let mark: &[u8] = if self.is_delete() { b"t" } else { b"" };
         [&self.revision().bucket_key(), mark].concat()
     }
 
-    /// Its value in the `key` bucket.
+    /// The value of the change's row in the `key` bucket.
     ///
     /// # Panics
     ///
-    /// If it is archived, which it is only after its commit.
+    /// If the change is archived, which happens only after it is committed.
     pub fn bucket_value(&self) -> Bytes {
         let Layout::Whole(whole) = &self.0 else { panic!("a row is in memory until its commit") };
         Bytes::from_owner(whole.clone())

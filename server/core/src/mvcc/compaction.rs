@@ -28,7 +28,7 @@ pub(super) struct Compaction {
     next: Revision,
 }
 
-/// What a slice of compaction may still visit.
+/// The work that is left to a slice of compaction.
 #[derive(Debug)]
 pub(super) struct Budget {
     changes_left: u64,

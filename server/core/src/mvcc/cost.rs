@@ -69,7 +69,7 @@ impl Store {
         1 + walked + if request.keys_only { 0 } else { returned * bytes / 1_024 }
     }
 
-    /// The same for a transaction that only reads.
+    /// Like `range_weight`, for a read-only transaction.
     pub fn txn_weight(&self, request: &pb::TxnRequest) -> u64 {
         let compared = request.compare.iter().map(|it| self.visited(&it.key, &it.range_end, 0));
         let ops = request.success.iter().chain(&request.failure).map(|op| match &op.request {
@@ -122,7 +122,7 @@ impl Store {
         }
     }
 
-    /// How many keys a walk of a range visits at most, after so many more puts.
+    /// How many keys a walk of a range visits at most, after `puts` more puts.
     fn visited(&self, key: &[u8], range_end: &[u8], puts: u64) -> u64 {
         match KeyRange::new(key, range_end) {
             KeyRange::One(_) | KeyRange::Empty => 1,

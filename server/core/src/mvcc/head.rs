@@ -12,7 +12,7 @@ use crate::proto::mvccpb::KeyValue;
 pub(super) struct Head {
     pub stamp: Stamp,
     pub create_revision: i64,
-    /// That of the stamp, except in the row that a revision bump writes.
+    /// The stamp's revision, except in the row that a revision bump writes.
     pub mod_revision: i64,
     pub version: i64,
     pub lease: i64,

@@ -53,17 +53,17 @@ impl Store {
         is_answered.then_some(response).inspect(|_| self.counts.add_range())
     }
 
-    /// For a put.
+    /// Pins the values that a put reads.
     pub fn pin_put(&self, request: &pb::PutRequest, is_answered: bool) -> Option<Pins> {
         self.pin(0, is_answered, |pinner| pinner.put(request))
     }
 
-    /// For a deletion.
+    /// Pins the values that a deletion reads.
     pub fn pin_delete(&self, request: &pb::DeleteRangeRequest, is_answered: bool) -> Option<Pins> {
         self.pin(0, is_answered, |pinner| pinner.delete(request))
     }
 
-    /// For a transaction.
+    /// Pins the values that a transaction reads.
     pub fn pin_txn(&self, request: &pb::TxnRequest, is_answered: bool) -> Option<Pins> {
         self.pin(named_revision(request), is_answered, |pinner| {
             pinner.rereads = named_revision(request) > 0;

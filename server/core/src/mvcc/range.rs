@@ -108,7 +108,7 @@ fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
         && within(pair.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
-/// What the `count` of a response is.
+/// Which keys the `count` of a response includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Counting {
     /// The number of keys in the range, whatever the limit and the filters.

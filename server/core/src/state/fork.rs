@@ -19,7 +19,7 @@ use crate::stored::Pins;
 /// Where a command runs.
 #[derive(Debug)]
 pub enum Prepared {
-    /// In `State::apply`, while these pins live.
+    /// Directly in `State::apply`. The pins must live until it returns.
     InStep(Pins),
     /// On a worker. Nothing may be applied or compacted until the fork is joined or dropped.
     OnFork(Box<Fork>),
@@ -41,7 +41,7 @@ enum Task {
     Revoke(Vec<Bytes>),
 }
 
-/// What a fork has done.
+/// The result of running a fork.
 #[derive(Debug)]
 pub struct Forked {
     store: Store,
@@ -110,7 +110,7 @@ impl State {
 }
 
 impl Fork {
-    /// What it will do.
+    /// The command that the fork will run.
     pub fn command(&self) -> &Command {
         &self.command
     }

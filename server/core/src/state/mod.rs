@@ -72,7 +72,7 @@ pub struct Applied {
     pub consequence: Option<Consequence>,
 }
 
-/// What a member must do after a command, besides responding.
+/// An action that a member must take after a command, besides responding.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Consequence {
     /// The member must stop.

@@ -30,10 +30,10 @@ use crate::storage::log::{EntryKind, LogEntry};
 use crate::storage::schema::{self, DatabaseImage};
 use crate::version::Version;
 
-/// For log lines that a replay discards.
+/// A placeholder identity for log lines that a replay discards.
 const NOBODY: Identity = Identity { cluster: ClusterId(0), member: MemberId(0) };
 
-/// What raft knows about the membership.
+/// Raft's record of the membership.
 #[derive(Clone, Copy, Debug)]
 pub struct RaftRecord<'a> {
     /// The raft snapshot; index 0 for none.

@@ -21,7 +21,7 @@ pub enum EntryKind {
 /// One raft entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LogEntry {
-    /// What `data` is.
+    /// The kind of entry that `data` encodes.
     pub kind: EntryKind,
     /// Term of the leader that proposed it.
     pub term: u64,
@@ -172,7 +172,7 @@ impl Staged {
         self.number
     }
 
-    /// What to write.
+    /// The records to write.
     pub fn write(&self) -> &LogWrite {
         &self.write
     }

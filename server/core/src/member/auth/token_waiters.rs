@@ -35,7 +35,7 @@ struct Arrival {
     input: Input,
 }
 
-/// What the server must do about an input that has arrived.
+/// The decision on an input that has just arrived.
 pub enum Admission {
     /// Process the input.
     Now(Input),

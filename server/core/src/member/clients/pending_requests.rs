@@ -7,8 +7,8 @@ use crate::id::RequestId;
 use crate::member::work::WorkId;
 use crate::storage::database::DatabaseTaskId;
 
-/// What a request waits for. `concurrency` also tracks clients that contend for a lock or an
-/// election, because their keys must be removed when they give up.
+/// The reason why a request is waiting. `concurrency` also tracks clients that contend for a lock
+/// or an election, because their keys must be removed when they give up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// The entry that issued its token.
@@ -31,7 +31,7 @@ pub enum WaitReason {
     Task(DatabaseTaskId),
 }
 
-/// What each pending request waits for. A request is in one queue at a time.
+/// The reason why each pending request is waiting. A request is in one queue at a time.
 #[derive(Debug, Default)]
 pub struct PendingRequests(BTreeMap<RequestId, WaitReason>);
 

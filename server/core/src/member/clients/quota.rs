@@ -52,7 +52,7 @@ pub fn lines(config: &Config) -> Vec<LogLine> {
     lines
 }
 
-/// What a request counts against the quota, 0 if it needs no space.
+/// The bytes that a request counts against the quota, 0 if it needs no space.
 pub fn request_cost(request: &Request, state: &State, defect: Planted) -> u64 {
     match request {
         Request::Put(put) => check::put_cost(put),

@@ -20,7 +20,7 @@ impl Owner {
     }
 }
 
-/// What a stream was opened with.
+/// The parameters with which a stream was opened.
 #[derive(Debug)]
 pub struct OpenStream {
     pub kind: StreamKind,

@@ -11,9 +11,9 @@ use crate::version::Version;
 /// The side that is dialed.
 #[derive(Clone, Copy)]
 pub struct Local<'a> {
-    /// Its member and cluster IDs.
+    /// The local member's ID and its cluster ID.
     pub identity: Identity,
-    /// Its etcd version.
+    /// The etcd version that the local member imitates.
     pub compat: CompatVersion,
     /// Whether a member was removed from the cluster.
     pub is_removed: &'a dyn Fn(MemberId) -> bool,

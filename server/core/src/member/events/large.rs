@@ -10,7 +10,7 @@ use crate::stored::{Pins, ReadError};
 pub struct LargeRevision {
     pub(in crate::member) revision: i64,
     pub(in crate::member) watchers: Vec<(Slot, Watcher)>,
-    /// No further watcher of several changes is served once there are so many events.
+    /// Once this many events are built, watchers that match more than one change are skipped.
     pub(in crate::member) events_max: usize,
 }
 
@@ -35,7 +35,8 @@ impl LargeRevision {
             let range = &watcher.range;
             let rest = &changes[changes.partition_point(|it| it.key() < range.fields().0)..];
             let within = rest[..rest.partition_point(|it| range.contains(it.key()))].iter();
-            // A watcher of one key or of none does not wait for those of many.
+            // A watcher that matches at most one change is cheap, so it is served despite the
+            // limit.
             if count >= self.events_max && within.len() > 1 {
                 continue;
             }

@@ -71,11 +71,11 @@ pub enum SyncState {
 /// One watcher of one stream.
 #[derive(Clone, Debug, Hash)]
 pub struct Watcher {
-    /// Its stream.
+    /// The watcher's stream.
     pub stream: StreamId,
-    /// Its id on the stream.
+    /// The watcher's ID on the stream.
     pub id: i64,
-    /// What it watches.
+    /// The watched keys.
     pub range: KeyRange,
     /// All earlier revisions have been sent. Not updated while the watcher is synced: then all
     /// revisions up to `WatchHub::told` have been sent too.
@@ -122,8 +122,8 @@ impl Watcher {
         }
     }
 
-    /// The first revision at which it may be told of progress, if it is synced. As in etcd, one
-    /// that asks for the next revision hears nothing until that exists.
+    /// The first revision at which a synced watcher may get a progress notification. As in etcd, a
+    /// watcher that starts at the next revision gets none until that revision exists.
     pub fn progress_from(&self) -> i64 {
         self.start.max(self.next.saturating_sub(1))
     }
@@ -139,8 +139,8 @@ impl Watcher {
         (self.wants_prev_kv, self.fragment) == (other.wants_prev_kv, other.fragment)
     }
 
-    /// The previous version of a changed key, if it wants that. It is absent if compacted, and for
-    /// a new key, even one that the same transaction has deleted.
+    /// The previous version of a changed key, if the watcher asked for it. It is absent if
+    /// compacted, and for a new key, even one that the same transaction has deleted.
     fn previous<'h>(&self, change: &Change, history: &'h impl Changes) -> Option<Cow<'h, Change>> {
         let has_one = self.wants_prev_kv && !change.is_create();
         has_one.then(|| history.kv_at(change.key(), change.revision().main - 1))?
@@ -163,7 +163,7 @@ impl Watcher {
     }
 }
 
-/// What an event adds to the length of a response.
+/// The bytes that an event adds to an encoded response.
 pub fn encoded_bytes(event: &Event) -> usize {
     let length = event.encoded_len();
     1 + prost::encoding::encoded_len_varint(length as u64) + length

@@ -119,7 +119,7 @@ pub struct LeaseCounts {
     pub revoked: u64,
 }
 
-/// What a task borrows while it advances.
+/// The state that a lease task borrows while it runs.
 pub struct LeaseView<'a> {
     pub facts: &'a Facts,
     pub lessor: &'a mut Lessor,

@@ -15,7 +15,7 @@ pub type PeerResult = Result<PeerAnswer, PeerCallError>;
 /// One attempt at a peer request.
 #[derive(Debug)]
 struct Attempt {
-    /// The ID that the caller knows: that of the first attempt.
+    /// The ID of the first attempt, which is the ID that the caller knows.
     known_as: CallId,
     call: PeerCall,
     untried: std::vec::IntoIter<String>,

@@ -190,7 +190,7 @@ impl From<Promoter> for ProposalWaiter {
     }
 }
 
-/// What an entry was proposed for.
+/// The step of a lock or an election for which an entry was proposed.
 #[derive(Debug)]
 pub enum ContenderStep {
     Grant(RequestId),
@@ -223,7 +223,7 @@ impl ContenderStep {
     }
 }
 
-/// What is looked for, and for whom.
+/// A search for a key of a lock or an election, with the request or stream that needs it.
 #[derive(Clone, Copy, Debug)]
 pub enum Search {
     /// The oldest key, for a `Leader` request.

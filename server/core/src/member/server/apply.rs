@@ -166,7 +166,7 @@ impl Server {
         } else if let Some(waiter) = waiter {
             self.finish(waiter, answer, now, out);
         } else if is_large && let Ok(Some(response)) = answer {
-            // Its client may have left while the fork ran.
+            // The client may have left while the fork ran. A worker frees the large response.
             out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), response)));
         }
     }
@@ -223,7 +223,7 @@ impl Server {
         out: &mut Outputs,
     ) -> Answer {
         if matches!(command, Command::Auth(_)) {
-            // It may rebuild the permissions of all users of a role.
+            // An auth command may rebuild the permissions of all users of a role.
             out.spend(SLICE_BUDGET);
         }
         let is_overlooked = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));

@@ -34,7 +34,7 @@ use pb::response_op::Response as OpResponse;
 /// The TTL of the lease granted to a client that supplies none.
 const TTL_SECONDS: i64 = 60;
 
-/// What a client contends for.
+/// The lock or election that a client contends for.
 #[derive(Clone, Debug)]
 pub enum Primitive {
     Lock,
@@ -56,7 +56,7 @@ struct Contender {
     header: Option<pb::ResponseHeader>,
     /// The newest of the older keys, whose deletion the contender waits for.
     behind: Option<Bytes>,
-    /// Entries may have been applied since that of its key, and may have deleted the key.
+    /// Later entries may have been applied since the put of the key, and may have deleted it.
     is_delayed: bool,
     /// The key already existed, so another request may be waiting with it.
     is_shared: bool,
@@ -294,8 +294,9 @@ impl Server {
             return self.contender_fail(client, error, out);
         }
         let Some(contender) = self.concurrency.all.get(&client) else { return };
-        // Its place in the queue went with its key. If another call with the same lease has created
-        // the key again, that one stands behind contenders which this call has not waited for.
+        // A contender whose key was deleted has lost its place in the queue. If another call with
+        // the same lease has created the key again, the new key is behind contenders that this call
+        // has not waited for.
         if !self.still_exists(&contender.key, contender.created) {
             let error = match contender.primitive {
                 Primitive::Lock => ApiError::MutexSessionExpired,

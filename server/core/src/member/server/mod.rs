@@ -150,7 +150,7 @@ pub(super) struct Database {
     pub size: DatabaseSize,
 }
 
-/// What a member starts from after bootstrap.
+/// The state from which a member starts after bootstrap.
 pub(super) struct Start {
     pub identity: Identity,
     pub hard_state: HardState,

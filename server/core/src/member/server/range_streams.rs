@@ -22,7 +22,7 @@ const FIRST_KEYS: i64 = 10;
 
 #[derive(Debug)]
 struct RangeStream {
-    /// What has not been read yet.
+    /// The part of the range that has not been read yet.
     rest: pb::RangeRequest,
     /// The number of keys in the next chunk.
     keys: i64,

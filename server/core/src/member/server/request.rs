@@ -38,7 +38,8 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        // What even a refusal may visit. Checking an operation is as slow as visiting 16 keys.
+        // Charge for the work that is done even if the request is refused. Checking an operation is
+        // as slow as visiting 16 keys.
         let units = match &request {
             Request::LeaseLeases(_) => self.state.lessor.key_sets().len() as u64,
             Request::Txn(txn) => 16 * check::operations(txn),

@@ -67,7 +67,7 @@ pub struct Snapshots {
     hold_until: Option<Monotonic>,
     /// The applied index at the last attempt to compact the log.
     compacted_at: u64,
-    /// The last image of the members, with what it was made from.
+    /// The last image of the members, with the configuration and membership it was built from.
     members: Option<(Option<ConfState>, Membership, MembersImage)>,
 }
 

@@ -153,7 +153,7 @@ fn add<W: Copy + Ord>(tree: &mut Tree<W>, mut new: IntervalNode<W>) {
     }
 }
 
-/// Divides a tree into what is below a range and what is above it.
+/// Splits a tree into the nodes that sort before a range and those that sort after it.
 fn split<W: Copy + Ord>(tree: Tree<W>, start: &Bytes, end: &End) -> (Tree<W>, Tree<W>) {
     let Some(mut node) = tree else {
         return (None, None);

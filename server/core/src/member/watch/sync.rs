@@ -237,8 +237,8 @@ impl WatchHub {
         self.control(watcher.stream, response, out);
     }
 
-    /// Reads history for a watcher and for those that join in. Returns the units spent and how
-    /// many watchers took part.
+    /// Reads history for a watcher, and for other watchers that can share the read. Returns the
+    /// units spent and how many watchers took part.
     fn take_turn(
         &mut self,
         head: Slot,

@@ -29,7 +29,7 @@ pub(in crate::mvcc) struct History {
 struct Older {
     /// The copy of the key that archived changes share.
     key: SharedKey,
-    /// These come before `later`.
+    /// The stamps that come before those in `later`.
     earlier: Option<Box<Vector<Stamp>>>,
     later: VecDeque<Stamp>,
 }

@@ -301,7 +301,7 @@ impl<T: Keyed> Sorted<T> {
         found.map(|at| from + at).map_err(|at| from + at)
     }
 
-    /// The number of items whose head is less than that of `key`, and that head.
+    /// The number of items whose head is less than the head of `key`, and the head of `key`.
     fn rank(&self, key: &[u8]) -> (usize, u32) {
         let head = head(key, self.prefix_len);
         // A linear scan, because the cache misses of a binary search cannot overlap.
@@ -355,9 +355,9 @@ impl<T: Keyed> Sorted<T> {
     }
 }
 
-/// Where a full node is split: near its middle, between the keys that differ earliest. Then keys of
-/// different directories part, and those of one get distinct heads (Bayer and Unterauer, "Prefix
-/// B-trees", 1977).
+/// Where a full node is split: near its middle, between the keys that differ earliest. Then keys
+/// with different prefixes go to different nodes, and keys with the same prefix get distinct heads
+/// (Bayer and Unterauer, "Prefix B-trees", 1977).
 fn middle(heads: &[u32; FANOUT]) -> usize {
     let margin = FANOUT.div_ceil(4);
     let shared_bytes = |at: usize| (heads[at - 1] ^ heads[at]).leading_zeros() / 8;

@@ -52,7 +52,7 @@ struct Mark {
     bytes: usize,
 }
 
-/// It has either whole changes or a segment, and is never empty.
+/// A part of the log. It holds either whole changes or a segment, and is never empty.
 #[derive(Clone, Default)]
 struct Chunk {
     whole: Vec<Change>,
@@ -93,7 +93,7 @@ impl Log {
         self.era = Some(places.begin_era());
     }
 
-    /// Parts from the views so far, which can still read what the next compaction removes.
+    /// Starts a new era, so that existing views can still read what the next compaction removes.
     pub fn begin_era(&mut self) {
         self.era = self.era.as_ref().map(|era| era.places.begin_era());
     }

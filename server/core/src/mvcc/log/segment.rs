@@ -110,7 +110,7 @@ impl Record {
         self.split().1
     }
 
-    /// Its stamp, its key, and the bytes after that.
+    /// Splits the record into its stamp, its key, and the remaining bytes.
     fn split(&self) -> (Stamp, &[u8], &[u8]) {
         let (stamp, mut rest) = self.segment.stamp(self.at);
         let key_field = number(&mut rest) as usize;

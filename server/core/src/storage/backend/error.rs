@@ -53,7 +53,7 @@ pub enum Cause {
     Mismatch {
         /// The database's file.
         path: String,
-        /// Its consistent index.
+        /// The database's consistent index.
         consistent: u64,
         /// The snapshot's index.
         snapshot: u64,
@@ -67,7 +67,7 @@ pub enum Cause {
     Ahead {
         /// The database's file.
         path: String,
-        /// Its consistent index.
+        /// The database's consistent index.
         consistent: u64,
         /// The log's last index.
         last: u64,

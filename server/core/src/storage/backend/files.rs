@@ -124,7 +124,7 @@ pub(super) fn write_snapshot(
 /// A snapshot to start from.
 #[derive(Debug, Default)]
 pub(super) struct Chosen {
-    /// Its position; index 0 for none.
+    /// The snapshot's position in the log; index 0 if there is no snapshot.
     pub mark: SnapshotMark,
     /// The JSON of its v2 store, if its `.snap` file was read.
     pub v2_store: Option<Bytes>,

@@ -58,7 +58,7 @@ pub struct Layout {
     pub defragment_from_bytes: u64,
     /// The etcd version whose messages and behaviour to match.
     pub compat: CompatVersion,
-    /// What to do with data of the v2 API.
+    /// The policy for data that was written through the v2 API.
     pub v2_data: V2DataPolicy,
 }
 

@@ -132,7 +132,7 @@ pub(super) fn named(layout: &Layout) -> String {
     format!("{}/{DATABASE}", layout.snap_dir_named)
 }
 
-/// What a data directory holds, before anything in it is changed.
+/// The contents of a data directory, before anything in it is changed.
 struct Survey {
     database: Option<Database>,
     has_log: bool,

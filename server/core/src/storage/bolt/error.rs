@@ -54,7 +54,7 @@ pub enum BoltError {
     TooSmall {
         /// The file.
         path: String,
-        /// Its length in bytes.
+        /// The file's length in bytes.
         size: u64,
     },
     /// A corrupt page.
@@ -82,13 +82,13 @@ pub enum BoltError {
     /// A key above 32,768 bytes.
     #[error("key too large")]
     KeyTooLarge {
-        /// Its length.
+        /// The length in bytes.
         size: usize,
     },
     /// A value above the format's size limit.
     #[error("value too large")]
     ValueTooLarge {
-        /// Its length.
+        /// The length in bytes.
         size: usize,
     },
     /// The key is a bucket's name where a value is wanted, or the reverse.
@@ -103,7 +103,7 @@ pub enum BoltError {
     Failed,
 }
 
-/// What can be wrong with a page.
+/// The ways in which a page can be corrupt.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PageFault {
     /// The page ID is out of range.
@@ -202,12 +202,12 @@ pub enum PageFault {
     /// The freelist holds an out-of-range page ID.
     #[error("freelist holds page {page}")]
     FreeOutOfBounds {
-        /// That page.
+        /// The out-of-range page ID.
         page: u64,
     },
 }
 
-/// What can be wrong with a bucket's value.
+/// The ways in which a bucket's value can be corrupt.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BucketFault {
     /// Too short for the bucket header or the inline page that follows it.

@@ -234,10 +234,10 @@ impl Page {
 /// A decoded bucket value.
 #[derive(Clone, Debug)]
 pub(super) struct BucketValue {
-    /// Its root page, 0 for none.
+    /// The bucket's root page, 0 for none.
     pub root: u64,
     pub sequence: u64,
-    /// Its only page, if it has no root page.
+    /// The bucket's only page, if it has no root page.
     pub inline: Option<Page>,
 }
 

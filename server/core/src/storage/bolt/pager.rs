@@ -43,7 +43,7 @@ pub(super) struct Pager {
 /// The bytes after the last page that was read, until the next write.
 #[derive(Debug, Default)]
 struct ReadAhead {
-    /// Their offset in the file.
+    /// The offset of `bytes` in the file.
     at: u64,
     bytes: Bytes,
     /// How many bytes of large pages were read in order before them. As many are read ahead.

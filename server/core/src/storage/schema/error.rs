@@ -19,7 +19,7 @@ pub struct SchemaError {
     pub problem: Problem,
 }
 
-/// What is wrong with a row.
+/// The ways in which a row can be invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Problem {
     /// A number or revision has the wrong length.

@@ -82,7 +82,8 @@ impl Eq for Rows {}
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseImage {
     buckets: BTreeMap<Bytes, Rows>,
-    /// Those of its database, if a store that is loaded from this image can leave values there.
+    /// The locations of rows in the database file, if a store that is loaded from this image can
+    /// leave its values on disk.
     pub(crate) places: Option<Places>,
 }
 

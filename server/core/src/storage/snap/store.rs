@@ -16,7 +16,7 @@ use crate::version::Version;
 pub struct V2Store {
     /// The members, the removed IDs and the cluster version. A downgrade is not recorded here.
     pub membership: Membership,
-    /// What clients of the v2 API have written.
+    /// The data that clients of the v2 API have written.
     pub data: V2Data,
 }
 

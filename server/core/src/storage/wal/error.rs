@@ -97,11 +97,11 @@ pub enum WalError {
         file: String,
         /// The index of the snapshot that the log starts from.
         snapshot_index: u64,
-        /// Its term.
+        /// The snapshot's term.
         snapshot_term: u64,
         /// The index of the entry after the gap.
         index: u64,
-        /// Its term.
+        /// The term of the entry after the gap.
         term: u64,
         /// How many entries came before.
         held: usize,
@@ -127,9 +127,9 @@ pub enum WalError {
     /// A snapshot record above index 0 needs a configuration.
     #[error("Saved (not-initial) snapshot is missing ConfState: index:{index} term:{term} ")]
     MissingConfState {
-        /// Its index.
+        /// The snapshot's index.
         index: u64,
-        /// Its term.
+        /// The snapshot's term.
         term: u64,
     },
     /// The directory already holds a log.

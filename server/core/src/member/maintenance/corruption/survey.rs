@@ -16,13 +16,13 @@ use crate::report::LogLine;
 /// Why a member returned no hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NoHash {
-    /// It has compacted the revision.
+    /// The peer has compacted the revision.
     Compacted,
-    /// It does not have the revision yet.
+    /// The peer does not have the revision yet.
     Future,
-    /// It belongs to another cluster.
+    /// The peer belongs to another cluster.
     OtherCluster,
-    /// It was unreachable or returned another error.
+    /// The peer was unreachable or returned another error.
     Failed(String),
 }
 

@@ -47,7 +47,7 @@ use convert::{addressed, role, to_hard_state, to_raft_hard_state};
 pub use status::{RaftProgress, RaftStatus};
 use thrifty::Thrifty;
 
-/// The first tick comes after one of so many fractions of the heartbeat interval.
+/// The delay of the first tick is a random multiple of the heartbeat interval divided by this.
 const PHASES: u32 = 1_000;
 
 /// etcd's compile-time constants (contract-cluster.md, section 4.1).
@@ -65,7 +65,7 @@ pub(in crate::member) struct Fatal(pub String);
 
 /// Why raft was not given a peer's message.
 pub(in crate::member) enum Refusal {
-    /// It breaks this invariant, and is dropped.
+    /// The message violates the named invariant, and is dropped.
     Malformed(&'static str),
     /// The member must stop.
     Fatal(Fatal),
@@ -94,7 +94,7 @@ struct Behind {
     messages: Vec<(MemberId, RaftMessage)>,
 }
 
-/// What has changed since the last `pump`.
+/// The changes in raft since the last `pump`.
 #[derive(Debug, Default)]
 pub(in crate::member) struct Changes {
     pub read_states: Vec<ReadState>,
@@ -102,7 +102,7 @@ pub(in crate::member) struct Changes {
     pub soft_state: bool,
 }
 
-/// What raft starts from.
+/// The state from which raft starts.
 pub(in crate::member) struct Origin<'a> {
     pub hard_state: HardState,
     /// The snapshot that the entries follow.
@@ -346,8 +346,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// Whether raft may be told of a peer's response to an append. An index beyond this log is not
-    /// of an entry that this member has sent, and must not count towards a quorum.
+    /// Whether raft may be told of a peer's response to an append. An index beyond this log cannot
+    /// belong to an entry that this member has sent, and must not count towards a quorum.
     fn counts_response(&self, index: u64) -> bool {
         !self.is_removed_leader() && index <= self.node.raft.raft_log.last_index()
     }

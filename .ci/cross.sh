@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a Cargo command for another platform, with the toolchain that `need.sh rust` has installed.
+# Runs a Cargo command with the toolchain that `need.sh rust` has installed for a target.
 # The results go to target/cross/TARGET, so they do not invalidate those of the usual compiler.
 #
 #   .ci/cross.sh TARGET COMMAND [ARGUMENT...]

@@ -17,20 +17,21 @@ trap 'rm -rf "$work"' EXIT
 cd "$work"
 
 # Without arguments, this is the README's first command.
-arm >accidents.txt || fail "detsim without arguments failed: $(<accidents.txt)"
+arm >accidents.txt 2>&1 || fail "detsim without arguments failed: $(<accidents.txt)"
 
-# Each seed generates its own cluster, flags, workloads and faults.
+# Each seed generates its own cluster, flags, workloads and faults. A seed may fail, as long as it
+# gets the same verdict from both builds.
 for build in x86 arm; do
-    $build sweep --seeds "1..$SEEDS" --out "$build" >"$build.txt" ||
-        fail "the sweep of the $build build failed: $(<"$build.txt")"
+    $build sweep --seeds "1..$SEEDS" --shrink 0s --out "$build" >"$build.txt" 2>&1 || true
     # jq would round the 64-bit hashes.
-    sed -nE 's/.*"seed":([0-9]+),.*"trace_hash":([0-9]+),.*/\1 \2/p' "$build/sweep.jsonl" |
-        sort -n >"$build.hashes"
+    sed -nE 's/.*"seed":([0-9]+),.*"verdict":"([a-z]+)",.*"trace_hash":([0-9]+),.*/\1 \2 \3/p' \
+        "$build/sweep.jsonl" | sort -n >"$build.hashes"
     count=$(wc -l <"$build.hashes")
-    [ "$count" -eq $SEEDS ] || fail "the $build build gave $count trace hashes, not $SEEDS"
+    [ "$count" -eq $SEEDS ] ||
+        fail "the $build build gave $count trace hashes, not $SEEDS: $(<"$build.txt")"
 done
-diff x86.hashes arm.hashes || fail "the seeds above have different traces on x86-64 (<) and ARM (>)"
-echo "arm: $SEEDS seeds have the same trace hashes on ARM and on x86-64"
+diff x86.hashes arm.hashes || fail "the seeds above have different runs on x86-64 (<) and ARM (>)"
+echo "arm: $SEEDS seeds have the same verdicts and trace hashes on ARM and on x86-64"
 
 # check_bundle WRITER READER STATUS ARGUMENT...: one build saves a run, and the other replays it.
 # Both must exit with STATUS.

@@ -28,20 +28,21 @@ pub use crate::version::CompatVersion;
 /// Which changes of the store's history are archived, so that their values leave memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Archiving {
-    /// So many of the latest changes stay whole, for watchers that are a little behind.
+    /// How many of the latest changes stay unarchived, for watchers that are a little behind.
     pub recent_changes: usize,
-    /// They have at most so many bytes.
+    /// The limit on the total size of those recent changes.
     pub recent_bytes: usize,
-    /// At most so many changes are archived together.
+    /// The maximum number of changes that are archived together.
     pub segment_changes: usize,
     /// A key's current value stays in memory after it is archived, if it is no longer than this.
     pub resident_value_bytes_max: usize,
-    /// That requires that the store has no more keys than this.
+    /// Archived values stay in memory only while the store has at most this many keys.
     pub resident_keys_max: usize,
 }
 
 impl Archiving {
-    /// That of a `detcd` process. Its values in memory take about as much as etcd does when empty.
+    /// The limits of a `detcd` process. The values in memory take about as much space as an empty
+    /// etcd.
     pub const DEFAULT: Archiving = Archiving {
         recent_changes: 4_096,
         recent_bytes: 4 << 20,

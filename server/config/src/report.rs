@@ -1,4 +1,4 @@
-//! What a member reports to its driver: log lines, and the reason it stopped.
+//! A member's reports to its driver: log lines, and the reason it stopped.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};

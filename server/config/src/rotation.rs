@@ -8,7 +8,7 @@ const MEGABYTE: u64 = 1 << 20;
 /// Why the flag cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RotationError {
-    /// It is not JSON.
+    /// The text is not JSON.
     #[error("improperly formatted log rotation config: {0}")]
     Syntax(String),
     /// A value does not have the type that is named second.

@@ -95,7 +95,7 @@ pub struct SigningOptions {
     pub method: String,
     /// The contents of the verification key file; empty if none was given.
     pub public_key: Vec<u8>,
-    /// The same for the signing key, which may be a shared secret.
+    /// The contents of the signing key file, which may be a shared secret; empty if none was given.
     pub private_key: Vec<u8>,
     lifetime_nanos: i64,
 }

@@ -12,7 +12,7 @@ pub struct ValueError(String);
 /// Why a text is not a duration, in the words of Go's `time` package. Each holds the whole text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// It is malformed, or out of range.
+    /// The value is malformed, or out of range.
     #[error("time: invalid duration {}", quote(.0))]
     Invalid(String),
     /// A number has no unit.

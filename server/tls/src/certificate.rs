@@ -318,7 +318,7 @@ pub fn describe_extension(extension: &X509Extension<'_>) -> String {
     )
 }
 
-/// Quotes text that a stranger may have chosen, cut to a length that suits the log.
+/// Quotes untrusted text, truncated to a length that suits the log.
 pub fn quote(text: &str) -> String {
     format!("{:?}", text.chars().take(128).collect::<String>())
 }

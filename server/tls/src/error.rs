@@ -1,6 +1,6 @@
 //! The error type for reading and verifying keys and certificates.
 
-/// What is wrong with a key, a certificate or a file of them, and often how to put it right.
+/// An error in a key, a certificate or a file of them, often with advice on how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CredentialError(pub(crate) String);

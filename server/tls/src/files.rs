@@ -24,9 +24,9 @@ pub const SUPPORTED_KEYS: &str =
 /// A file that has been read.
 #[derive(Clone, PartialEq, Eq)]
 pub struct File {
-    /// Its path, for error messages.
+    /// The file's path, for error messages.
     pub path: String,
-    /// Its bytes.
+    /// The file's contents.
     pub content: Vec<u8>,
 }
 

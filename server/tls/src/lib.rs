@@ -186,7 +186,7 @@ impl Session {
         Ok(())
     }
 
-    /// Says what went wrong and how to mend it, beginning with Go's words where it has any.
+    /// Says what went wrong and how to fix it, beginning with Go's words where it has any.
     fn explain(&self, error: &Error) -> String {
         if let Some(rejection) = self.verifier.rejection.get() {
             return rejection.clone();

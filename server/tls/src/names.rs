@@ -10,7 +10,7 @@ use crate::error::CredentialError;
 /// The names allowed in the remote certificate. If empty, any name is allowed.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
-    /// What the names of both flags begin with.
+    /// The common prefix of the two flags that list the names.
     flags: String,
     common: Vec<String>,
     hosts: Vec<String>,

@@ -36,7 +36,7 @@ impl Buffers {
         })
     }
 
-    /// Their content from an offset on, up to `limit` bytes.
+    /// The content of the buffers from an offset on, up to `limit` bytes.
     pub fn gather(self, offset: u64, limit: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
         for slice in self.slices_from(offset) {

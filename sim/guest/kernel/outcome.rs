@@ -15,15 +15,15 @@ pub type Outcome<T = u64> = Result<T, Stop>;
 /// Names an open file description, in all parts that keep something about it.
 pub type DescriptionId = usize;
 
-/// What identifies a futex: an address space or a shared file, and a place in it.
+/// The identity of a futex: an address space or a shared file, and an offset in it.
 pub type Futex = (u64, u64);
 
 /// Why a call has no result.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// It has failed.
+    /// The call has failed.
     Errno(Errno),
-    /// Its thread waits, and will try again.
+    /// The calling thread blocks, and will retry the call.
     Blocked,
     /// The result depends on this action. No caller may drop it.
     Action(Action),
@@ -60,11 +60,11 @@ pub struct Wait {
     pub timeout: Option<u64>,
     /// The result of the call if the time runs out.
     pub at_timeout: Result<u64, Errno>,
-    /// Its result if a signal handler is to run.
+    /// The result of the call if a signal handler interrupts it.
     pub at_signal: Result<u64, Errno>,
 }
 
-/// What wakes a thread, besides its deadline.
+/// The event that wakes a thread, besides its deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Channel {
     #[default]

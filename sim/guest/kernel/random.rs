@@ -8,7 +8,7 @@ pub const fn mix(hash: u64, word: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// What a stream decides.
+/// The kind of choice that a random stream makes.
 pub enum Purpose {
     Scheduler = 1,
     Stalls = 2,
@@ -44,7 +44,7 @@ impl Stream {
 #[derive(Default)]
 pub struct Entropy {
     pub stream: Stream,
-    /// What the time stamp counter read when the host started.
+    /// The value of the time stamp counter when the host started.
     pub ticks_at_boot: u64,
 }
 

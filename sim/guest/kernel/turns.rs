@@ -1,4 +1,4 @@
-//! What happens between two turns: the kernel answers the world's questions, and hands its events
+//! The work between two turns: the kernel answers the world's questions, and hands its events
 //! to the parts.
 
 use alloc::vec::Vec;

@@ -191,19 +191,20 @@ messages! {
 
     /// An ELF file that is ready to be loaded.
     pub struct Executable {
-        /// Its path as the guest sees it, without symbolic links.
+        /// The path as the guest sees it, without symbolic links.
         pub path: String,
-        /// Its path on the real machine. Empty if it is on the simulated disk.
+        /// The path on the real machine. Empty if the file is on the simulated disk.
         pub real_path: String,
-        /// Its bytes, if it has no real path.
+        /// The file's contents, if it has no real path.
         pub content: Vec<u8>,
         /// The real path of its dynamic linker, if it has one.
         pub linker: String,
-        /// What replaces `argv[0]`, if anything: for a script, its interpreter and its path.
+        /// The arguments that replace `argv[0]`, if any: for a script, its interpreter and its
+        /// path.
         pub prefix: Vec<String>,
         /// The addresses of the instructions to patch, in the file and its dynamic linker.
         pub sites: Vec<u64>,
-        /// It is written in Go.
+        /// Whether the program is written in Go.
         pub is_go: bool,
         /// The addresses of Go functions at which threads may be switched.
         pub hooks: Vec<u64>,
@@ -211,20 +212,20 @@ messages! {
 
     /// The first process of a guest, and its host.
     pub struct Program {
-        /// What it executes.
+        /// The program to execute.
         pub executable: Executable,
         /// The host is that of a server. It has only IPv4 and no `/proc`, and all its connections
         /// go through the world.
         pub is_minimal: bool,
-        /// It shares its host with a server.
+        /// Whether the process shares its host with a server.
         pub is_sidecar: bool,
         /// The ID of its user and its group.
         pub user: u32,
-        /// Its working directory.
+        /// The working directory.
         pub directory: String,
-        /// Its `argv`.
+        /// The arguments, as in `argv`.
         pub arguments: Vec<String>,
-        /// Its variables, as `NAME=value`.
+        /// The environment variables, as `NAME=value`.
         pub environment: Vec<String>,
         /// The name of its host, of at most 64 bytes.
         pub hostname: String,
@@ -286,26 +287,26 @@ messages! {
         pub per_kilobyte: u64,
     }
 
-    /// What `stat` tells of a file.
+    /// The result of `stat` for a file.
     #[derive(Copy)]
     pub struct Status {
         /// The number of its inode.
         pub inode: u64,
-        /// Its type and its permissions, as in `st_mode`.
+        /// The file's type and permissions, as in `st_mode`.
         pub mode: u64,
         /// How many names it has.
         pub links: u32,
-        /// Its user's ID.
+        /// The owner's user ID.
         pub owner: u32,
-        /// Its group's ID.
+        /// The group ID.
         pub group: u32,
-        /// Its length in bytes.
+        /// The length in bytes.
         pub length: u64,
-        /// Its time of access, in nanoseconds since 1970.
+        /// The access time, in nanoseconds since 1970.
         pub accessed: i64,
-        /// Its time of modification.
+        /// The modification time.
         pub modified: i64,
-        /// It is not on the simulated disk, and cannot be changed.
+        /// Whether the file is outside the simulated disk, and so cannot be changed.
         pub is_read_only: bool,
     }
 
@@ -353,7 +354,7 @@ messages! {
 }
 
 impl Status {
-    /// Its type, such as `S_IFDIR`.
+    /// The file's type, such as `S_IFDIR`.
     pub const fn kind(&self) -> u64 {
         self.mode & S_IFMT
     }
@@ -369,7 +370,7 @@ impl Status {
 }
 
 messages! {
-    /// What a world tells a guest.
+    /// A message from a world to a guest.
     pub enum Event {
         /// Seeds the scheduler, the stalls and the entropy. It comes first, and may come again.
         Seed { seed: u64 } = 0,
@@ -412,7 +413,7 @@ messages! {
         Store { address: u64, value: u64 } = 17,
     }
 
-    /// What a guest tells its world.
+    /// A message from a guest to its world.
     pub enum Call {
         /// Writes to standard output (1) or standard error (2).
         Print { stream: u32, bytes: Vec<u8> } = 0,
@@ -476,7 +477,7 @@ messages! {
     pub enum Aside {
         /// The guest has one more real process, which is a child of the world.
         Adopt { process: u32 } = 0,
-        /// That process is to be ended.
+        /// Asks the world to end an adopted process.
         Reap { process: u32 } = 1,
         /// Asks for the offsets of `CPUID` in generated code.
         Inspect { code: Vec<u8> } = 2,
@@ -518,7 +519,7 @@ messages! {
 
 /// The request in a guest's batch, if that is an aside.
 pub fn aside(mut batch: &[u8]) -> Option<Aside> {
-    // Its time is 0, so hardly any other batch is decoded twice.
+    // An aside's time is 0, so this check saves decoding almost all other batches twice.
     u64::take(&mut batch).filter(|time| *time == 0)?;
     if let Call::Aside { request } = Call::take(&mut batch)? { Some(request) } else { None }
 }

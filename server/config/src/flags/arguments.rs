@@ -8,7 +8,7 @@ use crate::quote::quote;
 use crate::report::LogLine;
 use crate::{CompatVersion, Config};
 
-/// What a command line asks for.
+/// The action that a command line requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Run the server.

@@ -12,9 +12,9 @@ use crate::value::ValueKind;
 pub struct Key {
     /// The name, after those of its sections: `peer-transport-security.cert-file`.
     pub path: String,
-    /// What the value must be, unless it is null.
+    /// The type that the value must have, unless it is null.
     pub shape: Shape,
-    /// What the value does.
+    /// The effect of the value.
     pub effect: Effect,
 }
 
@@ -47,14 +47,15 @@ pub enum Shape {
     Any,
 }
 
-/// What a key's value does.
+/// The effect of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It becomes the value of this setting. Of two keys for one setting, the later one wins.
+    /// The value is assigned to this setting. Of two keys for one setting, the later one wins.
     Sets(&'static str),
     /// Nothing, as in etcd, which overwrites it or does not use it.
     Unused,
-    /// It changes how etcd uses TLS, in a way that no flag does. Only its zero value is accepted.
+    /// The value changes how etcd uses TLS, in a way that no flag does. Only its zero value is
+    /// accepted.
     Unsupported,
 }
 

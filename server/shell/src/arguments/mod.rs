@@ -37,7 +37,7 @@ fn description(flag: &str) -> &'static str {
     found.unwrap_or(NO_EFFECT)
 }
 
-/// What `--help` prints.
+/// The output of `--help`.
 pub fn help() -> String {
     let compat = CompatVersion::NEWEST;
     let mut text = format!("{USAGE}\nOptions, with their defaults:\n\n");
@@ -75,7 +75,7 @@ pub fn proxy_refusal(arguments: &[String]) -> Option<String> {
     })
 }
 
-/// What `--version` prints, in etcd's form.
+/// The output of `--version`, in etcd's format.
 pub fn version(compat: CompatVersion) -> String {
     format!(
         "etcd Version: {}\nGit SHA: detcd-{}\nGo Version: none\nGo OS/Arch: {}/{}\n",

@@ -49,7 +49,7 @@ pub enum Security {
 }
 
 impl Security {
-    /// What the scheme of a URL asks for.
+    /// The security that the scheme of a URL requires.
     pub fn of(url: &str) -> Security {
         let is_secure = url.starts_with("https:") || url.starts_with("unixs:");
         if is_secure { Security::Tls } else { Security::Plain }
@@ -332,8 +332,8 @@ impl Socket {
         })
     }
 
-    /// What the remote end speaks, by its first byte; `Either` until that has arrived. An error or
-    /// an EOF is left for `read` to report.
+    /// Detects from the first byte whether the remote end uses TLS; `Either` until that byte
+    /// arrives. An error or an EOF is left for `read` to report.
     pub fn detect(&mut self) -> Security {
         let mut first = [0];
         match self.stream.peek(&mut first) {

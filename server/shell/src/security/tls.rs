@@ -21,8 +21,8 @@ use crate::security::self_signed::{self, Side};
 static SYSTEM_ROOTS: LazyLock<Arc<Roots>> =
     LazyLock::new(|| Arc::new(Roots::of_system(&rustls_native_certs::load_native_certs().certs)));
 
-/// What some files held when they were last parsed. Validating a key or a long revocation list
-/// costs more than reading it, so that is done only when the files change.
+/// The contents of some files when they were last parsed, with the result. Validating a key or a
+/// long revocation list costs more than reading it, so that is done only when the files change.
 struct Parsed<T, const N: usize>(RefCell<Option<([File; N], T)>>);
 
 impl<T: Clone, const N: usize> Parsed<T, N> {
@@ -56,7 +56,7 @@ impl IdentityFiles {
         IdentityFiles { certificate, key, last: Parsed::new() }
     }
 
-    /// What the files hold now.
+    /// Loads the identity from the current contents of the files.
     fn load(&self) -> io::Result<Identity> {
         let files = [read(&self.certificate)?, read(&self.key)?];
         self.last.get(files, |[chain, key]| Identity::parse(chain, key))

@@ -1,4 +1,4 @@
-//! What the process tells its operators: its log, metrics, traces and profiles.
+//! Output for operators: the process's log, metrics, traces and profiles.
 
 pub(super) mod collector;
 pub(super) mod log;

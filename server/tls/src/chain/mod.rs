@@ -41,7 +41,7 @@ pub struct Roots {
     by_subject: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
 }
 
-/// What the remote end uses its certificate for.
+/// The purpose for which the remote end uses its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
     Client,

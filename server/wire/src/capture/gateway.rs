@@ -33,7 +33,7 @@ struct Call(u32, Option<Gateway>);
 struct Direction {
     reader: Reader,
     input: BytesMut,
-    /// What has come of the current body, less its complete JSON values.
+    /// The received part of the current body that is not yet a complete JSON value.
     body: BytesMut,
 }
 

@@ -16,7 +16,7 @@ use crate::h2::{Broken, PREFACE};
 /// The first byte of a TLS handshake (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 
-/// What has happened to a call. Messages are protobuf, also those that were sent as JSON.
+/// An event of a captured call. Messages are protobuf, even if they were sent as JSON.
 #[derive(Clone, Debug)]
 pub enum Captured {
     /// The client has begun it, with or without the `hasleader` metadata.
@@ -59,7 +59,7 @@ pub enum Opaque {
 /// One connection.
 #[derive(Debug, Default)]
 pub struct Capture {
-    /// What each side has sent before the protocol was known. A gRPC server may speak first.
+    /// The bytes that each side sent before the protocol was known. A gRPC server may speak first.
     early: (Vec<u8>, Vec<u8>),
     protocol: Option<Protocol>,
 }

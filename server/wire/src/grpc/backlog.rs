@@ -10,7 +10,8 @@ use detcd::api::{Request, check};
 use detcd::proto::etcdserverpb as pb;
 use pb::request_op::Request as Op;
 
-/// What an answer with any number of values counts for, in messages of the maximum size.
+/// The room reserved for an answer that may hold any number of values, in messages of the maximum
+/// size.
 const LIST_MESSAGES: usize = 32;
 
 /// The room that a call has for its answer, or waits for.

@@ -50,19 +50,19 @@ pub(super) struct Call {
     messages: Messages,
     /// Messages of the client that are not yet counted in the metrics.
     pub counts: MessageCounts,
-    /// What the health service was asked.
+    /// The request, if this is a call of the health service.
     pub question: Option<Question>,
     /// When the call began.
     pub began_at: Monotonic,
     /// The request of a unary call, for a later start and for the log of slow ones.
     pub request: Option<Bytes>,
-    /// The same, from its arrival until the connection starts or delays it.
+    /// The decoded request, from its arrival until the connection starts or delays the call.
     pub arrived: Option<Box<Request>>,
     /// Whether the member may be asked again.
     pub is_repeatable: bool,
     /// The room for its answer. `Calls` keeps the sum.
     pub claim: Claim,
-    /// Its response, for the log.
+    /// The size of the response, for the log.
     pub answer: Option<AnswerSize>,
     /// The call was passed to the member, or its health request was answered.
     pub is_dispatched: bool,

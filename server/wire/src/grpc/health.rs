@@ -51,12 +51,12 @@ struct HealthEntry {
 /// The status `SERVICE_UNKNOWN`.
 const SERVICE_UNKNOWN: i32 = 3;
 
-/// What a call of the service asks for.
+/// The request of a call to the health service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Question {
     /// The status of the server.
     Server,
-    /// That of a service. A watch waits for it to appear, which it never does.
+    /// The status of a named service. A watch waits for the service to appear, which never happens.
     Service,
     /// All statuses.
     List,

@@ -38,7 +38,7 @@ impl Answer {
         if let Form::Typed(response) = self.0 { Some(response) } else { None }
     }
 
-    /// Its gRPC message, and what the log says of it.
+    /// The size of the response for the log, and its gRPC message.
     pub(crate) fn framed(self) -> (AnswerSize, Framed) {
         match self.0 {
             Form::Typed(it) => (AnswerSize::of(&it), methods::answer(it)),

@@ -26,7 +26,7 @@ const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;
 /// sent uncompressed, which gRPC allows for each message.
 const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
-/// Setting up a compressor takes as long as so many bytes.
+/// Setting up a compressor takes as long as compressing this many bytes.
 const COMPRESSOR_BYTES: usize = 4 << 10;
 
 /// Compresses responses for all connections that have a clone of it, within one budget.
@@ -57,7 +57,7 @@ impl Compressor {
 #[derive(Debug)]
 pub(crate) struct Framed {
     pub first: Bytes,
-    /// What is not encoded yet.
+    /// The part of the message that is not encoded yet.
     pub later: Option<Later>,
 }
 

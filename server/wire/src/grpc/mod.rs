@@ -74,8 +74,8 @@ pub const STREAMS_MAX: u32 = 1 << 17;
 /// unsent responses, beyond which lists wait; in multiples of the maximum message size.
 const KEPT_MESSAGES_MAX: usize = 512;
 
-/// After it has decompressed so many bytes, a connection waits for the node's next step. One read
-/// from its socket may hold a thousand times its size.
+/// After decompressing this many bytes, a connection waits for the node's next step. The data of
+/// one socket read may expand a thousandfold.
 const INFLATED_BYTES_MAX: usize = 128 << 10;
 
 /// The minimum ping interval for a client without open calls (contract-api.md, section 9.4).
@@ -167,7 +167,7 @@ pub struct GrpcConnection {
     pub traced: Vec<(Handled, Traced)>,
     /// Unary calls that have ended since the last `drained`.
     ended: Vec<UnaryCall>,
-    /// Those of them that were slow, which the log has not collected yet.
+    /// Slow unary calls that have ended and are not logged yet.
     pub slow: Vec<UnaryCall>,
 }
 

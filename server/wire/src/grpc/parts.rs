@@ -142,7 +142,7 @@ trait List: Send {
 struct Repeated<T> {
     tag: u32,
     rest: vec::IntoIter<T>,
-    /// So many elements have so many bytes.
+    /// How many elements were measured, and their total size in bytes.
     measured: (usize, usize),
     /// A shared value that follows the last part, and the rest of its element.
     value: Option<Bytes>,

@@ -9,7 +9,7 @@ use super::methods::Unary;
 /// A unary call that has ended, for the log of slow ones.
 #[derive(Debug)]
 pub struct UnaryCall {
-    /// Its method.
+    /// The call's method.
     pub method: &'static Unary,
     /// The encoded request.
     pub request: Bytes,
@@ -22,7 +22,7 @@ pub struct UnaryCall {
 /// How large a response was.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AnswerSize {
-    /// Its encoded length.
+    /// The response's encoded length.
     pub bytes: usize,
     /// The keys that a range has counted, or a deletion has deleted.
     pub count: i64,

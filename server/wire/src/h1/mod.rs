@@ -108,7 +108,7 @@ impl Head {
     }
 }
 
-/// What a request demands of the form of its response.
+/// The framing that a request requires of its response.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Framing {
     /// The response has no body.
@@ -154,7 +154,7 @@ pub struct Message {
     pub body: Bytes,
 }
 
-/// What remains to be read of a body.
+/// The unread remainder of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Left {
     /// A fixed number of bytes.

@@ -106,7 +106,8 @@ pub struct Caller {
     /// The server's SETTINGS have arrived.
     is_ready: bool,
     requests: BTreeMap<u32, OpenRequest>,
-    /// Those that may have something to send. Thousands of others may wait for their answers.
+    /// The streams that may have something to send. Thousands of other streams may be waiting for
+    /// responses.
     sending: BTreeSet<u32>,
     next: u32,
     window: i64,

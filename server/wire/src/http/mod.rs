@@ -71,7 +71,7 @@ enum Form {
 }
 
 impl Form {
-    /// What follows the JSON of a message.
+    /// The text that follows the JSON of a message.
     fn delimiter(&self) -> &'static str {
         if matches!(self, Form::Socket(_)) { "" } else { "\n" }
     }

@@ -41,10 +41,10 @@ impl Wrapping {
     }
 }
 
-/// What is to be written to a socket, in order.
+/// The data to write to a socket, in order.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    /// What can be written now.
+    /// The bytes that can be written now.
     pub ready: Vec<u8>,
     /// Large texts, each with the bytes that follow it.
     later: VecDeque<(Box<Transcoder>, Wrapping, Vec<u8>)>,

@@ -1,4 +1,4 @@
-//! What a client port serves, and under which rules.
+//! The settings of a client port: its services and its access rules.
 
 use std::sync::Arc;
 

@@ -91,7 +91,7 @@ impl Transcoder {
         assert!(!field.is_map(), "no response has a map");
         object.punctuate(Some(&field), &mut self.text);
         let Kind::Message(kind) = field.kind() else {
-            // The value is cut from the text of a message that has only this field.
+            // The value is extracted from the text of a message that has only this field.
             let whole = json(field.parent_message(), self.take(head + length));
             let brackets = usize::from(field.is_list());
             let start = r#"{"":"#.len() + field.name().len() + brackets;

@@ -44,9 +44,9 @@ pub enum Port {
 
 /// A node and its connections.
 pub struct Node {
-    /// All that knows no bytes.
+    /// The part of the node that is independent of the wire format.
     pub core: node::Node,
-    /// Its transport.
+    /// The node's transport.
     pub wire: Wire,
 }
 

@@ -21,7 +21,7 @@ impl Kernel {
         self.processes.current().descriptors.find(descriptor)
     }
 
-    /// The same for a call that may wait. It keeps the description until it returns.
+    /// Like `find`, for a call that may block. The call keeps the description until it returns.
     pub fn hold(&mut self, descriptor: u64) -> Outcome<DescriptionId> {
         let table = &self.processes.current().descriptors;
         self.descriptions.hold(self.scheduler.call(), table, descriptor)
@@ -35,7 +35,7 @@ impl Kernel {
         process.descriptors.add(descriptor, least, limit).inspect_err(|_| self.release(id))
     }
 
-    /// The same for two, whose descriptors it writes to this address.
+    /// Like `install`, for two descriptions. Writes their descriptors to the address `to`.
     pub fn install_pair(&mut self, ids: [DescriptionId; 2], flags: u64, to: u64) -> Outcome {
         match ids.map(|id| self.install(id, 0, flags)) {
             [Ok(one), Ok(other)] => done(user::write(to, [one as u32, other as u32])),
@@ -111,7 +111,7 @@ impl Kernel {
         if descriptor as u32 == new as u32 {
             return Ok(new);
         }
-        // It need not be open.
+        // The new descriptor need not be open.
         let _ = self.close(new);
         self.duplicate(descriptor, new, flags).or(Err(EBADF.into()))
     }

@@ -22,12 +22,12 @@ const CLFLUSH: u32 = 1 << 19;
 
 #[derive(Default)]
 pub struct Cpu {
-    /// Those of `FEATURES_ECX` that the host has.
+    /// The bits of `FEATURES_ECX` that the host has.
     pub features: u32,
     has_wrfsbase: bool,
 }
 
-/// What `fs` holds in this real process.
+/// The value of `fs` in this real process.
 static THREAD_POINTER: AtomicU64 = AtomicU64::new(0);
 
 impl Cpu {

@@ -27,7 +27,7 @@ const SPIN_SECONDS: u64 = 5;
 
 const STACK_BYTES: usize = 256 << 10;
 
-/// What runs when the kernel is done.
+/// The code that runs when the kernel returns.
 pub enum Next {
     /// The thread with these registers.
     Thread(*mut Frame),
@@ -48,7 +48,7 @@ pub enum Cause {
     Hook,
     /// The breakpoint of a stall.
     Breakpoint,
-    /// It has entered as many counted functions as it may at a time.
+    /// The thread has entered as many counted functions as it may at a time.
     Counted,
     /// An instruction has faulted, with this `si_code` and `si_addr`.
     Fault { signal: u64, code: u64, address: u64 },
@@ -89,7 +89,7 @@ struct Stack(#[expect(dead_code, reason = "only its address is used")] [u8; STAC
 
 static mut STACK: Stack = Stack([0; STACK_BYTES]);
 static mut SIGNAL_STACK: Stack = Stack([0; STACK_BYTES]);
-/// It is on the heap, which the real processes of all address spaces share.
+/// The kernel's state. It is on the heap, which the real processes of all address spaces share.
 static STATE: AtomicPtr<Kernel> = AtomicPtr::new(core::ptr::null_mut());
 
 // The three Rust functions return the frame of the thread that is to run. The upper halves of
@@ -280,7 +280,7 @@ pub fn take_control() {
     must("handle signals", sys::SIGALTSTACK, [stack.as_ptr() as u64]);
     let handler = on_signal as *const ();
     let restorer = return_from_signal as *const ();
-    // It may be interrupted: its own `load_or_zero` can fault.
+    // The handler must be reentrant: its own `load_or_zero` can fault.
     let action =
         [handler as u64, SA_SIGINFO | SA_ONSTACK | SA_RESTORER | SA_NODEFER, restorer as u64, 0];
     for signal in [SIGSYS, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGVTALRM] {

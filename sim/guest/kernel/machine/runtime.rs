@@ -1,4 +1,5 @@
-//! What the C library and `std` would provide: a heap, `memcpy` and its kin, and a panic handler.
+//! Replacements for the C library and `std`: a heap, `memcpy` and related functions, and a panic
+//! handler.
 
 use alloc::format;
 use alloc::vec::Vec;

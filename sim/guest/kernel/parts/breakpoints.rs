@@ -16,13 +16,14 @@ pub struct Breakpoints {
     coverage: Vec<(u64, u8)>,
     /// The sites of stalls that are set, with the bytes that were there.
     stalls: BTreeMap<u64, u8>,
-    /// Those that rest, by the time at which they are set again.
+    /// The stall breakpoints that are disabled for a while, by the time at which they are set
+    /// again.
     resting: BTreeSet<(u64, u64)>,
-    /// How many stalls each has had.
+    /// The number of stalls at each site so far.
     counts: BTreeMap<u64, u64>,
 }
 
-/// What a breakpoint was for.
+/// The purpose of a breakpoint that was hit.
 pub enum Hit {
     Coverage,
     Stall,

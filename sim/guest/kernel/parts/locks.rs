@@ -14,7 +14,7 @@ pub const F_UNLCK: u16 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
-    /// These locks and the others do not see each other.
+    /// A `flock` lock, which never conflicts with the other kinds.
     Flock(DescriptionId),
     Description(DescriptionId),
     /// By its ID.

@@ -140,7 +140,8 @@ impl Memory {
         Some((**region.inode.as_ref()?, region.offset + (address - start)))
     }
 
-    /// What is left of a mapping that has put the first page of an inode at this address.
+    /// The remaining address ranges of a mapping that has put the first page of an inode at this
+    /// address.
     pub fn pieces(&self, inode: u64, address: u64) -> Vec<Range<u64>> {
         let pieces = self.regions.range(address..).filter(|(start, region)| {
             region.inode.as_deref() == Some(&inode) && region.offset == *start - address

@@ -1,7 +1,7 @@
-//! Those who wait for a description to become ready: epoll instances, and blocked threads.
+//! The epoll instances and blocked threads that wait for a description to become ready.
 //!
-//! It does not know what makes a description ready. The part that has changed one says how ready
-//! that is now.
+//! This module does not know what makes a description ready. The part that changes a description
+//! reports its new readiness.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -21,20 +21,20 @@ pub struct Event {
     pub data: u64,
 }
 
-/// What an epoll instance watches: a description, under one of its descriptors.
+/// The target of an epoll instance: a description, under one of its descriptors.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Target {
     pub id: DescriptionId,
     pub descriptor: u32,
 }
 
-/// What an epoll instance wants to know about a description.
+/// The events of a description in which an epoll instance is interested.
 struct Interest {
     epoll: DescriptionId,
     descriptor: u32,
     events: u64,
     data: u64,
-    /// It is in the instance's queue.
+    /// Whether this interest is in the instance's queue.
     is_queued: bool,
 }
 

@@ -146,7 +146,7 @@ impl PollCalls<'_> {
     }
 }
 
-/// What `select` has found.
+/// The result of `select`.
 pub struct Selection {
     limit: u64,
     sets: [u64; 3],
@@ -170,7 +170,7 @@ impl Selection {
     }
 }
 
-/// The outcome of a call that has found so many descriptors ready.
+/// The outcome of a call that has found `count` descriptors ready.
 pub fn count_or_wait(count: u64, channel: Channel, timeout: Option<u64>) -> Outcome {
     if count > 0 {
         Ok(count)

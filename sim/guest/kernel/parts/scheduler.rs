@@ -40,11 +40,11 @@ const TICK_NS: u64 = 1_000_000;
 pub struct Pending {
     pub number: u64,
     pub arguments: [u64; 6],
-    /// It came by the vDSO, where no signal handler of Go may run.
+    /// Whether the call came through the vDSO, where no signal handler of Go may run.
     pub is_clock: bool,
-    /// The monotonic time at which it times out, once it has waited.
+    /// The monotonic time at which the call times out, once it has waited.
     deadline: Option<u64>,
-    /// Its channel has woken it.
+    /// Whether the channel has woken the thread.
     pub is_woken: bool,
     pub reply: Option<Box<Reply>>,
     /// How far it has come: mostly the bytes that it has moved.
@@ -78,7 +78,7 @@ pub struct Thread {
     pub process: usize,
     /// A signal has stopped its process.
     is_stopped: bool,
-    /// What `PR_SET_NAME` has set.
+    /// The name that `PR_SET_NAME` has set.
     pub name: Option<[u8; 16]>,
     /// Boxed, because `machine::entry` keeps the address.
     pub frame: Box<Frame>,
@@ -90,7 +90,7 @@ pub struct Thread {
     channel: Channel,
     /// The nanoseconds of computing for which it has yet to be charged.
     pub owed: u64,
-    /// It can run from this virtual time on, or from the monotonic time `deadline`.
+    /// The thread can run from this virtual time on, or from the monotonic time `deadline`.
     ready: u64,
     deadline: u64,
 }
@@ -299,7 +299,7 @@ impl Scheduler {
         self.preempt();
     }
 
-    /// The same, unless it is kept for longer already.
+    /// Like `delay`, unless the thread is already delayed for longer.
     pub fn delay_to_at_least(&mut self, until: u64) {
         let ready = self.current().ready;
         self.delay(until.max(ready));
@@ -325,7 +325,7 @@ impl Scheduler {
         Err(Stop::Blocked)
     }
 
-    /// The same, but only until a monotonic time.
+    /// Like `block`, but only until a monotonic time.
     pub fn block_until(&mut self, channel: Channel, deadline: u64) -> Outcome {
         self.current().deadline = deadline;
         self.block(channel)

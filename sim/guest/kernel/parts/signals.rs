@@ -1,5 +1,5 @@
-//! What a process and a thread keep about signals, and the frame on which a handler runs.
-//! `processes/delivery` sends and takes them.
+//! The signal state of processes and threads, and the frame on which a handler runs.
+//! `processes/delivery` sends and delivers signals.
 
 use alloc::vec::Vec;
 
@@ -93,7 +93,7 @@ impl Queue {
 pub struct ProcessSignals {
     /// By number.
     dispositions: [Disposition; 65],
-    /// Those that any thread may take.
+    /// The pending signals that any thread may take.
     pub pending: Queue,
 }
 

@@ -62,7 +62,7 @@ impl Stalls {
         let registers = scheduler.current().frame.general;
         let function = patch::hooked_function(registers[RIP]);
         if self.settings.functions.binary_search(&function).is_ok() && self.is_struck() {
-            // It has no frame yet.
+            // The function has no stack frame yet.
             let innermost = [function + 1, user::read(registers[RSP])];
             self.stall(
                 scheduler,

@@ -25,7 +25,7 @@ pub enum TimerId {
     File(DescriptionId),
 }
 
-/// What is to be done for a timer that has expired.
+/// The action for a timer that has expired.
 pub enum Expiry {
     /// A timerfd can be read.
     Readable(DescriptionId),
@@ -41,12 +41,12 @@ pub enum Expiry {
 struct Timer {
     id: TimerId,
     clock_id: u64,
-    /// What it sends, and the ID of the thread that gets it, if not any may.
+    /// The signal that the timer sends, and the ID of the receiving thread if it is a specific one.
     signal: Option<(Signal, Option<u32>)>,
     /// The monotonic time at which it expires next.
     deadline: u64,
     interval: u64,
-    /// Those of a timerfd that were not read yet.
+    /// The expirations of a timerfd that were not read yet.
     expirations: u64,
 }
 

@@ -92,7 +92,7 @@ pub fn connections() -> Vec<Vec<u8>> {
     frames.into_iter().map(|frames| [begin(), frames.concat()].concat()).collect()
 }
 
-/// What a server sends for two calls.
+/// The bytes that a server sends for two calls.
 pub fn responses() -> Vec<Vec<u8>> {
     let head = block(&[(":status", "200"), ("content-type", "application/grpc")]);
     let failure = block(&[("grpc-status", "14"), ("grpc-message", "a%20b")]);

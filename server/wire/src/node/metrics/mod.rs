@@ -86,7 +86,7 @@ impl PeerCounts {
         self.traffic.entry(from).or_default().received_bytes += bytes as u64;
     }
 
-    /// Likewise, to a peer.
+    /// Counts bytes sent to a peer.
     pub fn sent(&mut self, to: MemberId, bytes: usize) {
         self.traffic.entry(to).or_default().sent_bytes += bytes as u64;
     }

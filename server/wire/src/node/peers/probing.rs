@@ -20,11 +20,11 @@ use crate::node::metrics::Histogram;
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The round-trip time of a peer that answers is sampled once in so many `LOG_INTERVAL`s, and that
-/// of any other in each.
+/// The round-trip time of a peer that answers is sampled once in this many `LOG_INTERVAL`s. Other
+/// peers are sampled in every interval.
 const HEALTHY_INTERVALS: u32 = 6;
 
-/// A probe counts for one part in so many of the average round-trip time.
+/// A new probe has the weight 1 / `SMOOTHING` in the average round-trip time.
 const SMOOTHING: u32 = 8;
 
 /// The probe timeout.
@@ -45,7 +45,7 @@ pub struct Probe {
     sent_at: Monotonic,
 }
 
-/// What the probes of one round tripper have found.
+/// The results of the probes of one round tripper.
 #[derive(Debug, Default)]
 struct Health {
     /// The moving average of those that were answered; zero before the first.

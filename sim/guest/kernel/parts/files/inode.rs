@@ -16,7 +16,7 @@ use crate::random::mix;
 pub(super) struct Inode {
     /// Each open file holds a clone.
     pub number: Rc<u64>,
-    /// The same number, of which each mapping holds a clone.
+    /// The inode number again, in a separate `Rc` of which each mapping holds a clone.
     pub mapped: Rc<u64>,
     /// The descriptions that stay open, with their locks, as long as it is mapped.
     pub mappers: BTreeSet<DescriptionId>,

@@ -42,7 +42,7 @@ pub struct OpenFile {
 pub struct Files {
     /// By their descriptions.
     open: Slots<OpenFile>,
-    /// Those that are open or mapped.
+    /// The inodes that are open or mapped.
     inodes: BTreeMap<u64, Inode>,
     /// How many inodes were made here.
     made: u64,

@@ -1,5 +1,5 @@
-//! What `stat` and `/proc/self/fd` tell of a description, as far as that needs no question to the
-//! world. What the world does not know belongs to the guest's user.
+//! The results of `stat` and `/proc/self/fd` for a description, as far as the guest kernel knows
+//! them without asking the world. Files that the world does not know belong to the guest's user.
 
 use alloc::format;
 use alloc::string::String;
@@ -11,7 +11,8 @@ use crate::parts::descriptors::{Descriptions, Device, Object};
 use crate::protocol::Status;
 
 impl Files {
-    /// That of a regular file is as it was when the file was opened, except for its length.
+    /// The status of a description. For a regular file, it is the status at the time of `open`,
+    /// except for the length.
     pub fn known_status(
         &self,
         descriptions: &Descriptions,
@@ -28,7 +29,7 @@ impl Files {
         }
     }
 
-    /// What the link in `/proc/self/fd` says of a description.
+    /// The target of a description's link in `/proc/self/fd`.
     pub fn link_to(&self, descriptions: &Descriptions, id: DescriptionId) -> String {
         // The inode does not depend on the user.
         let inode = || self.known_status(descriptions, id, 0).inode;

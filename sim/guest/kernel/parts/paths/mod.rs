@@ -82,7 +82,7 @@ impl PathCalls<'_> {
         self.find_special(path, flags & AT_SYMLINK_NOFOLLOW == 0)
     }
 
-    /// The same, for a call that only the world can serve.
+    /// Like `locate`, but returns only the path, for a call that only the world can serve.
     fn path(&mut self, at: At, flags: u64) -> Outcome<String> {
         Ok(self.locate(at, flags)?.0)
     }

@@ -15,7 +15,7 @@ use crate::protocol::{Entry, FileOperation, Reply, Status};
 
 const O_TMPFILE: u64 = 0o2000_0000;
 
-/// What `open` has come to.
+/// The result of `open`.
 pub enum Opened {
     /// A new description. The caller owns its reference.
     Description(DescriptionId),

@@ -43,7 +43,7 @@ const OF_MACHINE: &str = "cpuinfo filesystems loadavg meminfo mounts self stat s
 const OF_PROCESS: &str = "auxv cgroup cmdline comm cwd environ exe fd limits maps mountinfo mounts \
                           root stat statm status task";
 
-/// What paths need only because `/proc` shows it.
+/// The state that path lookup needs only to serve `/proc`.
 pub struct Machine<'a> {
     pub entropy: &'a mut Entropy,
     pub spaces: &'a Spaces,

@@ -20,7 +20,7 @@ pub struct SignalCalls<'a> {
     pub scheduler: &'a mut Scheduler,
     pub pollers: &'a mut Pollers,
     pub descriptions: &'a Descriptions,
-    /// That of the current address space.
+    /// The memory of the current address space.
     pub memory: &'a Memory,
     pub is_go: bool,
 }

@@ -36,7 +36,7 @@ const WEXITED: u64 = 4;
 const WCONTINUED: u64 = 8;
 const WNOWAIT: u64 = 0x100_0000;
 
-/// What has happened to a process, with an exit code or a signal.
+/// A change in the state of a process, with an exit code or a signal.
 #[derive(Clone, Copy)]
 enum Change {
     Exited(u64),
@@ -86,12 +86,12 @@ pub struct Process {
     pub arguments: Vec<Vec<u8>>,
     pub environment: Vec<Vec<u8>>,
     has_executed: bool,
-    /// Its parent waits in `vfork`.
+    /// Whether the parent is waiting in `vfork`.
     holds_parent: bool,
     /// How it has ended, or is about to.
     end: Option<Change>,
     is_zombie: bool,
-    /// What its parent has not waited for yet.
+    /// The change of state that the parent has not waited for yet.
     change: Option<Change>,
 }
 
@@ -245,7 +245,7 @@ impl Processes {
     }
 }
 
-/// Their beginning, their end, and their relations.
+/// The creation and termination of processes, and their relations.
 impl Processes {
     pub fn add_first(&mut self, program: &Program, space: usize) {
         let bytes = |all: &[String]| all.iter().map(|string| string.as_bytes().to_vec()).collect();

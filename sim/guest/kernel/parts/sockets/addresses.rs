@@ -47,7 +47,7 @@ impl Name {
         }
     }
 
-    /// What is sent to the unspecified address stays on the host.
+    /// The address as a destination: data sent to the unspecified address stays on the host.
     pub fn as_destination(&self) -> Name {
         match *self {
             Name::Ip(Address { ip: 0, port }) => Name::Ip(Address { ip: LOOPBACK, port }),

@@ -17,7 +17,7 @@ struct Interface {
     prefix: u8,
     flags: u32,
     mtu: u32,
-    /// Its type of hardware, and its address there.
+    /// The interface's hardware type and hardware address.
     hardware: (u16, [u8; 6]),
 }
 
@@ -76,7 +76,7 @@ impl Interface {
     }
 }
 
-/// Those of the host with this address.
+/// The interfaces of the host with this address.
 fn interfaces(ip: u32) -> [Interface; 2] {
     let [a, b, c, d] = ip.to_be_bytes();
     let hardware = (1, [2, 0, a, b, c, d]);

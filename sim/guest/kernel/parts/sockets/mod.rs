@@ -45,7 +45,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct Sockets {
     /// By their descriptions.
     all: Slots<Socket>,
-    /// Those that the world knows, by its number for them.
+    /// The sockets that the world knows, by the world's number for them.
     known: BTreeMap<u32, DescriptionId>,
     /// How many numbers were given out here.
     made: u32,
@@ -62,7 +62,7 @@ pub struct SocketCalls<'a> {
     pub is_go: bool,
 }
 
-/// What is left of a closed socket. The caller releases the references before `unregister`.
+/// The remains of a closed socket. The caller releases the references before `unregister`.
 #[must_use]
 pub struct Closed {
     /// Of its unread messages and its backlog.
@@ -70,12 +70,12 @@ pub struct Closed {
     number: Option<u32>,
 }
 
-/// What comes with some bytes.
+/// The metadata of a range of received bytes.
 #[derive(Clone, Default)]
 pub struct Message {
-    /// Where they are among all bytes that the socket has received.
+    /// The position of the bytes among all bytes that the socket has received.
     span: Range<u64>,
-    /// Their sender; or their receiver, while they are being sent.
+    /// The sender of the bytes; or their receiver, while they are being sent.
     name: Name,
     /// The address to which a UDP datagram was sent.
     destination: Option<u32>,
@@ -103,7 +103,7 @@ struct Socket {
     peer: Peer,
     local: Name,
     remote: Name,
-    /// It owns its local name, unlike a socket that was accepted.
+    /// Whether the socket owns its local name. An accepted socket does not.
     is_bound: bool,
     /// The inode of that name, if it is a path.
     inode: Option<u64>,
@@ -120,13 +120,13 @@ struct Socket {
     is_connected: bool,
     /// A `connect` has yet to report its result.
     is_connecting: bool,
-    /// Its window is full.
+    /// Whether the socket's window is full.
     is_full: bool,
     /// Nothing more arrives.
     is_ended: bool,
     /// Nothing more can be sent.
     is_shut: bool,
-    /// It is reported once.
+    /// The pending error, which is reported once.
     error: Option<Errno>,
 }
 
@@ -352,7 +352,7 @@ impl SocketCalls<'_> {
     }
 }
 
-/// What all calls on sockets need.
+/// Helpers for all calls on sockets.
 impl SocketCalls<'_> {
     /// Like `Descriptions::hold`, for a call that needs a socket.
     pub fn hold_socket(&mut self, descriptor: u64) -> Outcome<DescriptionId> {

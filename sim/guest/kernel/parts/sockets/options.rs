@@ -77,7 +77,7 @@ impl Options {
         self.get((SOL_IP, IP_PKTINFO)) != 0
     }
 
-    /// It lingers for no time.
+    /// Whether `SO_LINGER` is on with a timeout of zero.
     pub fn resets_at_close(&self) -> bool {
         (1..1 << 32).contains(&self.get((SOL_SOCKET, SO_LINGER)))
     }

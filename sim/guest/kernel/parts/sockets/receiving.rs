@@ -31,7 +31,7 @@ pub struct ReceiveHeader {
     /// The buffer for control messages, and its size.
     control: u64,
     control_room: u64,
-    /// What `msg_flags` is to say.
+    /// The value for `msg_flags`.
     flags: u64,
 }
 

@@ -86,7 +86,7 @@ fn map_segment(
         .ok()?;
     memory.note(start, slack + size, protection);
     if stored > 0 {
-        // A file that was cut off would fault much later.
+        // A truncated file would fault much later.
         (file.read_at(offset + stored - 1, &mut [0]) == 1).then_some(())?;
         let arguments =
             [start, slack + stored, protection, flags, file.0, offset.checked_sub(slack)?];

@@ -132,7 +132,7 @@ impl Space {
         *self = Space { host: self.host, ..Space::default() };
     }
 
-    /// What `mmap` does before it looks at its descriptor.
+    /// The steps of `mmap` that come before it looks at its descriptor.
     pub fn prepare_mapping(&mut self, hint: u64, length: u64, flags: u64) -> Outcome<()> {
         if flags & MAP_HUGETLB != 0 {
             // The host has no huge pages in reserve.

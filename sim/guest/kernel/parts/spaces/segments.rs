@@ -155,7 +155,7 @@ impl SegmentCalls<'_> {
         let start = mapped.map_err(|errno| if errno == EEXIST { EINVAL } else { errno })?;
         segment.last_process = self.process;
         segment.attached_at = self.now;
-        // It may have replaced the last attachment of another.
+        // The new mapping may have replaced the last attachment of another segment.
         self.segments.forget_removed();
         Ok(start)
     }
@@ -204,7 +204,7 @@ impl SegmentCalls<'_> {
                 segment.require(self.user, R_OK)?;
                 segment.write_status(self.user, status);
             }
-            // They are as harmless as `mlock`.
+            // These commands are as harmless as `mlock`.
             SHM_LOCK | SHM_UNLOCK => {}
             _ => return Err(EINVAL.into()),
         }

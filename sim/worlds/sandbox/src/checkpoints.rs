@@ -184,7 +184,9 @@ fn catch_up(checkpoints: &Checkpoints, turns: &[Turn]) -> Result<Child, Unavaila
     };
     for (index, turn) in turns.iter().enumerate().skip(saved) {
         if *process.exchange(&turn.batch)? != *turn.answer {
-            return Err(Unavailable("repeat a run: the program is not deterministic".to_owned()));
+            return Err(Unavailable(
+                "replay a run, because the program behaved differently".to_owned(),
+            ));
         }
         let done = index + 1;
         if done - saved >= if done == turns.len() { LAST_INTERVAL } else { INTERVAL } {

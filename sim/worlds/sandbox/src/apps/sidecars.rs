@@ -164,7 +164,7 @@ impl<W: OnKernel> WithApps<W> {
         let name = &self.testbed().names[host].0;
         let disk = kernel.disk(host_of(host)).share();
         if disk.is_hung() {
-            return Err(format!("the disk of {name} hangs"));
+            return Err(format!("the disk of {name} is hung; copy before or after the hang"));
         }
         disk.begin(kernel.now().max(disk.issue_time()));
         write(&disk).map_err(|error| format!("writing to the disk of {name} fails: {error}"))?;
@@ -201,7 +201,9 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
         let kernel = &self.testbed().kernel;
         let name = &self.testbed().names[from].0;
         let source = kernel.disk(host_of(from)).clone();
-        source.metadata(&path(at)).map_err(|_| format!("the disk of {name} has no {at}"))?;
+        source
+            .metadata(&path(at))
+            .map_err(|_| format!("the disk of {name} has no {at}; check the path"))?;
         if kernel.machine(host_of(from)) == kernel.machine(host_of(to)) {
             return Ok(self.testbed().now());
         }

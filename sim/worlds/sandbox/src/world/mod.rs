@@ -109,7 +109,8 @@ impl SandboxWorld {
         world.variables = options.go_variables();
         for (name, _) in &world.variables {
             if !servers.iter().any(|it| has_variable(&it.program, name)) {
-                let why = "the server has no such Go variable of 64 bits, or is stripped";
+                let why = "no server has a 64-bit Go variable of that name; check the name, and \
+                           use a build that is not stripped";
                 return Err(cannot(format!("set `{name}`: {why}")));
             }
         }

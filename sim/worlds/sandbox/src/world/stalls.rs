@@ -51,7 +51,8 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
     let symbols = Symbols::of(program);
     let found = |end: &str, addresses: Vec<u64>| match addresses.is_empty() {
         true => Err(cannot(format!(
-            "stall in `{end}`: the server has no such Go function, or has inlined it"
+            "stall in `{end}`: the server has no such Go function, or has inlined it; check the \
+             name, or name a caller"
         ))),
         false => Ok(addresses),
     };
@@ -100,7 +101,7 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
             let dotted = format!("{end}.");
             if all.is_empty() && code.functions.iter().any(|it| it.is_within(&dotted)) {
                 let hint = format!("for a package or a type, write `within={dotted}`");
-                return Err(cannot(format!("stall in `{end}`, which is no function: {hint}")));
+                return Err(cannot(format!("stall in `{end}`, which is not a function: {hint}")));
             }
             Stalls { instructions: found(end, all.into_iter().copied().collect())?, ..stalls }
         }

@@ -120,7 +120,8 @@ impl Files {
             let Ok(Source::Machine(input)) = self.tree.find(name, true).map(|it| it.1.source)
             else {
                 return Err(Failure::Unsupported(format!(
-                    "run {path}: there is no dynamic linker {name}"
+                    "run {path}: its dynamic linker {name} is missing; install that, or link \
+                     statically"
                 )));
             };
             let linker = self.tree.open_input(&input)?;

@@ -103,7 +103,7 @@ impl Files {
                 ENOENT
             }
             (Err(Failure::Errno(EFBIG)), _) => {
-                self.tree.refusals.push("store so large a file".to_owned());
+                self.tree.refusals.push("store a file larger than 64 GiB".to_owned());
                 EFBIG
             }
             (Err(Failure::Errno(errno)), _) => errno,

@@ -1,4 +1,4 @@
-//! Finds a missing application before any run begins.
+//! Reports a missing application before any run begins.
 
 use detsim::language::apps::split;
 use detsim::language::ast::Statement;
@@ -9,12 +9,12 @@ use crate::Usage;
 use crate::library::Loaded;
 
 impl Choice {
-    /// Looks for the programs and files of a scenario's applications. Sidecars are left to their
-    /// run, in which their hosts have more programs.
+    /// Checks that the programs and files of a scenario's applications exist. An application that
+    /// runs on a member's host is checked only in its run, because that host has further programs.
     ///
     /// # Errors
     ///
-    /// If one is missing.
+    /// If a program or a file is missing.
     pub fn require_programs(&self, scenario: &Loaded) -> Result<(), Usage> {
         for (line, statement) in scenario.script.statements() {
             let Statement::App { settings, .. } = statement else { continue };
@@ -27,7 +27,8 @@ impl Choice {
                 .collect();
             let program = Program { name: words.remove(0), files, ..Program::default() };
             if !settings.has("on") && !program.name.contains("${") {
-                // A profile may stand for options, and then has no lines that the user could see.
+                // A profile may have been generated from `--app`, so its line numbers would mean
+                // nothing to the user.
                 let place =
                     if scenario.is_profile() { String::new() } else { format!(", line {line}") };
                 self.inputs.check(&program).map_err(|why| {

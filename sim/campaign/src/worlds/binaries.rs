@@ -7,7 +7,7 @@ use detsim_servers::{Server, ServerError};
 
 use crate::Usage;
 
-/// What a record says of a server.
+/// Describes a server binary for a run's record.
 pub fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
     let (name, version) = server.version.split_once(' ').unwrap_or_default();
     Ok(ServerBinary {
@@ -19,10 +19,10 @@ pub fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
     })
 }
 
-/// The binary of an earlier run: where it was, or else its release.
+/// Finds the binary of an earlier run: at its recorded path, or else by its release.
 pub fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
     let ServerBinary { name, path, .. } = recorded;
-    // A plan may come from anybody, and must not start just any program.
+    // A plan may come from a stranger, so its path must not be able to start an arbitrary program.
     let is_named =
         |path: &&PathBuf| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(name));
     let is_release = |path: &&PathBuf| {
@@ -46,7 +46,8 @@ pub fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
 ///
 /// # Errors
 ///
-/// If the name is neither `etcd` nor `detcd`, there is no such file or release, or it is the other.
+/// If the name is neither `etcd` nor `detcd`, there is no such file or release, or the file is the
+/// other server.
 pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
     let known = given.split_once('=').filter(|(name, _)| matches!(*name, "etcd" | "detcd"));
     let Some((name, path)) = known else {
@@ -59,7 +60,8 @@ pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
                 Err(Usage(format!("--server: {path} is {}, not {name}", server.version)))
             }
             Ok(_) => Ok((name.to_owned(), program.to_owned())),
-            // If a signal has ended it, a second try would outlive this process.
+            // Fail here, and do not leave it to a later attempt. If a signal has ended the program,
+            // a second attempt would outlive this process.
             Err(error) => Err(Usage(format!("--server: {error}"))),
         },
         _ if name == "etcd" && detsim_servers::is_release(path) => detsim_servers::obtain(path)

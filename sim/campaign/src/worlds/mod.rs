@@ -39,19 +39,21 @@ use crate::{Context, MakeHosted, Usage, header};
 /// The `Choice::label` of the loop world.
 pub const LOOP: &str = "loop";
 
-/// A kind of world. All else follows from its capabilities.
+/// A kind of world, such as the sandbox. What detsim does with a world depends only on its
+/// capabilities.
 #[derive(Debug)]
 pub struct WorldKind {
-    /// Its name.
+    /// The name that `--world` accepts.
     pub name: &'static str,
-    /// What it can do at best.
+    /// The capabilities that the world has with the best servers, on the best machine.
     pub capabilities: &'static [Capability],
-    /// Why it cannot work here, or else the CPU features that it shows to servers.
+    /// Checks that the world works on this machine. Returns the CPU features that it shows to
+    /// servers, if it controls them.
     probe: fn() -> Result<Option<String>, Usage>,
     make: Make,
 }
 
-/// The loop world's members on the network of another simulator.
+/// A world that runs the loop world's members on the network of another simulator.
 const fn hosted(name: &'static str) -> WorldKind {
     WorldKind {
         name,
@@ -64,7 +66,7 @@ const fn hosted(name: &'static str) -> WorldKind {
     }
 }
 
-/// Makes a world for a scenario, the capabilities that are asked of it, and a seed.
+/// Creates a world for a scenario, the capabilities that the scenario needs, and a seed.
 type Make = fn(&Choice, &Loaded, &[Capability], u64) -> Result<Box<dyn World>, WorldError>;
 
 /// All worlds. The first is the default.
@@ -100,7 +102,7 @@ pub static WORLDS: [WorldKind; 5] = [
         make: |choice, scenario, needs, seed| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
             let options = detsim::run::Options::of(&scenario.script, seed);
-            // A benchmark scrapes metrics where it can, and runs without that too.
+            // A benchmark scrapes metrics if the world supports HTTP, and also runs if it does not.
             let needs =
                 [needs, options.is_benchmark().then_some(Capability::Http).as_slice()].concat();
             let mut world = ProcessWorld::before(choice.audience.clone(), &programs, &needs)?;
@@ -129,7 +131,7 @@ static EXTERNAL: WorldKind = WorldKind {
     },
 };
 
-/// A world on the kernel, with hosts for applications if the scenario has any.
+/// Wraps a simulated world so that it has hosts for applications, if the scenario has any.
 fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
     if !of.needs().iter().any(|it| matches!(it, Capability::Apps | Capability::Sidecars)) {
         return Box::new(world);
@@ -144,7 +146,7 @@ impl WorldKind {
     ///
     /// # Errors
     ///
-    /// If there is none, with the names that there are.
+    /// If there is no such world. The message lists the valid names.
     pub fn named(name: &str) -> Result<&'static WorldKind, Usage> {
         WORLDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
             let meant = detsim::language::did_you_mean(name, WORLDS.iter().map(|kind| kind.name));
@@ -152,7 +154,7 @@ impl WorldKind {
         })
     }
 
-    /// Whether it has a capability with some servers, on some machine.
+    /// Whether this world can have a capability. Some servers or machines may still lack it.
     pub fn has(&self, capability: Capability) -> bool {
         self.capabilities.contains(&capability)
     }
@@ -161,7 +163,7 @@ impl WorldKind {
         self.has(Capability::RealProcesses)
     }
 
-    /// Whether it is on another simulator, which only the calling program can provide.
+    /// Whether this world runs on another simulator, which only the calling program can provide.
     fn is_hosted(&self) -> bool {
         self.name != LOOP && !self.has_servers()
     }
@@ -170,12 +172,13 @@ impl WorldKind {
         self.has_servers() && self.has(Capability::VirtualTime)
     }
 
-    /// The scale of its generated scenarios. Real servers are expensive to simulate.
+    /// The size of the scenarios that are generated for this world. They are shorter with real
+    /// servers, which are expensive to simulate.
     fn scale(&self) -> &'static Scale {
         if self.simulates_servers() { &SHORT } else { &LONG }
     }
 
-    /// Fails unless an option that is given is for this world.
+    /// Fails if `option` is given, but this world does not satisfy `fits`.
     fn admit(&self, option: &str, is_given: bool, fits: fn(&Self) -> bool) -> Result<(), Usage> {
         if is_given && !fits(self) {
             return Err(Usage(format!("{option} requires --world {}", names(fits))));
@@ -191,14 +194,15 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
 }
 
 impl Context {
-    /// The world for a scenario that runs in `usual` unless it is asked otherwise.
+    /// The name of the world to use: that of `--world`, or else `usual`. If `--server` is given and
+    /// `usual` cannot run servers, it is the sandbox.
     fn world_or(&self, usual: &'static WorldKind) -> &str {
         let fits = usual.has_servers() || self.server.is_empty();
         self.world.as_deref().unwrap_or(if fits { usual.name } else { detsim_sandbox::NAME })
     }
 }
 
-/// Which world runs take place in, and with which servers. The default is the loop world.
+/// The world in which runs take place, and its server binaries. The default is the loop world.
 #[derive(Clone, Debug)]
 pub struct Choice {
     kind: &'static WorldKind,
@@ -206,20 +210,21 @@ pub struct Choice {
     environment: Option<Environment>,
     audience: Option<Audience>,
     hosted: Option<MakeHosted>,
-    /// What counts as a failure in its runs.
+    /// What counts as a failure in this world's runs.
     pub criteria: Criteria,
-    /// A remark for the runs of a file whose own world or server the options have replaced.
+    /// A remark for each run if the command line has replaced the world or the server that the
+    /// scenario's file names.
     pub replacement: Option<String>,
     /// Why a recorded plan cannot give the same run here, if that is known before it runs.
     pub difference: Option<String>,
-    /// What the user should be told before the first run.
+    /// The warnings to show before the first run.
     pub warnings: Vec<String>,
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
     coverage: Option<Arc<RunCoverage>>,
     external: Option<external::Cluster>,
-    /// The choices of the scenarios that name their own worlds, by their names.
+    /// The choices of the scenarios that name their own worlds, by scenario name.
     own: BTreeMap<String, Choice>,
 }
 
@@ -255,8 +260,8 @@ impl Choice {
         Choice::completed(context, &Environment::default())
     }
 
-    /// For each scenario what [`Choice::of_plan`] chooses, and for generated ones, if there are
-    /// any, what the options say.
+    /// Selects a world for each scenario, as [`Choice::of_plan`] does. If `generates` is true, it
+    /// also selects the world for generated scenarios from the options.
     ///
     /// # Errors
     ///
@@ -273,10 +278,12 @@ impl Choice {
         for scenario in scenarios.iter().filter(|it| header::read(&it.story) != Ok(None)) {
             own.insert(scenario.name.clone(), Choice::of_plan(scenario, context)?);
         }
-        // Scenarios beside a deployment are about its release.
+        // If deployment files are among the scenarios, the other scenarios run with the same
+        // release of etcd.
         let cluster = scenarios.iter().find(|it| matches!(it.form, Form::Cluster(_)));
         let of_cluster = cluster.and_then(|cluster| own.get(&cluster.name));
-        // Otherwise the default world may not be needed, and may not fit the options.
+        // If every scenario names its own world, the default world is not needed, and might
+        // conflict with the options.
         let any = own.values().next().filter(|_| !generates && own.len() == scenarios.len());
         let others = of_cluster.or(any).cloned().map_or_else(|| Choice::new(context), Ok)?;
         let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
@@ -285,11 +292,11 @@ impl Choice {
         Ok(Choice { own, warnings, checkpoints, ..others })
     }
 
-    /// A running cluster, for these scenarios.
+    /// Selects a cluster that is already running, for these scenarios.
     ///
     /// # Errors
     ///
-    /// If a scenario would change the cluster, or that does not serve.
+    /// If a scenario would change the cluster, or the cluster cannot be reached.
     pub fn external(
         cluster: &external::Cluster,
         scenarios: &[Loaded],
@@ -322,8 +329,9 @@ impl Choice {
         self.own.get(scenario).unwrap_or(self)
     }
 
-    /// The name of a world without real servers, or the kinds of servers: `etcd`, `etcd and detcd
-    /// in the sandbox world`. Paths and versions may change.
+    /// Names the world for use in the names of failures: `loop`, `etcd`, or `etcd and detcd in the
+    /// sandbox world`. It has no path or version, so that a failure keeps its name when those
+    /// change.
     pub fn label(&self) -> String {
         let Some(environment) = self.environment() else { return LOOP.to_owned() };
         let names: Vec<&str> = environment.servers.iter().map(|it| it.name.as_str()).collect();
@@ -334,13 +342,14 @@ impl Choice {
         }
     }
 
-    /// A scenario with its kind of server, as the names of its failures have it.
+    /// The name of a scenario together with its kind of server, such as `a/b on etcd`. The names of
+    /// failures contain it.
     pub fn test(&self, scenario: &str) -> String {
         test_name(&tidy_path(scenario), &self.of(scenario).label())
     }
 
-    /// The world that a plan ran in, as far as the options do not say otherwise. If that is this
-    /// world and the run cannot be the same, a warning says why.
+    /// Selects the world and the servers that a plan's header names, unless the options override
+    /// them. If the world is the same but the run cannot be, a warning says why.
     ///
     /// # Errors
     ///
@@ -374,7 +383,8 @@ impl Choice {
         }
         let is_confined = WorldKind::named(world).is_ok_and(|it| it.has(Capability::VirtualTime));
         if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
-            // A plan may come from anybody.
+            // A plan may come from a stranger, so its commands must not run outside the sandbox
+            // unasked.
             let what = "its `app` lines would run as commands on this machine; to allow that, pass";
             return Err(wrong(format!("{what} --world {world}")));
         }
@@ -398,7 +408,7 @@ impl Choice {
         self.warnings.push(format!("this run will differ from the one recorded in {name}: {why}"));
     }
 
-    /// Says so if this is not the world or the release that a file names.
+    /// Returns a remark if this is not the world or the release that a file names.
     fn replacement_of(&self, named: &Environment) -> Option<String> {
         let meant: Vec<String> = named.servers.iter().map(ServerBinary::release).collect();
         let used: Vec<String> = self.servers.iter().map(|it| it.version.clone()).collect();
@@ -416,7 +426,8 @@ impl Choice {
             .then(|| format!("the file asks for {meant}, but the command line selected {used}"))
     }
 
-    /// The choice of the options, with what they leave open from an earlier run.
+    /// Selects what the options ask for. Whatever they leave open is taken from `then`, the
+    /// environment of an earlier run.
     fn completed(context: &Context, then: &Environment) -> Result<Choice, Usage> {
         let kind = WorldKind::named(context.world_or(&WORLDS[0]));
         let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
@@ -466,21 +477,21 @@ impl Choice {
         self.environment().filter(|it| it.has_tls || is_asked()).map(|_| Tls::get())
     }
 
-    /// What records and plans say of it; nothing for the loop world.
+    /// The description of this world for records and plans. `None` for the loop world.
     pub fn environment(&self) -> Option<&Environment> {
         self.environment.as_ref()
     }
 
-    /// Whether runs take virtual time, and repeat themselves.
+    /// Whether runs use simulated time, so that a seed always gives the same run.
     pub fn is_deterministic(&self) -> bool {
         self.kind.has(Capability::VirtualTime)
     }
 
-    /// Fails unless the world is deterministic, which `what` needs.
+    /// Fails unless the world is deterministic. `what` names the option or command that needs this.
     ///
     /// # Errors
     ///
-    /// With the worlds that are.
+    /// If it is not deterministic. The message lists the worlds that are.
     pub fn require_deterministic(&self, what: &str) -> Result<(), Usage> {
         if self.is_deterministic() {
             return self.own.values().try_for_each(|own| own.require_deterministic(what));
@@ -491,7 +502,8 @@ impl Choice {
         Err(Usage(format!("{what}: {why}; try --world {others}")))
     }
 
-    /// The same world, whose trace hashes also cover its servers' memory if it can do that.
+    /// Returns the same world, with trace hashes that also cover the servers' memory if the world
+    /// supports that.
     #[must_use]
     pub fn hashing_memory(&self) -> Choice {
         let hashes_memory = self.kind.simulates_servers();
@@ -513,20 +525,21 @@ impl Choice {
         Ok(Choice { servers, own: BTreeMap::new(), ..self.clone() })
     }
 
-    /// The same world, for many runs that begin alike. Real servers then do not repeat the work
-    /// that they have done in an earlier one.
+    /// Returns the same world with checkpoints, for many runs with the same beginning. Real servers
+    /// then do not repeat the work that they did in an earlier run.
     #[must_use]
     pub fn with_checkpoints(&self) -> Choice {
         Choice { checkpoints: Some(Arc::default()), ..self.clone() }
     }
 
-    /// The same world, for one run whose sandboxed servers note the lines that they execute.
+    /// Returns the same world for one run in which the sandboxed servers record the lines that they
+    /// execute.
     #[must_use]
     pub fn covering(&self, coverage: Arc<RunCoverage>) -> Choice {
         Choice { coverage: Some(coverage), ..self.clone() }
     }
 
-    /// The same world, before a user who watches its runs in real time.
+    /// Returns the same world for `detsim serve`, where a user watches the run in real time.
     #[must_use]
     pub fn watched_by(&self, audience: Audience) -> Choice {
         Choice { audience: Some(audience), ..self.clone() }
@@ -551,7 +564,7 @@ impl Choice {
         if is_default { own.criteria.arguments() } else { own.arguments() }
     }
 
-    /// What generates scenarios that the world and its servers can run.
+    /// Creates the generator of scenarios that this world and its servers can run.
     ///
     /// # Errors
     ///
@@ -562,7 +575,8 @@ impl Choice {
         let world = world.map_err(|error| Usage(error.to_string()))?;
         let mut capabilities = world.capabilities().clone();
         let defects = world.known_defects();
-        // A seed must mean one scenario. Without `etcdutl`, those that need it are skipped.
+        // A seed must generate the same scenario on every machine. So backups are always generated,
+        // and a scenario that needs a missing `etcdutl` is skipped later.
         if self.kind.has_servers() {
             capabilities.grant(Capability::Backups);
         }
@@ -602,7 +616,7 @@ impl Choice {
     ///
     /// # Errors
     ///
-    /// If it cannot run these servers, or the machine lacks ports or files for it.
+    /// If the world cannot run these servers, or the machine lacks ports or files for it.
     pub fn make(&self, scenario: &Loaded, seed: u64) -> Result<Box<dyn World>, WorldError> {
         let options = detsim::run::Options::of(&scenario.script, seed);
         let known = || DEFECTS.iter().map(|it| it.name).chain([detsim::run::Options::ALL]);
@@ -620,7 +634,7 @@ impl Choice {
     }
 }
 
-/// A scenario's name as a test, in a world with this [`Choice::label`].
+/// The name of a scenario together with a [`Choice::label`], such as `a/b on etcd`.
 pub fn test_name(scenario: &str, label: &str) -> String {
     if label == LOOP { scenario.to_owned() } else { format!("{scenario} on {label}") }
 }
@@ -633,7 +647,8 @@ fn has_shared_start(scenario: &Loaded) -> bool {
     })
 }
 
-/// Each world on another simulator has its own program. Two would hand the command back and forth.
+/// Fails if scenarios need both turmoil and madsim. Each of those worlds has its own program, and
+/// the two programs would hand the command back and forth forever.
 fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
     let named = scenarios.iter().filter_map(|it| header::read(&it.story).ok()?);
     let kinds = named.filter_map(|it| WorldKind::named(&it.world).ok());

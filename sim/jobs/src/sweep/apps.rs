@@ -1,4 +1,4 @@
-//! Makes a profile of the commands of a user's programs.
+//! Turns the commands of `--app` into a profile, from which a sweep generates scenarios.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_record::RunRecord;
 
-/// The name of that profile.
+/// The name of the generated profile.
 const NAME: &str = "app";
 
 /// The user's programs, at which a sweep aims its faults.
@@ -24,7 +24,7 @@ const NAME: &str = "app";
 pub struct Apps {
     /// A command for each program, in which `${endpoints}` stands for the members' URLs.
     pub commands: Vec<String>,
-    /// How many copies of each program run, each on its own host. At least one does.
+    /// How many copies of each program run, each on its own host. 0 counts as 1.
     pub copies: u8,
     /// The files and directories that the programs read, separated by commas.
     pub files: Option<String>,
@@ -86,7 +86,7 @@ impl Apps {
         ))
     }
 
-    /// `None` if there is no program.
+    /// Builds the profile. `None` if the user has named no program.
     pub(super) fn profile(&self, registry: Registry) -> Result<Option<Loaded>, Usage> {
         if self.commands.is_empty() {
             return Ok(None);
@@ -128,7 +128,8 @@ impl Apps {
     }
 }
 
-/// A scenario under the name by which `replay` finds it, given the file of [`Apps::save`].
+/// Renames the profile of `--app` to the path that [`Apps::save`] returned, so that `replay` can
+/// find it. Other scenarios are returned unchanged.
 pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, Loaded> {
     match file.filter(|_| scenario.name == NAME) {
         Some(file) => Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() }),

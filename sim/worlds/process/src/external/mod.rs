@@ -117,8 +117,8 @@ impl ExternalWorld {
     /// If no endpoint serves, or the user may not read the prefix.
     pub fn connect(cluster: &Cluster, checked: bool) -> Result<ExternalWorld, WorldError> {
         let began = Instant::now();
-        let mut sockets = ClientHost::new(began).map_err(|it| {
-            WorldError::Harness(format!("cannot set up polling for the clients' sockets: {it}"))
+        let mut sockets = ClientHost::new(began).map_err(|error| {
+            WorldError::Harness(format!("cannot set up polling for the clients' sockets: {error}"))
         })?;
         for (host, port) in &cluster.endpoints {
             let found = (&**host, *port).to_socket_addrs();

@@ -537,7 +537,10 @@ mod tests {
         let record = serde_json::json!({"scenario": "it", "plan": plan});
         assert_eq!(extract_plan(record.to_string()).as_deref(), Ok(plan));
         let refused = extract_plan("{}".to_owned()).unwrap_err();
-        assert_eq!(refused, "run.any: this record contains no plan to replay");
+        assert!(
+            refused.starts_with("run.any: this record contains no plan to replay;"),
+            "{refused}"
+        );
         assert!(extract_plan("<!doctype html>".to_owned()).is_err());
     }
 }

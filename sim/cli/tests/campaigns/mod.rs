@@ -122,7 +122,10 @@ fn the_statistics_of_a_sweep_say_that_it_was_interrupted() {
     interrupted(&workdir, "sweep good -j1 --out out", has_runs);
     assert_eq!(read_json(&workdir, "out/sweep.json")["interrupted"], true);
     workdir.check("merge out --out merged", 5, &[]);
-    assert_eq!(read_json(&workdir, "merged/sweep.json")["gaps"][0], "out did not finish");
+    assert_eq!(
+        read_json(&workdir, "merged/sweep.json")["gaps"][0],
+        "the shard in out did not finish"
+    );
     workdir.check("sweep good --seeds 1..2 --out out --resume", 0, &[]);
     assert_eq!(read_json(&workdir, "out/sweep.json")["interrupted"], false);
 }

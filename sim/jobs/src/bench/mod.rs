@@ -161,6 +161,6 @@ mod tests {
         assert!(record.is_vacuous);
         record.evidence.files = Some("1 sha256=bb".to_owned());
         let remarks = summary_of(&scenario, &Choice::default(), &record).remarks;
-        assert!(matches!(&remarks[..], [only] if only.contains("other files")), "{remarks:?}");
+        assert!(matches!(&remarks[..], [only] if only.contains("differ from")), "{remarks:?}");
     }
 }

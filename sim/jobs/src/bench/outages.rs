@@ -337,6 +337,6 @@ mod tests {
         assert!(count(vec![ms(300)], ClusterOptions::default()).is_err());
         assert_eq!(count(vec![ms(50), ms(300)], ClusterOptions::default()), Ok(1));
         let refused = count(Vec::new(), cluster(&[], &[("a-x", 2)])).unwrap_err();
-        assert_eq!(refused.0, "--rtt: there is no zone `x`");
+        assert_eq!(refused.0, "--rtt: there is no zone `x`; name the zones with --zones");
     }
 }

@@ -442,9 +442,9 @@ mod tests {
         assert!(refusal(&head()).contains("sweep.jsonl"));
         begin(&directory);
         let other = Head { binary: "0".to_owned(), ..head() };
-        assert!(refusal(&other).ends_with("it was started by another build of this program"));
+        assert!(refusal(&other).contains("it was started by another build of this program."));
         let other = Head { faults: "10s".to_owned(), ..head() };
-        assert!(refusal(&other).ends_with("it was started with --faults 60s, not 10s"));
+        assert!(refusal(&other).contains("it was started with --faults 60s, not 10s."));
         std::fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -29,7 +29,7 @@ fn a_wrong_expectation_is_unmet_and_says_what_was_found_also_in_its_plan() {
         ("watch k as=w\nkill n1\nwatch-events w; expect events<1", "connection lost"),
         ("put k w\ncompact\nwatch k rev=1; expect fail compact-revision=9", "compact-revision=3"),
         ("watch k as=w\nconverge\nwatch-events w; expect none", "w is not open"),
-        ("watch k as=w\nwatch l as=w", "w is open"),
+        ("watch k as=w\nwatch l as=w", "w is already open"),
         ("status; expect leader!=n1", "found leader="),
         ("put k w\ncompact\nwatch k rev=1 as=w\nwatch-events w", "has been compacted"),
         ("pause n1\nwatch k for=1s; expect none", "was not created"),

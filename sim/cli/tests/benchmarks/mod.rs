@@ -91,7 +91,7 @@ fn neither_stuck_requests_nor_quick_reads_hide_that_writes_fail() {
     Measured::of(&workdir, full, "").says(7, "database space exceeded");
     let locks = "cluster n1 / start all / put a b / workload lock / run 1s / expect p90 all < 1s / check all";
     Measured::of(&workdir, "bench it --seeds 1..1 --fail-on caveats", locks)
-        .says(6, "No throughput was measured");
+        .says(6, "has no `rate=`");
     assert_eq!(
         workdir.run(&["run", "it", "--seed", "1", "--fail-on=caveats"]).status.code(),
         Some(6)

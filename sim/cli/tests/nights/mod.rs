@@ -90,7 +90,7 @@ fn a_fix_is_resolved_in_one_night_however_few_runs_had_failed() {
         let workdir = Workdir::new(name);
         workdir.write("detsim-muted.txt", "expect/answer in it.scenario");
         for (text, code, part) in
-            [(FAILS, 0, "muted"), (PASSES, 0, "Resolved"), (FAILS, 7, "ended")]
+            [(FAILS, 0, "muted"), (PASSES, 0, "Resolved"), (FAILS, 7, "no longer applies")]
         {
             workdir.write("it.scenario", &format!("{first}{text}"));
             workdir.check("nightly it.scenario --seeds 1 --shrink 0s", code, &[part]);

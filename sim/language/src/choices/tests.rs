@@ -14,7 +14,7 @@ fn read(lines: &str) -> Result<Option<Template>, String> {
 #[test]
 fn seeds_draw_every_valid_combination_and_nothing_else() {
     for (lines, expected) in [
-        ("{partition n1 | n2|kill {n1|n2}}", &["partition n1 | n2", "kill n1", "kill n2"][..]),
+        ("{partition n1 | n2|kill {n1|n2}}", &["kill n1", "kill n2", "partition n1 | n2"][..]),
         ("? kill n1\nand start n1\nheal", &["heal", "kill n1,start n1,heal"]),
         ("either heal\nor kill n1\nand wait 1s", &["heal", "kill n1,wait 1s"]),
         ("2x get {a|b}", &["get a,get a", "get a,get b", "get b,get a", "get b,get b"]),

@@ -35,9 +35,9 @@ pub fn story(
     let names = Vec::from_iter(profiles.iter().map(|it| it.name.replace(' ', "-"))).join(", ");
     let from = if names.is_empty() { names } else { format!(" Profiles: {names}.") };
     if workloads.is_empty() && nemeses.is_empty() {
-        format!("Drawn with seed {seed}: {size}.{from}")
+        format!("Generated from seed {seed}: {size}.{from}")
     } else {
-        format!("Drawn with seed {seed}: {size}, {load} under {under} for {lasts}.{from}")
+        format!("Generated from seed {seed}: {size}, {load} under {under} for {lasts}.{from}")
     }
 }
 

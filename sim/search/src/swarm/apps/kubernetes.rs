@@ -185,7 +185,7 @@ impl AppSwarm<'_> {
         let story = if faults.is_empty() {
             "The controller runs without faults.".to_owned()
         } else {
-            format!("Drawn with seed {seed}.")
+            format!("Generated from seed {seed}.")
         };
         let mut lines = self.declarations(given, seed, &story);
         // After one step has gone wrong, the later ones would too.

@@ -155,7 +155,7 @@ impl AppSwarm<'_> {
         let more = if life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
         let mut nemeses = self.nemeses(baseline, &given, (seed, more), stream);
         let features = Vec::from_iter(nemeses.iter().map(|it| format!("nemesis {}", kind(it))));
-        let story = format!("Drawn with seed {seed}. Without faults, {baseline}.");
+        let story = format!("Generated from seed {seed}. Without faults, {baseline}.");
         let restores = nemeses.extract_if(.., |it| *it == RESTORE).count() > 0;
         let mut setup = given.clone();
         if nemeses.contains(&"token-expiry") {

@@ -49,7 +49,7 @@ fn plot(found: &Certainty) -> Markup {
     });
     let quarters = (0..=4).map(|quarter| ended / 4 * quarter);
     Plot {
-        label: "share of reruns that fail, by time of reseeding",
+        label: "share of reruns that fail, by the time at which they get a new seed",
         x_labels: quarters.map(|at| (position(at), format!("{} s", seconds(at, 1)))).collect(),
         y_labels: vec![(0.0, "0 %".into()), (0.5, "50 %".into()), (1.0, "100 %".into())],
         lines: vec![Line { name: String::new(), points: points.collect() }],

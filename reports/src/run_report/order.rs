@@ -171,7 +171,7 @@ impl Figure {
         };
         html! {
             svg width=(self.width) height=(self.rows.len() * ROW + 4) role="img"
-                aria-label="the end of the longest legal order" {
+                aria-label="the end of the longest legal order of operations" {
                 @for (row, client) in self.rows.iter().enumerate() {
                     text.client x="0" y=(top(row) + BOX / 2 + 4) {
                         "client " (run.history.client_name(*client))

@@ -312,7 +312,7 @@ pub fn checks(run: &RunRecord) -> Markup {
     let mut not_checked = run.not_checked.clone();
     for check in run.checks.iter().filter(|check| check.undecided) {
         not_checked.push(format!(
-            "{}: some answers are unknown, so it neither passed nor failed",
+            "{}: it could not explain some responses, so it neither passed nor failed",
             check.checker
         ));
     }

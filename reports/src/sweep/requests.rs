@@ -35,7 +35,7 @@ impl Reached {
         }
     }
 
-    /// How many runs reached each cell.
+    /// For each combination of a request and its outcome, how many runs had it.
     pub fn counts(&self) -> BTreeMap<&str, u64> {
         self.0.iter().map(|(cell, (count, _))| (cell.as_str(), *count)).collect()
     }

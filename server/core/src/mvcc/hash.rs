@@ -30,7 +30,7 @@ impl CompactionHash {
 /// rows scheduled for removal, and so must we.
 #[derive(Debug)]
 enum Keep {
-    /// No such put was seen yet. Holds the hash of all pairs so far.
+    /// It would keep none of the puts seen so far. The field is the hash of all those rows.
     Nothing(u32),
     Something,
 }

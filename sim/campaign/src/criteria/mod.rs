@@ -136,8 +136,8 @@ impl Criteria {
         self.fails_on(WARNINGS) || self.fails_on(rule)
     }
 
-    /// The accepted bugs and causes of unknown responses, separated by commas. `None` if there are
-    /// none.
+    /// The values of `--accept` that apply to single runs, separated by commas, or `None` if there
+    /// are none. Each names a known bug, or a reason why a response could not be checked.
     pub fn accepted_defects(&self) -> Option<String> {
         joined(self.accepted.iter().map(String::as_str))
     }

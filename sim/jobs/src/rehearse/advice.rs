@@ -364,7 +364,7 @@ impl Subject<'_> {
         let remedy = Remedy::new(GUARD, edits);
         (!remedy.edits.is_empty()).then(|| {
             remedy.then(format!(
-                "Do this only once the cluster exists. To start a new or replaced member, \
+                "Do this after the cluster was formed. To start a new or replaced member, \
                  {first_start}."
             ))
         })

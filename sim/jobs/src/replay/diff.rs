@@ -47,7 +47,8 @@ pub fn diff(
 ) -> Result<Difference, Usage> {
     if other.is_none() && without.is_empty() {
         return Err(Usage(
-            "--diff: name another run, or part of a line to leave out: `--without \"kill n2\"`"
+            "--diff: name a second run, or a line of the scenario to leave out, as in \
+             `--without \"kill n2\"`"
                 .to_owned(),
         ));
     }

@@ -435,8 +435,9 @@ impl Swarm {
         Settings(drawn.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))).collect())
     }
 
-    /// Whether the run can use HTTP features, which need links that carry encoded bytes. The links
-    /// of real servers always do, but only some of their seeds use the features.
+    /// Whether the run uses HTTP features. In the loop world, these need `option wire=bytes`,
+    /// because links otherwise pass messages without encoding them. With real servers, the seed
+    /// decides.
     fn has_bytes(&self, streams: &Streams, build: &Settings, given: &ProfileLines) -> bool {
         let all = Settings(given.settings().chain(&build.0).cloned().collect());
         if !self.has_option("wire") {

@@ -64,7 +64,7 @@ const NAME: &str = "process";
 /// How often to poll for exited processes.
 const REAP_EVERY: Duration = Duration::from_millis(5);
 
-/// The directory of the certificates, beside those of the members.
+/// The directory of the certificates, which is next to the members' directories.
 const CERTIFICATES: &str = ".tls";
 
 /// The capabilities of the process world. The machine or the servers may rule some out.

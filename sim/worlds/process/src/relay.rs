@@ -401,8 +401,8 @@ fn close(socket: &TcpStream) {
     let _ = socket.shutdown(Shutdown::Both);
 }
 
-/// Identifies the process that dialed a connection, if possible. Also returns whether it is an
-/// application or a program outside the run, whose calls must be recorded at the relay.
+/// Identifies the process that dialed a connection, if possible. Also returns whether the relay
+/// must record its calls, which is true for applications and for programs outside the run.
 #[cfg(target_os = "linux")]
 fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<End>, bool) {
     let ends = downstream.peer_addr().ok().zip(downstream.local_addr().ok());

@@ -349,7 +349,7 @@ fn what_a_script_computes_or_only_a_real_host_has_is_undecided() {
 #[ignore = "needs etcd: .ci/full rehearsals"]
 fn of_two_keys_that_differ_in_case_the_exact_one_counts() {
     let workdir = Workdir::new("rehearse-case");
-    for (key, expected) in [("proxy", "steps: 2 passed"), ("Proxy", "Proxy is ignored")] {
+    for (key, expected) in [("proxy", "steps: 2 passed"), ("Proxy", "Proxy is silently ignored")] {
         write(&workdir, "e.yaml", format!("name: a\ndata-dir: /d\n{key}: 'off'\n"));
         Done::of(&workdir, "rehearse e.yaml --server etcd=3.5 --only settings")
             .assert(0, &[expected]);

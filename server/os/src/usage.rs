@@ -13,8 +13,12 @@ pub fn cpu_time(process: impl Display) -> Option<Duration> {
     // The name may have spaces; user and system time are the 12th and 13th fields after it.
     let mut fields = stat.rsplit(") ").next()?.split(' ').skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
-    let ticks = ticks()? + ticks()?;
-    Some(Duration::from_nanos(ticks * 1_000_000_000 / clock_ticks_per_second()))
+    Some(duration_of(ticks()? + ticks()?))
+}
+
+/// Converts clock ticks. Multiplying by 10^9 in a `u64` would overflow after six years.
+fn duration_of(ticks: u64) -> Duration {
+    Duration::from_secs(ticks) / clock_ticks_per_second() as u32
 }
 
 /// CPU time of the calling thread.
@@ -50,6 +54,12 @@ fn memory(process: impl Display) -> Option<[u64; 3]> {
 #[cfg(target_os = "linux")]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_century_of_cpu_time_does_not_overflow() {
+        let seconds = 100 * 365 * 86_400;
+        assert_eq!(duration_of(seconds * clock_ticks_per_second()), Duration::from_secs(seconds));
+    }
 
     #[test]
     fn usage_is_reported_only_for_existing_processes() {

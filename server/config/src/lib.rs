@@ -135,9 +135,9 @@ pub struct Config {
     pub compaction_sleep_interval: Duration,
     /// How long changes are collected for one commit of the database.
     pub backend_batch_interval: Duration,
-    /// How many are collected at most. The default is a tenth of etcd's: a row in flight holds its
-    /// entry and its page in memory. Where the disk is too slow for that many commits, the driver
-    /// joins the batches that wait.
+    /// The maximum number of changes in one commit. The default is a tenth of etcd's: a row in
+    /// flight holds its entry and its page in memory. Where the disk is too slow for that many
+    /// commits, the driver joins the batches that wait.
     pub backend_batch_limit: usize,
     /// How long a peer may be silent on a stream, or take to answer a request.
     pub raft_read_timeout: Duration,

@@ -27,7 +27,8 @@ pub struct LogLine {
     pub caller: SourceLine,
 }
 
-/// A place in detcd's source. All are equal, so that no trace or test changes when code moves.
+/// A place in detcd's source. All values compare equal, so that no trace or test changes when code
+/// moves.
 #[derive(Clone, Copy, Eq)]
 pub struct SourceLine(&'static Location<'static>);
 

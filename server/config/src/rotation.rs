@@ -11,7 +11,7 @@ pub enum RotationError {
     /// The text is not JSON.
     #[error("improperly formatted log rotation config: {0}")]
     Syntax(String),
-    /// A value does not have the type that is named second.
+    /// A value has the wrong type. The fields are the key and the expected type.
     #[error("invalid log rotation config: {0} is not {1}")]
     Type(String, &'static str),
 }

@@ -13,6 +13,7 @@ const METHODS: [&str; 13] = [
     "RS256", "RS384", "RS512",
 ];
 
+/// The lifetime of a signed token without the `ttl` option.
 const LIFETIME: &str = "5m";
 
 /// The flag is invalid. As in etcd, only the log says why.

@@ -257,8 +257,8 @@ fn check_host(host: &str) -> Result<(), String> {
     } else {
         &host[host.rfind(':').unwrap_or(host.len())..]
     };
-    let digits = port.strip_prefix(':').unwrap_or("x");
-    if !port.is_empty() && !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
+    if !port.is_empty() && !port.strip_prefix(':').is_some_and(is_number) {
         return Err(format!("invalid port {} after host", quote(port)));
     }
     // Only the zone of an IPv6 address is escaped.
@@ -298,8 +298,7 @@ fn is_path_byte(byte: u8) -> bool {
 
 /// Writes a text, and percent-encodes the bytes that `keep` rejects.
 fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str, keep: fn(u8) -> bool) -> fmt::Result {
-    text.bytes().try_for_each(|byte| match keep(byte) {
-        true => write!(f, "{}", char::from(byte)),
-        false => write!(f, "%{byte:02X}"),
+    text.bytes().try_for_each(|byte| {
+        if keep(byte) { write!(f, "{}", char::from(byte)) } else { write!(f, "%{byte:02X}") }
     })
 }

@@ -5,7 +5,7 @@ use super::{CompatVersion, Config};
 /// What a member does when it meets keys, users or roles of the v2 API, which it cannot keep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum V2DataPolicy {
-    /// Do not start or go on, so that etcd can still serve them.
+    /// Refuse to start or continue, so that etcd can still serve the data.
     #[default]
     Refuse,
     /// Warn, and leave them out of the next raft snapshot.

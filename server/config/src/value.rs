@@ -9,7 +9,8 @@ use super::url;
 #[error("{0}")]
 pub struct ValueError(String);
 
-/// Why a text is not a duration, in the words of Go's `time` package. Each holds the whole text.
+/// Why a text is not a duration, in the words of Go's `time` package. Each variant holds the whole
+/// input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// The value is malformed, or out of range.
@@ -18,7 +19,7 @@ pub enum DurationError {
     /// A number has no unit.
     #[error("time: missing unit in duration {}", quote(.0))]
     MissingUnit(String),
-    /// The unit, which comes first, is not one of Go's.
+    /// Go does not know the unit. The fields are the unit and the whole input.
     #[error("time: unknown unit {} in duration {}", quote(.0), quote(.1))]
     UnknownUnit(String, String),
 }
@@ -179,10 +180,10 @@ pub fn parse_uint(text: &str) -> Result<u64, NumberError> {
         Some((digits.to_owned(), *base))
     });
     let (digits, base) = match found {
-        Some((digits, base)) => (group(&digits)?, base),
-        None if lower.len() > 1 && lower.starts_with('0') => (group(&lower[1..])?, 8),
+        Some((digits, base)) => (strip_underscores(&digits)?, base),
+        None if lower.len() > 1 && lower.starts_with('0') => (strip_underscores(&lower[1..])?, 8),
         None if lower.starts_with('_') => return Err(NumberError::Syntax),
-        None => (group(&lower)?, 10),
+        None => (strip_underscores(&lower)?, 10),
     };
     if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
         return Err(NumberError::Syntax);
@@ -191,7 +192,7 @@ pub fn parse_uint(text: &str) -> Result<u64, NumberError> {
 }
 
 /// Strips underscores. At most one is allowed between two digits.
-fn group(digits: &str) -> Result<String, NumberError> {
+fn strip_underscores(digits: &str) -> Result<String, NumberError> {
     let digits = digits.strip_prefix('_').unwrap_or(digits);
     if digits.split('_').any(str::is_empty) {
         return Err(NumberError::Syntax);

@@ -79,6 +79,7 @@ impl Version {
         format!("{}.{}", self.major, self.minor)
     }
 
+    /// The main sort key. The last field puts a release after its pre-releases.
     fn numbers(&self) -> (i64, i64, i64, bool) {
         (self.major, self.minor, self.patch, self.pre_release.is_empty())
     }

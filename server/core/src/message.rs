@@ -143,6 +143,7 @@ impl RaftMessage {
     /// The approximate encoded size.
     #[inline]
     pub fn wire_bytes(&self) -> usize {
+        // About 48 bytes for the message's scalar fields, and 16 for those of each entry.
         48 + self.0.entries.iter().map(|entry| entry.data.len() + 16).sum::<usize>()
             + self.0.context.len()
             + self.0.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len())

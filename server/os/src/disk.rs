@@ -41,6 +41,7 @@ impl OsDisk {
         }
     }
 
+    /// The host path of a path on this disk.
     fn at(&self, path: &Path) -> PathBuf {
         let path = if path.is_empty() { self.root.clone() } else { self.root.join(path) };
         match self.unreachable.as_ref().and_then(|dir| path.strip_prefix(dir).ok()) {
@@ -147,7 +148,9 @@ impl Drop for OsFile {
     /// Also unlocks explicitly. All duplicates of the descriptor share the lock, and a forked child
     /// holds one until it calls `exec`, so closing ours may not release it.
     fn drop(&mut self) {
-        self.mapped().for_each(|mapping| mapping.detach());
+        for mapping in self.mapped() {
+            mapping.detach();
+        }
         if self.is_locked {
             // If this fails, closing the last duplicate releases the lock.
             let _ = self.file.unlock();
@@ -182,7 +185,9 @@ impl File for OsFile {
 
     fn set_len(&mut self, len: u64) -> io::Result<()> {
         if len <= self.len()? {
-            self.mapped().for_each(|mapping| mapping.detach());
+            for mapping in self.mapped() {
+                mapping.detach();
+            }
         }
         self.file.set_len(len)
     }

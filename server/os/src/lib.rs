@@ -7,8 +7,8 @@ pub mod disk;
 mod mapping;
 pub mod usage;
 
-/// The content of a file. A large one is mapped, so that the kernel can drop its pages and read
-/// them again. Such a file must not be changed while its content is in use.
+/// The content of a file. A file of 64 MiB or more is mapped, so that the kernel can drop its pages
+/// and read them again. Such a file must not be changed while its content is in use.
 ///
 /// # Errors
 ///

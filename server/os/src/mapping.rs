@@ -36,8 +36,8 @@ pub(super) struct Mapping {
     page_bytes: usize,
     /// The number of chunks that overlap each page.
     chunks: Box<[AtomicU32]>,
-    /// Set once no more chunks can be created.
-    is_taken: AtomicBool,
+    /// Set when the `MappedFile` is dropped, after which no more chunks can be created.
+    is_sealed: AtomicBool,
     is_detached: AtomicBool,
 }
 
@@ -58,9 +58,9 @@ impl Mapping {
         let page_bytes = page_size();
         let chunks = (0..len.div_ceil(page_bytes)).map(|_| AtomicU32::new(0)).collect();
         let start = NonNull::new(start)?;
-        let is_taken = AtomicBool::new(false);
+        let is_sealed = AtomicBool::new(false);
         let is_detached = AtomicBool::new(false);
-        let mapping = Mapping { start, len, page_bytes, chunks, is_taken, is_detached };
+        let mapping = Mapping { start, len, page_bytes, chunks, is_sealed, is_detached };
         // Prefault, so that a read failure is an error here and not a SIGBUS later.
         mapping.advise(0..mapping.chunks.len(), Advice::LinuxPopulateRead).ok()?;
         Some(Arc::new(mapping))
@@ -186,7 +186,7 @@ impl Drop for Chunk {
     fn drop(&mut self) {
         for page in self.mapping.pages(&self.range) {
             let is_last = self.mapping.chunks[page].fetch_sub(1, Ordering::SeqCst) == 1;
-            if is_last && self.mapping.is_taken.load(Ordering::SeqCst) {
+            if is_last && self.mapping.is_sealed.load(Ordering::SeqCst) {
                 self.mapping.release(page..page + 1);
             }
         }
@@ -226,7 +226,7 @@ impl Mapped for MappedFile {
 impl Drop for MappedFile {
     fn drop(&mut self) {
         let mapping = &self.mapping;
-        mapping.is_taken.store(true, Ordering::SeqCst);
+        mapping.is_sealed.store(true, Ordering::SeqCst);
         for run in mapping.runs(0..mapping.chunks.len(), |chunks| chunks == 0) {
             mapping.release(run);
         }

@@ -42,7 +42,7 @@ pub fn anonymous_bytes(process: impl Display) -> Option<u64> {
     memory(process).map(|[_, resident, shared]| resident.saturating_sub(shared))
 }
 
-/// The first fields of `statm`, in bytes: all, resident, and resident of files.
+/// The first three fields of `statm`, in bytes: virtual, resident, and resident but file-backed.
 fn memory(process: impl Display) -> Option<[u64; 3]> {
     let statm = fs::read_to_string(format!("/proc/{process}/statm")).ok()?;
     let mut fields = statm.split(' ');

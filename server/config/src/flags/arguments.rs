@@ -2,7 +2,7 @@
 //! without a value. Parsing stops at the first non-flag argument or at `--`. Source:
 //! contract-cluster.md, section 1.1.
 
-use super::environment::adopt;
+use super::environment::add_from_environment;
 use super::{ConfigError, DefaultHost, FlagStage, compat_version, find, parse_on, read_all};
 use crate::quote::quote;
 use crate::report::LogLine;
@@ -61,10 +61,10 @@ pub fn parse_arguments(
     let file = last(&pairs, "config-file").or_else(|| last(environment, "ETCD_CONFIG_FILE"));
     if let Some(file) = file {
         let variable = environment.iter().filter(|(name, _)| name == "ETCD_COMPAT_VERSION");
-        adopt(&Vec::from_iter(variable.cloned()), compat, &mut pairs, lines)?;
+        add_from_environment(&Vec::from_iter(variable.cloned()), compat, &mut pairs, lines)?;
         return Ok(Command::File(file, compat));
     }
-    adopt(environment, compat, &mut pairs, lines)?;
+    add_from_environment(environment, compat, &mut pairs, lines)?;
     pairs.push(("compat-version".to_owned(), compat.name().to_owned()));
     parse_on(&pairs, default_host).map(|config| Command::Serve(Box::new(config)))
 }

@@ -40,9 +40,10 @@ fn experimental(flag: &str) -> Option<String> {
         _ if is_tracing => format!("--{name}"),
         _ => format!("'--{name}'"),
     };
-    let schedule = match is_tracing || name.starts_with("compact-hash-check") {
-        true => schedule("3.6", "3.7"),
-        false => schedule("v3.6", "v3.7"),
+    let schedule = if is_tracing || name.starts_with("compact-hash-check") {
+        schedule("3.6", "3.7")
+    } else {
+        schedule("v3.6", "v3.7")
     };
     Some(format!("{schedule} Use {replacement} instead."))
 }

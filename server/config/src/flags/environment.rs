@@ -15,7 +15,7 @@ fn variable(flag: &str) -> String {
 
 /// Adds flags from the environment to those of the command line. An empty variable sets nothing,
 /// but any variable for a flag that is also on the command line is an error.
-pub(super) fn adopt(
+pub(super) fn add_from_environment(
     environment: &[(String, String)],
     compat: CompatVersion,
     pairs: &mut Vec<(String, String)>,

@@ -116,7 +116,7 @@ impl Features {
             let mut names = known.clone().map(|gate| gate.name).chain(["AllAlpha", "AllBeta"]);
             let unknown = || format!("unrecognized feature gate: {name}");
             self.given.insert(names.find(|known| *known == name).ok_or_else(unknown)?, on);
-            // A whole stage, except the gates that are already set.
+            // `AllAlpha` and `AllBeta` set every gate of that stage that is not set yet.
             let stage = |gate: &&Gate| name == if gate.is_alpha { "AllAlpha" } else { "AllBeta" };
             for gate in known.clone().filter(stage) {
                 self.given.entry(gate.name).or_insert(on);
@@ -129,8 +129,9 @@ impl Features {
     pub(super) fn adopt(&mut self, settings: &Settings) -> Result<(), String> {
         let gates = settings.text("feature-gates");
         for Gate { name, forerunner, .. } in &GATES {
-            let is_the_only_way = self.compat == V3_5 && !forerunner.is_empty();
-            if !is_the_only_way && !settings.is_explicit(forerunner) {
+            // 3.5 has no `--feature-gates`, so there even the flag's default applies.
+            let has_only_flag = self.compat == V3_5 && !forerunner.is_empty();
+            if !has_only_flag && !settings.is_explicit(forerunner) {
                 continue;
             }
             let on = settings.is_on(forerunner);

@@ -19,12 +19,13 @@ use crate::report::LogLine;
 use crate::value::{self, Value, ValueKind};
 use crate::{CompatVersion, Config};
 
-/// A key that the file has.
+/// A known key that occurs in the file, with its value.
 #[derive(Clone, Copy)]
 struct Entry<'a> {
     key: &'a Key,
     value: &'a Json,
-    /// Whether the name's case is etcd's own. Only then does etcd count a key as given.
+    /// Whether the name is spelled in exactly etcd's case. Only then does etcd count a key as
+    /// given.
     is_exact: bool,
 }
 
@@ -55,7 +56,7 @@ pub fn parse_file(
     read.map_err(|text| ConfigError::new(FlagStage::Verify, text).in_file(path, &[]))?;
     let entries: Vec<Entry<'_>> = reader.entries.into_values().collect();
     config(&entries, compat, default_host).map_err(|error| {
-        // etcd's messages often name no key. Those are to blame without which the outcome differs.
+        // etcd's messages often name no key. So blame each key whose removal changes the outcome.
         let matters = |entry: &&Entry<'_>| {
             let others = entries.iter().filter(|other| other.key.path != entry.key.path);
             let others: Vec<Entry<'_>> = others.copied().collect();
@@ -69,7 +70,7 @@ pub fn parse_file(
 /// Matches the names in a file with the known keys.
 struct Reader<'a> {
     keys: &'a [Key],
-    /// By position in `keys`.
+    /// The entries that were found, by the position of their key in `keys`.
     entries: BTreeMap<usize, Entry<'a>>,
     unknown: Vec<String>,
 }

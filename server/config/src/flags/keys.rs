@@ -52,7 +52,7 @@ pub enum Shape {
 pub enum Effect {
     /// The value is assigned to this setting. Of two keys for one setting, the later one wins.
     Sets(&'static str),
-    /// Nothing, as in etcd, which overwrites it or does not use it.
+    /// The value has no effect, because etcd overwrites it or does not use it.
     Unused,
     /// The value changes how etcd uses TLS, in a way that no flag does. Only its zero value is
     /// accepted.
@@ -120,8 +120,8 @@ const DISCOVERY: [Row; 19] = [
 /// The keys of `client-transport-security` and `peer-transport-security`, with the setting of each.
 /// The client port's common names and its address check have no flags.
 const SECURITY: [(&str, Shape, [&str; 2]); 10] = [
-    ("allowed-cn", Texts, ["client-cert-allowed-cn", "peer-cert-allowed-cn"]),
-    ("allowed-hostname", Texts, ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"]),
+    ("allowed-cn", Texts, ALLOWED_CN),
+    ("allowed-hostname", Texts, ALLOWED_HOSTNAME),
     ("auto-tls", Bool, ["auto-tls", "peer-auto-tls"]),
     ("cert-file", Text, ["cert-file", "peer-cert-file"]),
     ("client-cert-auth", Bool, ["client-cert-auth", "peer-client-cert-auth"]),
@@ -132,6 +132,8 @@ const SECURITY: [(&str, Shape, [&str; 2]); 10] = [
     (SKIP_SAN, Bool, ["client-skip-client-san-verification", "peer-skip-client-san-verification"]),
 ];
 
+const ALLOWED_CN: [&str; 2] = ["client-cert-allowed-cn", "peer-cert-allowed-cn"];
+const ALLOWED_HOSTNAME: [&str; 2] = ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"];
 const SKIP_SAN: &str = "skip-client-san-verification";
 
 /// The fields of `ClientTLSInfo` and `PeerTLSInfo` that are alike for both.
@@ -190,6 +192,7 @@ pub fn file_keys(compat: CompatVersion) -> Vec<Key> {
     [keys, top].concat()
 }
 
+/// The top-level keys that only some etcd versions have, and that are not named after a flag.
 fn top_of_version(compat: CompatVersion) -> Vec<Row> {
     let catchup = Sets("experimental-snapshot-catchup-entries");
     let mut rows = Vec::new();
@@ -206,7 +209,7 @@ fn top_of_version(compat: CompatVersion) -> Vec<Row> {
         rows.push(("experimental-snapshot-catch-up-entries", Uint(u64::MAX), catchup));
     }
     if compat == V3_6 {
-        // Spelled like the flag, it counts as given, but its value is not read.
+        // A key that is spelled like the flag counts as given, but etcd does not read its value.
         rows.push(("experimental-snapshot-catchup-entries", Any, catchup));
     }
     rows
@@ -224,12 +227,13 @@ fn tls_info(side: usize, compat: CompatVersion) -> Vec<Row> {
     let mut rows = TLS_INFO.to_vec();
     rows.extend([
         ("CRLFile", Text, sets(["client-crl-file", "peer-crl-file"])),
-        ("AllowedCN", Text, sets(SECURITY[0].2)),
-        ("AllowedHostname", Text, sets(SECURITY[1].2)),
+        ("AllowedCN", Text, sets(ALLOWED_CN)),
+        ("AllowedHostname", Text, sets(ALLOWED_HOSTNAME)),
     ]);
     if compat == V3_5 {
+        let client = "client-skip-client-san-verification";
         let peer = "experimental-peer-skip-client-san-verification";
-        rows.push(("SkipClientSANVerify", Bool, sets([SECURITY[9].2[0], peer])));
+        rows.push(("SkipClientSANVerify", Bool, sets([client, peer])));
     } else {
         rows.extend([("SkipClientSANVerify", Bool, Unused), ("LocalAddr", Text, Unused)]);
     }

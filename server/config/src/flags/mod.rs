@@ -59,9 +59,13 @@ pub type DefaultHost = fn() -> Option<IpAddr>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FlagStage {
+    /// Go's `flag` package rejects the command line.
     Parse,
+    /// etcd's validation of the settings fails.
     Verify,
+    /// etcd panics on the setting.
     Panic,
+    /// etcd fails only when it starts listening.
     Start,
     /// A flag is also set in the environment; the error's text is the variable's name.
     Shadowed,
@@ -180,8 +184,8 @@ fn configure(
     )?;
     derived.fill_in(&settings, default_host);
     start::clear_unused_certificates(&mut settings);
-    let compaction =
-        start::check(&settings).map_err(|text| ConfigError::new(FlagStage::Start, text))?;
+    let compaction = start::check_and_parse_compaction(&settings)
+        .map_err(|text| ConfigError::new(FlagStage::Start, text))?;
     Ok(start::config(settings, &features, derived, compaction, compat))
 }
 

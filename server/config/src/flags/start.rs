@@ -120,6 +120,8 @@ fn discovers(settings: &Settings) -> bool {
         || !settings.list("discovery-endpoints").is_empty()
 }
 
+/// If the advertised URL is the default and the member listens on 0.0.0.0, advertises the host's
+/// address on its default route instead.
 fn replace_host(advertised: &mut [String], default: &str, listened: &[String], host: DefaultHost) {
     let [only] = advertised else { return };
     let first = listened.first().and_then(|url| Url::parse(url).ok());
@@ -131,25 +133,29 @@ fn replace_host(advertised: &mut [String], default: &str, listened: &[String], h
     }
 }
 
-/// For each side, the flag of its certificate, and those of another one for its outbound calls.
-const OWN_CERTIFICATES: [(&str, [&str; 2]); 2] = [
-    ("cert-file", ["client-cert-file", "client-key-file"]),
-    ("peer-cert-file", ["peer-client-cert-file", "peer-client-key-file"]),
-];
+/// The flags of the certificate and key for outbound calls to peers.
+const PEER_OUTBOUND: [&str; 2] = ["peer-client-cert-file", "peer-client-key-file"];
+
+/// For the client side and the peer side: the flag of the serving certificate, and the flags of the
+/// certificate and key for outbound calls.
+const OWN_CERTIFICATES: [(&str, [&str; 2]); 2] =
+    [("cert-file", ["client-cert-file", "client-key-file"]), ("peer-cert-file", PEER_OUTBOUND)];
 
 /// etcd reads a certificate for outbound calls only if the side has a certificate of its own.
 pub(super) fn clear_unused_certificates(settings: &mut Settings) {
     for (own, outbound) in OWN_CERTIFICATES {
         if settings.text(own).is_empty() {
-            outbound.into_iter().for_each(|name| settings.store(name, Value::Text(String::new())));
+            for name in outbound {
+                settings.store(name, Value::Text(String::new()));
+            }
         }
     }
 }
 
-/// The checks that etcd runs only when it starts listening.
-pub(super) fn check(settings: &Settings) -> Result<AutoCompaction, String> {
-    for pair in [["peer-cert-file", "peer-key-file"], OWN_CERTIFICATES[1].1] {
-        let [certificate, key] = pair;
+/// Runs the checks that etcd defers until it starts listening, and returns the auto-compaction
+/// policy. Parsing the policy is one of those checks, and their order decides which error is shown.
+pub(super) fn check_and_parse_compaction(settings: &Settings) -> Result<AutoCompaction, String> {
+    for [certificate, key] in [["peer-cert-file", "peer-key-file"], PEER_OUTBOUND] {
         if settings.text(certificate).is_empty() != settings.text(key).is_empty() {
             return Err(format!("--{certificate} and --{key} must both be present or both absent"));
         }
@@ -207,6 +213,7 @@ fn retention(mode: &str, text: &str) -> Result<AutoCompaction, String> {
         // Only 3.5 gets here without a mode.
         (Some(_), "") => 0,
         (Some(revisions), "revision") => revisions,
+        // etcd multiplies in a Go `time.Duration`, which wraps above 292 years.
         (Some(hours), _) => hours.wrapping_mul(HOUR),
         (None, _) => parse_duration(text)
             .map_err(|error| format!("error parsing CompactionRetention: {error}"))?,
@@ -230,8 +237,8 @@ pub(super) fn config(
     compat: CompatVersion,
 ) -> Config {
     let mut config = Config { auto_compaction, compat, ..cluster(&settings, derived) };
-    limits(&mut config, &settings);
-    upkeep(&mut config, &settings);
+    set_limits(&mut config, &settings);
+    set_intervals(&mut config, &settings);
     config.fast_lease_keep_alive = features.is_on("FastLeaseKeepAlive");
     config.lease_checkpoint = features.is_on("LeaseCheckpoint");
     config.lease_checkpoint_persist = features.is_on("LeaseCheckpointPersist");
@@ -245,84 +252,86 @@ pub(super) fn config(
 }
 
 /// The member's identity, URLs and bootstrap settings.
-fn cluster(s: &Settings, derived: Derived) -> Config {
-    let name = s.text("name").to_owned();
-    let data_dir = match s.text("data-dir") {
+fn cluster(settings: &Settings, derived: Derived) -> Config {
+    let name = settings.text("name").to_owned();
+    let data_dir = match settings.text("data-dir") {
         "" => format!("{name}.etcd"),
         dir => dir.to_owned(),
     };
-    let state = match s.text("initial-cluster-state") {
+    let state = match settings.text("initial-cluster-state") {
         "existing" => ClusterState::Existing,
         _ => ClusterState::New,
     };
     Config {
         name,
         data_dir,
-        wal_dir: s.text("wal-dir").to_owned(),
+        wal_dir: settings.text("wal-dir").to_owned(),
         initial_cluster: derived.initial_cluster,
         initial_cluster_state: state,
-        initial_cluster_token: s.text("initial-cluster-token").to_owned(),
+        initial_cluster_token: settings.text("initial-cluster-token").to_owned(),
         initial_advertise_peer_urls: derived.advertise_peer_urls,
-        listen_peer_urls: s.list("listen-peer-urls").to_vec(),
+        listen_peer_urls: settings.list("listen-peer-urls").to_vec(),
         advertise_client_urls: derived.advertise_client_urls.unwrap_or_default(),
-        listen_client_urls: s.list("listen-client-urls").to_vec(),
-        discovery: s.text("discovery").to_owned(),
-        discovery_endpoints: s.list("discovery-endpoints").to_vec(),
-        discovery_token: s.text("discovery-token").to_owned(),
-        discovery_srv: s.text("discovery-srv").to_owned(),
-        force_new_cluster: s.is_on("force-new-cluster"),
-        heartbeat_interval_ms: s.uint("heartbeat-interval"),
-        election_timeout_ms: s.uint("election-timeout"),
-        initial_election_tick_advance: s.is_on("initial-election-tick-advance"),
-        pre_vote: s.is_on("pre-vote"),
-        strict_reconfig_check: s.is_on("strict-reconfig-check"),
-        auth_token: s.text("auth-token").to_owned(),
-        auth_token_ttl: match s.uint("auth-token-ttl") {
+        listen_client_urls: settings.list("listen-client-urls").to_vec(),
+        discovery: settings.text("discovery").to_owned(),
+        discovery_endpoints: settings.list("discovery-endpoints").to_vec(),
+        discovery_token: settings.text("discovery-token").to_owned(),
+        discovery_srv: settings.text("discovery-srv").to_owned(),
+        force_new_cluster: settings.is_on("force-new-cluster"),
+        heartbeat_interval_ms: settings.uint("heartbeat-interval"),
+        election_timeout_ms: settings.uint("election-timeout"),
+        initial_election_tick_advance: settings.is_on("initial-election-tick-advance"),
+        pre_vote: settings.is_on("pre-vote"),
+        strict_reconfig_check: settings.is_on("strict-reconfig-check"),
+        auth_token: settings.text("auth-token").to_owned(),
+        auth_token_ttl: match settings.uint("auth-token-ttl") {
             0 => Config::default().auth_token_ttl,
             seconds => Duration::from_secs(seconds),
         },
-        bcrypt_cost: s.uint("bcrypt-cost"),
-        unsafe_no_fsync: s.is_on("unsafe-no-fsync"),
+        bcrypt_cost: settings.uint("bcrypt-cost"),
+        unsafe_no_fsync: settings.is_on("unsafe-no-fsync"),
         ..Config::default()
     }
 }
 
-/// Sets the size and count limits.
-fn limits(config: &mut Config, s: &Settings) {
-    if s.get("max-learners").is_some() {
-        config.max_learners = usize::try_from(s.int("max-learners")).unwrap_or(0);
+/// Sets the limits on sizes, counts and memory.
+fn set_limits(config: &mut Config, settings: &Settings) {
+    if settings.get("max-learners").is_some() {
+        config.max_learners = usize::try_from(settings.int("max-learners")).unwrap_or(0);
     }
-    config.max_txn_ops = s.uint("max-txn-ops") as usize;
-    config.max_request_bytes = s.uint("max-request-bytes").min(REQUEST_BYTES_MAX) as usize;
-    config.quota_backend_bytes = s.int("quota-backend-bytes");
-    config.snapshot_count = match (s.uint("snapshot-count"), config.compat) {
+    config.max_txn_ops = settings.uint("max-txn-ops") as usize;
+    config.max_request_bytes = settings.uint("max-request-bytes").min(REQUEST_BYTES_MAX) as usize;
+    config.quota_backend_bytes = settings.int("quota-backend-bytes");
+    config.snapshot_count = match (settings.uint("snapshot-count"), config.compat) {
         (0, CompatVersion::V3_5) => 100_000,
         (0, _) => 10_000,
         (count, _) => count,
     };
-    let catchup = s.effective_flag("snapshot-catchup-entries");
-    if s.uint(catchup) > 0 {
-        config.snapshot_catchup_entries = s.uint(catchup);
+    let catchup = settings.effective_flag("snapshot-catchup-entries");
+    if settings.uint(catchup) > 0 {
+        config.snapshot_catchup_entries = settings.uint(catchup);
     }
-    config.max_snapshots = s.uint("max-snapshots") as usize;
-    config.max_wals = s.uint("max-wals") as usize;
-    let defrag = s.effective_flag("bootstrap-defrag-threshold-megabytes");
-    config.bootstrap_defrag_bytes = s.uint(defrag).wrapping_mul(1 << 20);
-    let batch = s.int(s.effective_flag("compaction-batch-limit"));
+    config.max_snapshots = settings.uint("max-snapshots") as usize;
+    config.max_wals = settings.uint("max-wals") as usize;
+    let defrag = settings.effective_flag("bootstrap-defrag-threshold-megabytes");
+    // The product wraps, as Go's unsigned arithmetic does in etcd.
+    config.bootstrap_defrag_bytes = settings.uint(defrag).wrapping_mul(1 << 20);
+    let batch = settings.int(settings.effective_flag("compaction-batch-limit"));
     if batch > 0 {
         config.compaction_batch_limit = batch.unsigned_abs() as usize;
     }
-    if let Ok(limit @ 1..) = usize::try_from(s.int("backend-batch-limit")) {
+    if let Ok(limit @ 1..) = usize::try_from(settings.int("backend-batch-limit")) {
         config.backend_batch_limit = limit;
     }
-    if s.is_on(s.effective_flag("memory-mlock")) {
+    // The flag asks that reads never wait for the disk, so detcd keeps all values in memory.
+    if settings.is_on(settings.effective_flag("memory-mlock")) {
         config.archiving = None;
     }
 }
 
 /// Sets the intervals of periodic tasks.
-fn upkeep(config: &mut Config, s: &Settings) {
-    let span = |name| positive(s.nanos(s.effective_flag(name)));
+fn set_intervals(config: &mut Config, settings: &Settings) {
+    let span = |name| positive(settings.nanos(settings.effective_flag(name)));
     let progress = span("watch-progress-notify-interval");
     if !progress.is_zero() {
         config.watch_progress_notify_interval = progress;
@@ -331,22 +340,24 @@ fn upkeep(config: &mut Config, s: &Settings) {
     if !pause.is_zero() {
         config.compaction_sleep_interval = pause;
     }
-    let batch = positive(s.nanos("backend-batch-interval"));
+    let batch = positive(settings.nanos("backend-batch-interval"));
     if !batch.is_zero() {
         config.backend_batch_interval = batch;
     }
-    // As in etcd, the defaults are also the least.
-    config.raft_read_timeout = config.raft_read_timeout.max(positive(s.nanos("raft-read-timeout")));
+    // As in etcd, the default timeouts are also the minimum.
+    config.raft_read_timeout =
+        config.raft_read_timeout.max(positive(settings.nanos("raft-read-timeout")));
     config.raft_write_timeout =
-        config.raft_write_timeout.max(positive(s.nanos("raft-write-timeout")));
+        config.raft_write_timeout.max(positive(settings.nanos("raft-write-timeout")));
     config.corrupt_check_time = span("corrupt-check-time");
     config.compact_hash_check_time = span("compact-hash-check-time");
     config.downgrade_check_time = span("downgrade-check-time");
     config.warning_apply_duration = span("warning-apply-duration");
-    // At most one of the two is not 0, which stands for the default. 3.5 has neither.
+    // 0 selects the default, and `verify` allows only one of these flags to be nonzero. 3.5 has
+    // neither flag.
     for name in ["warning-unary-request-duration", "experimental-warning-unary-request-duration"] {
-        if s.get(name).is_some() && s.nanos(name) != 0 {
-            config.warning_unary_request_duration = positive(s.nanos(name));
+        if settings.get(name).is_some() && settings.nanos(name) != 0 {
+            config.warning_unary_request_duration = positive(settings.nanos(name));
         }
     }
 }

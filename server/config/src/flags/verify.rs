@@ -81,10 +81,11 @@ pub(super) fn verify(
         "" => return Err("undefined auto-compaction-mode".into()),
         mode => return Err(format!("unknown auto-compaction-mode {}", quote(mode)).into()),
     }
+    // 3.5 checks the tracing flags last, and later versions check them here.
     if compat > V3_5 {
         tracing(settings)?;
     }
-    checks(settings, features, compat)?;
+    checkpoints_and_hash_checks(settings, features, compat)?;
     tls(settings)?;
     if compat == V3_5 {
         tracing(settings)?;
@@ -144,6 +145,7 @@ fn bindable(urls: &[String]) -> Result<(), InvalidConfig> {
     Ok(())
 }
 
+/// An advertised URL needs a host and a port. `form` is how the error message describes that.
 fn reachable(
     name: &str,
     form: &str,
@@ -204,10 +206,10 @@ fn bootstrap(
         )
         .into());
     }
-    let newer = ["token", "cert", "key", "cacert", "user", "password"];
-    let is_newer = !endpoints.is_empty()
-        || newer.iter().any(|name| !settings.text(&format!("discovery-{name}")).is_empty());
-    if is_newer && !settings.text("discovery-proxy").is_empty() {
+    let v3_flags = ["token", "cert", "key", "cacert", "user", "password"];
+    let uses_v3 = !endpoints.is_empty()
+        || v3_flags.iter().any(|name| !settings.text(&format!("discovery-{name}")).is_empty());
+    if uses_v3 && !settings.text("discovery-proxy").is_empty() {
         return Err("both v2 discovery settings (discovery, discovery-proxy) and v3 discovery \
                     settings (discovery-token, discovery-endpoints, discovery-cert, \
                     discovery-key, discovery-cacert, discovery-user, discovery-password) are set"
@@ -258,7 +260,7 @@ fn tracing(settings: &Settings) -> Result<(), InvalidConfig> {
     Err(format!("distributed tracing configurition is not valid: ({why})").into())
 }
 
-fn checks(
+fn checkpoints_and_hash_checks(
     settings: &Settings,
     features: &Features,
     compat: CompatVersion,

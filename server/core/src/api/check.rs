@@ -173,8 +173,8 @@ const NESTED_MAX: usize = 32;
 
 /// Checks a transaction's limits, and each operation in isolation. The limit for a nested
 /// transaction is `max_ops` minus the length of its parent's longest list.
-fn txn_shape(request: &pb::TxnRequest, max_ops: usize, deeper: usize) -> Result<(), ApiError> {
-    let deeper = deeper.checked_sub(1).ok_or(ApiError::TooManyOps)?;
+fn txn_shape(request: &pb::TxnRequest, max_ops: usize, levels_left: usize) -> Result<(), ApiError> {
+    let levels_left = levels_left.checked_sub(1).ok_or(ApiError::TooManyOps)?;
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = max_ops.checked_sub(longest).ok_or(ApiError::TooManyOps)?;
     for compare in &request.compare {
@@ -185,7 +185,7 @@ fn txn_shape(request: &pb::TxnRequest, max_ops: usize, deeper: usize) -> Result<
             Op::RequestRange(range_request) => range(range_request)?,
             Op::RequestPut(put_request) => put(put_request)?,
             Op::RequestDeleteRange(delete_request) => delete_range(delete_request)?,
-            Op::RequestTxn(nested) => txn_shape(nested, left, deeper)?,
+            Op::RequestTxn(nested) => txn_shape(nested, left, levels_left)?,
         }
     }
     Ok(())
@@ -245,7 +245,8 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Visits only the smaller set, or each level of nesting would visit all keys below it.
+/// Merges the smaller set into the larger. Otherwise each level of nesting would visit all keys
+/// below it.
 fn union<T: Ord>(one: BTreeSet<T>, other: BTreeSet<T>) -> BTreeSet<T> {
     let (mut larger, smaller) = if one.len() < other.len() { (other, one) } else { (one, other) };
     larger.extend(smaller);

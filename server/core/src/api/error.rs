@@ -40,7 +40,7 @@ impl Code {
         ]
     };
 
-    /// The code with this number. Like gRPC's clients, it takes any other for `Unknown`.
+    /// The code with this number. As in gRPC's clients, any other number gives `Unknown`.
     pub fn of_number(number: Option<u64>) -> Code {
         Code::ALL.into_iter().find(|code| Some(*code as u64) == number).unwrap_or(Code::Unknown)
     }

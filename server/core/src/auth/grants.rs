@@ -36,6 +36,7 @@ impl<'a> FromIterator<(&'a Bytes, &'a Bytes)> for Grants {
         let mut spans: Vec<Span> =
             ranges.filter_map(|(key, range_end)| Span::of(key, range_end)).collect();
         spans.sort_by(|one, other| one.start.cmp(&other.start));
+        // Merge each span into the previous one if they overlap or touch.
         spans.dedup_by(|next, span| {
             let Some(end) = &span.end else { return true };
             if next.start > *end {
@@ -62,7 +63,8 @@ impl Grants {
         }
     }
 
-    /// Whether the grants cover all these keys. It visits one key for each grant that has any.
+    /// Whether the grants cover all these keys. It looks at only one key per grant, and skips the
+    /// other keys that the grant covers.
     pub fn cover_all(&self, keys: &BTreeSet<Bytes>) -> bool {
         let mut next = keys.first();
         while let Some(key) = next {

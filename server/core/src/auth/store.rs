@@ -18,6 +18,10 @@ use crate::proto::etcdserverpb as pb;
 use crate::report::LogLine;
 use crate::version::CompatVersion;
 
+/// Digest seeds, which keep a user and a role with the same encoding apart.
+const USER_DIGEST: u64 = 6;
+const ROLE_DIGEST: u64 = 7;
+
 /// All users and roles.
 #[derive(Clone, Debug)]
 pub struct AuthStore {
@@ -103,8 +107,13 @@ impl AuthStore {
             roles: BTreeMap::new(),
             digest: 0,
         };
-        roles.into_iter().for_each(|role| store.put_role(role));
-        users.into_iter().for_each(|user| store.put_user(user));
+        // Roles come first, because a user's permissions are computed from them.
+        for role in roles {
+            store.put_role(role);
+        }
+        for user in users {
+            store.put_user(user);
+        }
         store
     }
 
@@ -152,10 +161,7 @@ impl AuthStore {
             return Err(ApiError::AuthNotEnabled);
         }
         let user = self.user(name.as_bytes()).ok_or(ApiError::AuthFailed)?;
-        match has_password(user) {
-            true => Ok(&user.password),
-            false => Err(ApiError::NoPasswordUser),
-        }
+        if has_password(user) { Ok(&user.password) } else { Err(ApiError::NoPasswordUser) }
     }
 
     /// The users that were added, deleted or given another password since an earlier state.
@@ -238,9 +244,10 @@ impl AuthStore {
             }
             AuthRequest::RoleGet(request) => {
                 let role = self.role(request.role.as_bytes()).ok_or(ApiError::RoleNotFound)?;
-                let perm = match request.role == ROOT && compat >= CompatVersion::V3_6 {
-                    true => vec![everything()],
-                    false => role.key_permission.clone(),
+                let perm = if request.role == ROOT && compat >= CompatVersion::V3_6 {
+                    vec![everything()]
+                } else {
+                    role.key_permission.clone()
                 };
                 AuthResponse::RoleGet(pb::AuthRoleGetResponse { header: None, perm })
             }
@@ -277,13 +284,13 @@ impl AuthStore {
         if !std::mem::take(&mut self.is_enabled) {
             return None;
         }
-        let changed = self.changed([Row::Enabled], "disabled authentication");
+        let changed = self.record_change([Row::Enabled], "disabled authentication");
         Some(Changed { logged_out: Some(LoggedOut::All), ..changed })
     }
 
     /// Records a change and increments the auth revision.
-    fn changed(&mut self, rows: impl IntoIterator<Item = Row>, text: &str) -> Changed {
-        // As in etcd: a damaged database may hold any number.
+    fn record_change(&mut self, rows: impl IntoIterator<Item = Row>, text: &str) -> Changed {
+        // A damaged database may hold any revision. It wraps, as in etcd.
         self.revision = self.revision.wrapping_add(1);
         let rows = rows.into_iter().chain([Row::Revision]).collect();
         Changed { rows, line: LogLine::info(text), logged_out: None }
@@ -293,7 +300,7 @@ impl AuthStore {
         let name = user.name.clone();
         self.put_user(user);
         let user_name = shown(&name);
-        let changed = self.changed([Row::User(name)], text);
+        let changed = self.record_change([Row::User(name)], text);
         Changed { line: changed.line.with("user-name", user_name), ..changed }
     }
 
@@ -301,7 +308,7 @@ impl AuthStore {
         let name = role.name.clone();
         self.put_role(role);
         let role_name = shown(&name);
-        let changed = self.changed([Row::Role(name)], text);
+        let changed = self.record_change([Row::Role(name)], text);
         Changed { line: changed.line.with("role-name", role_name), ..changed }
     }
 
@@ -314,10 +321,7 @@ impl AuthStore {
             return Err(ApiError::UserExists);
         }
         let options = options.unwrap_or(UserAddOptions { no_password: false });
-        let password = match options.no_password {
-            true => Bytes::new(),
-            false => decoded(&hashed_password)?,
-        };
+        let password = if options.no_password { Bytes::new() } else { decoded(&hashed_password)? };
         // A new user starts without tokens.
         let logged_out = Some(LoggedOut::User(name.clone()));
         let user = User { name: name.into(), password, roles: Vec::new(), options: Some(options) };
@@ -329,8 +333,8 @@ impl AuthStore {
             return Err(ApiError::InvalidAuthManagement);
         }
         let account = self.users.remove(name.as_bytes()).ok_or(ApiError::UserNotFound)?;
-        self.digest = self.digest.wrapping_sub(digest(6, &account.user));
-        let changed = self.changed([Row::User(account.user.name)], "deleted a user");
+        self.digest = self.digest.wrapping_sub(digest(USER_DIGEST, &account.user));
+        let changed = self.record_change([Row::User(account.user.name)], "deleted a user");
         let logged_out = Some(LoggedOut::User(name.to_owned()));
         Ok(Changed { line: changed.line.with("user-name", name), logged_out, ..changed })
     }
@@ -344,10 +348,8 @@ impl AuthStore {
         request: pb::AuthUserChangePasswordRequest,
     ) -> Result<Changed, ApiError> {
         let user = self.existing_user(&request.name)?;
-        let password = match has_password(&user) {
-            true => decoded(&request.hashed_password)?,
-            false => Bytes::new(),
-        };
+        let password =
+            if has_password(&user) { decoded(&request.hashed_password)? } else { Bytes::new() };
         let changed = self.user_changed(User { password, ..user }, "changed a password of a user");
         Ok(Changed { logged_out: Some(LoggedOut::User(request.name)), ..changed })
     }
@@ -392,14 +394,14 @@ impl AuthStore {
             return Err(ApiError::InvalidAuthManagement);
         }
         let role = self.roles.remove(name.as_bytes()).ok_or(ApiError::RoleNotFound)?;
-        self.digest = self.digest.wrapping_sub(digest(7, &role));
+        self.digest = self.digest.wrapping_sub(digest(ROLE_DIGEST, &role));
         let mut rows = vec![Row::Role(role.name)];
         for mut user in self.holders(name.as_bytes()) {
             user.roles.retain(|own| own != name);
             rows.push(Row::User(user.name.clone()));
             self.put_user(user);
         }
-        let changed = self.changed(rows, "deleted a role");
+        let changed = self.record_change(rows, "deleted a role");
         Ok(Changed { line: changed.line.with("role-name", name), ..changed })
     }
 
@@ -414,8 +416,8 @@ impl AuthStore {
         let permission = request.perm.ok_or(ApiError::PermissionNotGiven)?;
         let key = &permission.key;
         let end = &permission.range_end;
-        let holds_something = end.is_empty() || &end[..] == b"\0" || key < end;
-        if key.is_empty() || !holds_something {
+        let is_valid_range = end.is_empty() || &end[..] == b"\0" || key < end;
+        if key.is_empty() || !is_valid_range {
             return Err(ApiError::InvalidAuthManagement);
         }
         let mut role = self.existing_role(&request.name)?;
@@ -447,6 +449,7 @@ impl AuthStore {
         Ok(self.role_changed(role, "revoked a permission on range"))
     }
 
+    /// The users that have a role.
     fn holders(&self, role: &[u8]) -> Vec<User> {
         let users = self.users.values().map(|account| &account.user);
         users.filter(|user| user.roles.iter().any(|own| own.as_bytes() == role)).cloned().collect()
@@ -454,10 +457,10 @@ impl AuthStore {
 
     /// Inserts or replaces a role, and recomputes the permissions of its users.
     fn put_role(&mut self, role: Role) {
-        self.digest = self.digest.wrapping_add(digest(7, &role));
+        self.digest = self.digest.wrapping_add(digest(ROLE_DIGEST, &role));
         let name = role.name.clone();
         if let Some(before) = self.roles.insert(name.clone(), role) {
-            self.digest = self.digest.wrapping_sub(digest(7, &before));
+            self.digest = self.digest.wrapping_sub(digest(ROLE_DIGEST, &before));
         }
         for user in self.holders(&name) {
             self.put_user(user);
@@ -466,7 +469,7 @@ impl AuthStore {
 
     /// Inserts or replaces a user, and computes its permissions from its roles.
     fn put_user(&mut self, user: User) {
-        self.digest = self.digest.wrapping_add(digest(6, &user));
+        self.digest = self.digest.wrapping_add(digest(USER_DIGEST, &user));
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role.as_bytes()));
         let permissions: Vec<&Permission> = roles.flat_map(|role| &role.key_permission).collect();
         let grants = |kind: permission::Type| -> Grants {
@@ -479,7 +482,7 @@ impl AuthStore {
         let writes = grants(permission::Type::Write);
         let name = user.name.clone();
         if let Some(before) = self.users.insert(name, Account { user, reads, writes }) {
-            self.digest = self.digest.wrapping_sub(digest(6, &before.user));
+            self.digest = self.digest.wrapping_sub(digest(USER_DIGEST, &before.user));
         }
     }
 }

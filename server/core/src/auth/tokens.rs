@@ -58,7 +58,9 @@ impl Tokens {
         let Ok(token) = std::str::from_utf8(token) else { return };
         match self.known.get_mut(token) {
             Some(login) if login.until > now => login.until = now.after(self.lifetime),
-            _ => drop(self.known.remove(token)),
+            _ => {
+                self.known.remove(token);
+            }
         }
     }
 

@@ -44,8 +44,8 @@ pub(super) fn copy(
     let body_bytes = if is_hashed { size_bytes - HASH_BYTES } else { size_bytes };
     let mut expected = [0; HASH_BYTES as usize];
     fill(&*source, from, size_bytes - HASH_BYTES, &mut expected)?;
-    let above = parent(&to.path);
-    disk.create_dir_all(above).map_err(BackupError::io("mkdir", to))?;
+    let directory = parent(&to.path);
+    disk.create_dir_all(directory).map_err(BackupError::io("mkdir", to))?;
     let mut target = disk.create(&to.path).map_err(BackupError::io("open", to))?;
     let mut hash = Sha256::new();
     let mut offset = 0;
@@ -57,7 +57,7 @@ pub(super) fn copy(
         offset += chunk.len() as u64;
     }
     target.sync_data().map_err(BackupError::io("fsync", to))?;
-    disk.sync_dir(above).map_err(BackupError::io("fsync", to))?;
+    disk.sync_dir(directory).map_err(BackupError::io("fsync", to))?;
     if check == HashCheck::Skipped {
         return Ok(());
     }

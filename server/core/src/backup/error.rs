@@ -1,6 +1,5 @@
 //! Errors from saving, reading or restoring a snapshot, with the messages of etcd's tools.
 
-use std::fmt::Write as _;
 use std::io;
 
 use thiserror::Error;
@@ -130,6 +129,7 @@ pub enum BackupError {
 impl BackupError {
     /// The command's exit code.
     pub fn exit_code(&self) -> u8 {
+        // etcd's tools exit with 5 if interrupted, and with 128 for bad arguments.
         match self {
             BackupError::Part { .. }
             | BackupError::HashNotFound(_)
@@ -155,10 +155,5 @@ fn listed(findings: &[Finding]) -> String {
 
 /// Formats bytes the way Go prints a byte slice.
 fn decimals(bytes: &[u8]) -> String {
-    let mut text = String::from("[");
-    for (at, byte) in bytes.iter().enumerate() {
-        let space = if at == 0 { "" } else { " " };
-        write!(text, "{space}{byte}").expect("a text takes all");
-    }
-    text + "]"
+    format!("{bytes:?}").replace(',', "")
 }

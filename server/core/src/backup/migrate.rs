@@ -38,7 +38,7 @@ pub fn target_version(text: &str) -> Result<Version, BackupError> {
 ///
 /// # Errors
 ///
-/// If the database or the log cannot be read or written, its version cannot be told, or the
+/// If the database or the log cannot be read or written, its version cannot be detected, or the
 /// migration is unsupported and not forced.
 pub fn migrate(
     disk: &Arc<dyn Disk>,
@@ -83,10 +83,11 @@ pub fn migrate(
             lines.push(line.with("error", text));
             let is_written = *target > UNWRITTEN_VERSION;
             let change = schema::storage_version(Some(target).filter(|_| is_written));
-            lines.push(match is_written {
-                true => LogLine::warn("forcefully set storage version")
-                    .with("storage-version", target.short()),
-                false => LogLine::warn("forcefully cleared storage version"),
+            lines.push(if is_written {
+                LogLine::warn("forcefully set storage version")
+                    .with("storage-version", target.short())
+            } else {
+                LogLine::warn("forcefully cleared storage version")
             });
             database.commit([change])?;
             return Ok(());
@@ -125,10 +126,11 @@ fn needed_version(disk: &dyn Disk, dir: &NamedPath) -> Result<Option<Version>, B
     let mut entries = BTreeMap::new();
     for record in wal::records(disk, &dir.path)? {
         if let LogRecord::Entry(entry) = record {
+            // An entry replaces all earlier records at or above its index.
             entries.split_off(&entry.index);
             entries.insert(entry.index, entry);
         }
     }
-    let behind = entries.into_values().filter(|entry| entry.index > last);
-    Ok(behind.filter_map(|entry| Proposal::min_version(&entry)).max())
+    let after_snapshot = entries.into_values().filter(|entry| entry.index > last);
+    Ok(after_snapshot.filter_map(|entry| Proposal::min_version(&entry)).max())
 }

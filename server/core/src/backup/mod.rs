@@ -75,10 +75,12 @@ impl NamedPath {
         NamedPath { path: path.into(), named: named.into() }
     }
 
+    /// The path `rest` inside this directory.
     fn below(&self, rest: &str) -> NamedPath {
         NamedPath::new(format!("{}/{rest}", self.path), format!("{}/{rest}", self.named))
     }
 
+    /// This path with a suffix appended to its name.
     fn beside(&self, suffix: &str) -> NamedPath {
         NamedPath::new(format!("{}{suffix}", self.path), format!("{}{suffix}", self.named))
     }

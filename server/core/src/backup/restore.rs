@@ -91,10 +91,8 @@ pub fn restore(
     if (settings.bump_revision > 0) != settings.is_marked_compacted {
         return Err(BackupError::BumpWithoutMark);
     }
-    let token = match settings.planted.is(Defect::BackupSameToken) {
-        true => "etcd-cluster",
-        false => &settings.token,
-    };
+    let token =
+        if settings.planted.is(Defect::BackupSameToken) { "etcd-cluster" } else { &settings.token };
     let cluster = restored_cluster(
         &settings.name,
         &settings.initial_cluster,
@@ -122,7 +120,8 @@ pub fn restore(
     let restored = copy(&**disk, &settings.snapshot, &database, settings.hash_check)
         .and_then(|()| change_database(disk, &database, settings, &cluster, &mark, lines))
         .and_then(|()| write_log(disk, &wal_dir, &snap_dir, settings, &cluster, &mark));
-    // Neither directory existed before.
+    // Both directories are new, so a failed restore removes them. After a bad hash they stay, as in
+    // etcd.
     if !matches!(
         restored,
         Ok(()) | Err(BackupError::HashMissing | BackupError::HashMismatch { .. })
@@ -144,9 +143,10 @@ fn check_directories(disk: &dyn Disk, settings: &RestoreSettings) -> Result<(), 
         return Err(BackupError::DataDir(settings.data_dir.clone()));
     }
     let Some(wal_dir) = &settings.wal_dir else { return Ok(()) };
-    match disk.exists(&wal_dir.path).map_err(BackupError::io("stat", wal_dir))? {
-        true => Err(BackupError::WalDir(wal_dir.clone())),
-        false => Ok(()),
+    if disk.exists(&wal_dir.path).map_err(BackupError::io("stat", wal_dir))? {
+        Err(BackupError::WalDir(wal_dir.clone()))
+    } else {
+        Ok(())
     }
 }
 
@@ -171,7 +171,7 @@ fn change_database(
 ) -> Result<(), BackupError> {
     let options = BoltOptions { map_bytes: settings.map_bytes, ..BoltOptions::ETCD };
     let mut database = Bolt::open(Arc::clone(disk), &file.path, options)?;
-    // The one bucket that etcdutl writes to without creating it.
+    // `meta` is the only bucket that etcdutl writes to without creating it.
     if missing_buckets(&database.read())?.contains(&bucket::META) {
         return Err(BackupError::NoBucket(bucket::META));
     }
@@ -186,12 +186,14 @@ fn change_database(
     lines.push(LogLine::info("Trimming membership information from the backend..."));
     for name in [bucket::MEMBERS, bucket::MEMBERS_REMOVED] {
         for row in tx.rows(name.as_bytes())? {
-            changes.push(BucketChange::delete(name, row?.0));
+            let (key, _) = row?;
+            changes.push(BucketChange::delete(name, key));
         }
     }
     if settings.planted.is(Defect::BackupLeasesLost) {
         for row in tx.rows(bucket::LEASE.as_bytes())? {
-            changes.push(BucketChange::delete(bucket::LEASE, row?.0));
+            let (key, _) = row?;
+            changes.push(BucketChange::delete(bucket::LEASE, key));
         }
     }
     if settings.planted.is(Defect::BackupHistoryLost) {

@@ -43,6 +43,7 @@ fn receive(
     part: &NamedPath,
     messages: impl Iterator<Item = Result<SnapshotResponse, BackupError>>,
 ) -> Result<Saved, BackupError> {
+    // An earlier attempt may have left the file. If it cannot be removed, `create` fails below.
     let _ = disk.remove(&part.path);
     let opened = disk.create(&part.path).map_err(BackupError::io("open", part));
     let mut file =

@@ -54,9 +54,10 @@ pub fn status(
 /// Rejects a missing or empty file, with the error that `etcdutl` gives for a missing one.
 pub(super) fn require_content(disk: &dyn Disk, file: &NamedPath) -> Result<(), BackupError> {
     let opened = disk.open_read_only(&file.path).map_err(BackupError::io("stat", file))?;
-    match opened.is_empty().map_err(BackupError::io("stat", file))? {
-        true => Err(BoltError::Invalid { path: file.path.clone() }.into()),
-        false => Ok(()),
+    if opened.is_empty().map_err(BackupError::io("stat", file))? {
+        Err(BoltError::Invalid { path: file.path.clone() }.into())
+    } else {
+        Ok(())
     }
 }
 
@@ -73,7 +74,7 @@ fn summarize(tx: &ReadTx, compat: CompatVersion) -> Result<Status, BackupError> 
             hasher.row(&key, &value);
             rows_count += 1;
             if is_key {
-                revision = note(&key, value, compat, &mut live)?;
+                revision = track_live_key(&key, value, compat, &mut live)?;
             }
         }
     }
@@ -88,7 +89,7 @@ fn summarize(tx: &ReadTx, compat: CompatVersion) -> Result<Status, BackupError> 
 }
 
 /// Updates `live` with a row of the `key` bucket, and returns the row's revision.
-fn note(
+fn track_live_key(
     key: &[u8],
     value: Bytes,
     compat: CompatVersion,
@@ -98,10 +99,11 @@ fn note(
     let (revision, is_delete) = Revision::from_bucket_key(key).ok_or_else(unreadable)?;
     if compat > CompatVersion::V3_5 {
         let kv = KeyValue::decode(value).map_err(|error| BackupError::Row(error.to_string()))?;
-        match is_delete {
-            true => live.remove(&kv.key),
-            false => live.insert(kv.key),
-        };
+        if is_delete {
+            live.remove(&kv.key);
+        } else {
+            live.insert(kv.key);
+        }
     }
     Ok(revision.main)
 }

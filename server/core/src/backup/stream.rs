@@ -17,6 +17,7 @@ pub struct SnapshotStream {
     tx: ReadTx,
     version: String,
     sent: u64,
+    /// The hash of the bytes sent so far, or `None` once the hash itself has been sent.
     hash: Option<Sha256>,
 }
 
@@ -27,10 +28,8 @@ impl SnapshotStream {
     ///
     /// If a page cannot be read, or is damaged.
     pub fn new(tx: ReadTx, compat: CompatVersion) -> Result<SnapshotStream, BoltError> {
-        let version = match compat > CompatVersion::V3_5 {
-            true => stored_version(&tx)?,
-            false => String::new(),
-        };
+        let version =
+            if compat > CompatVersion::V3_5 { stored_version(&tx)? } else { String::new() };
         Ok(SnapshotStream { tx, version, sent: 0, hash: Some(Sha256::new()) })
     }
 

@@ -45,7 +45,8 @@ struct Lease {
 #[derive(Clone, Copy, Debug)]
 struct Deadline {
     expiry: Monotonic,
-    /// The expiry, or when an expired lease is reported again.
+    /// When the lease is next checked: at its expiry, or at the retry once `expired` has reported
+    /// it.
     look: Monotonic,
 }
 
@@ -56,7 +57,7 @@ impl Lease {
     }
 
     fn digest(&self, id: LeaseId) -> u64 {
-        // Without the TTL, which each member raises to a minimum of its own.
+        // The TTL is left out, because each member raises it to its own configured minimum.
         Digest::of(4).i64(id).i64(self.kept_seconds).finish()
     }
 }
@@ -228,9 +229,11 @@ impl Lessor {
     /// A lessor that knows only which of these leases exist.
     pub fn excerpt(&self, ids: impl IntoIterator<Item = LeaseId>) -> Lessor {
         let mut excerpt = Lessor::new(self.config);
-        ids.into_iter()
-            .filter(|id| self.exists(*id))
-            .for_each(|id| excerpt.restore_lease(id, 0, 0));
+        for id in ids {
+            if self.exists(id) {
+                excerpt.restore_lease(id, 0, 0);
+            }
+        }
         excerpt
     }
 
@@ -248,11 +251,13 @@ impl Lessor {
     /// Makes this lessor the primary. Each lease expires after its remaining TTL plus `extend`, or
     /// later if too many would expire within one second.
     ///
-    /// A leader does this again at each empty entry, such as a refused change of members. A lease
-    /// whose revocation it has proposed stays expired then, or a renewal of it would succeed.
+    /// A leader calls this again at each empty entry, such as a refused membership change. A lease
+    /// whose revocation is already proposed stays expired, because a renewal would otherwise
+    /// succeed just before the lease is revoked.
     pub fn promote(&mut self, now: Monotonic, extend: Duration) {
         let deadlines = self.leases.iter().filter_map(|(id, lease)| Some((*id, lease.deadline?)));
-        let reported = Vec::from_iter(deadlines.filter(|(_, it)| it.look != it.expiry));
+        let reported =
+            Vec::from_iter(deadlines.filter(|(_, deadline)| deadline.look != deadline.expiry));
         self.demote();
         self.is_primary = true;
         let due = |(id, lease): (&LeaseId, &Lease)| {
@@ -261,9 +266,11 @@ impl Lessor {
         let mut expiries: Vec<(Monotonic, LeaseId)> = self.leases.iter().map(due).collect();
         if expiries.len() >= SPREAD_LEASES_MIN {
             expiries.sort_unstable();
+            // Keep each expiry a second after the one that is `SPREAD_PER_SECOND` places earlier.
             for later in SPREAD_PER_SECOND..expiries.len() {
-                let earliest = expiries[later - SPREAD_PER_SECOND].0.after(Duration::from_secs(1));
-                expiries[later].0 = expiries[later].0.max(earliest);
+                let (earlier, _) = expiries[later - SPREAD_PER_SECOND];
+                let (expiry, _) = &mut expiries[later];
+                *expiry = earlier.after(Duration::from_secs(1)).max(*expiry);
             }
         }
         for (expiry, id) in expiries {
@@ -298,9 +305,8 @@ impl Lessor {
     fn set_deadline(&mut self, id: LeaseId, deadline: Deadline) {
         assert!(self.is_primary, "only the primary has deadlines");
         let lease = self.leases.get_mut(&id).expect("deadlines are set for leases that exist");
-        let is_left = self.defect.is(Defect::LeaseQueueGrows);
         if let Some(old) = lease.deadline.replace(deadline)
-            && !is_left
+            && !self.defect.is(Defect::LeaseQueueGrows)
         {
             let was_queued = self.looks.remove(&(old.look, id));
             assert!(was_queued, "every deadline is in the expiry queue");

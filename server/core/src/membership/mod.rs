@@ -130,7 +130,7 @@ impl Membership {
             downgrade,
             digest: 0,
         };
-        membership.changed();
+        membership.update_digest();
         membership
     }
 
@@ -157,7 +157,7 @@ impl Membership {
     /// Forgets that an ID was removed, for a planted defect.
     pub fn readmit(&mut self, id: MemberId) {
         if self.removed.remove(&id) {
-            self.changed();
+            self.update_digest();
         }
     }
 
@@ -274,7 +274,7 @@ impl Membership {
                 line
             }
         };
-        self.changed();
+        self.update_digest();
         line
     }
 
@@ -294,7 +294,7 @@ impl Membership {
         if let Some(member) = self.members.get_mut(&id) {
             member.name = name;
             member.client_urls = client_urls;
-            self.changed();
+            self.update_digest();
             return Ok(None);
         }
         if self.is_removed(id) {
@@ -328,14 +328,14 @@ impl Membership {
         };
         check_downgrade(local, &version)?;
         self.cluster_version = Some(version);
-        self.changed();
+        self.update_digest();
         Ok(line)
     }
 
     /// Starts or ends a downgrade.
     pub fn set_downgrade(&mut self, downgrade: Downgrade) {
         self.downgrade = downgrade;
-        self.changed();
+        self.update_digest();
     }
 
     /// A digest of everything replicated here: equal states have equal digests.
@@ -344,19 +344,24 @@ impl Membership {
     }
 
     /// Recomputes the digest. Must be called after every change.
-    fn changed(&mut self) {
-        let mut digest = Digest::default();
+    fn update_digest(&mut self) {
+        // Each field is prefixed with its length.
+        let mut fields: Vec<u8> = Vec::new();
+        let mut add = |field: &[u8]| {
+            fields.extend((field.len() as u64).to_be_bytes());
+            fields.extend(field);
+        };
         for member in self.members() {
-            digest.add(json::encode_member(member).as_bytes());
+            add(json::encode_member(member).as_bytes());
         }
         for id in self.removed() {
-            digest.add(&id.0.to_be_bytes());
+            add(&id.0.to_be_bytes());
         }
         let version = self.cluster_version.as_ref().map(Version::to_string).unwrap_or_default();
-        digest.add(version.as_bytes());
-        digest.add(self.downgrade.target.as_bytes());
-        digest.add(&[u8::from(self.downgrade.enabled)]);
-        self.digest = digest.0;
+        add(version.as_bytes());
+        add(self.downgrade.target.as_bytes());
+        add(&[u8::from(self.downgrade.enabled)]);
+        self.digest = crate::digest::fnv(&fields);
     }
 }
 
@@ -389,22 +394,4 @@ fn removed_line(identity: Identity, id: MemberId, member: Option<&MemberInfo>) -
         .with("removed-remote-peer-id", id)
         .with("removed-remote-peer-urls", json::list(&member.peer_urls))
         .with("removed-remote-peer-is-learner", member.is_learner)
-}
-
-/// FNV-1a over length-prefixed fields.
-struct Digest(u64);
-
-impl Default for Digest {
-    fn default() -> Digest {
-        Digest(0xcbf2_9ce4_8422_2325)
-    }
-}
-
-impl Digest {
-    fn add(&mut self, field: &[u8]) {
-        let length = (field.len() as u64).to_be_bytes();
-        for byte in length.iter().chain(field) {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
-    }
 }

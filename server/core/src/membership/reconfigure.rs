@@ -26,7 +26,8 @@ pub struct Connectivity<'a> {
 }
 
 impl Connectivity<'_> {
-    fn count(&self, local: MemberId, members: &[&MemberInfo]) -> usize {
+    /// How many of `members` are healthy. The local member always is.
+    fn count_healthy(&self, local: MemberId, members: &[&MemberInfo]) -> usize {
         members.iter().filter(|member| member.id == local || self.is_healthy(member.id)).count()
     }
 
@@ -72,12 +73,12 @@ impl Membership {
             // Growing a cluster of one is how a cluster is rebuilt from a single survivor.
             let from_one = voters.len() == 1 && started(&voters) == 1;
             if !from_one && started(&voters) < quorum(voters.len() + 1) {
-                let first = not_enough("add", &voters, quorum(voters.len() + 1), identity);
-                return Err(few_started("add", first, requested, identity));
+                let first = below_quorum_line("add", &voters, quorum(voters.len() + 1), identity);
+                return Err(refuse_too_few_started("add", first, requested, identity));
             }
         }
         if voters.len() == 1
-            || connectivity.count(identity.member, &voters) >= quorum(voters.len() + 1)
+            || connectivity.count_healthy(identity.member, &voters) >= quorum(voters.len() + 1)
         {
             return Ok(());
         }
@@ -107,16 +108,17 @@ impl Membership {
         }
         let rest: Vec<&MemberInfo> = self.voters().filter(|member| member.id != id).collect();
         if started(&rest) < quorum(rest.len()) {
-            let first = not_enough("remove", &rest, quorum(rest.len()), identity);
+            let first = below_quorum_line("remove", &rest, quorum(rest.len()), identity);
             let requested = ("requested-member-remove-id", id.to_string());
-            return Err(few_started("remove", first, requested, identity));
+            return Err(refuse_too_few_started("remove", first, requested, identity));
         }
         // A member that is down is not part of the active quorum.
         if id != identity.member && !connectivity.active_since.contains_key(&id) {
             return Ok(());
         }
         let voters: Vec<&MemberInfo> = self.voters().collect();
-        let active = connectivity.count(identity.member, &voters);
+        let active = connectivity.count_healthy(identity.member, &voters);
+        // As in etcd, `active - 1` members must be a quorum of the remaining voters.
         if active >= 2 + voters.len().saturating_sub(1) / 2 {
             return Ok(());
         }
@@ -141,19 +143,25 @@ impl Membership {
         if started(&voters) + 1 >= quorum(voters.len() + 1) {
             return Ok(());
         }
-        let mut first = not_enough("promote", &voters, quorum(voters.len() + 1), identity);
+        let mut first = below_quorum_line("promote", &voters, quorum(voters.len() + 1), identity);
         // The learner counts as started.
         first.fields[0].1 = (started(&voters) + 1).to_string();
         let requested = ("requested-member-remove-id", id.to_string());
-        Err(few_started("promote", first, requested, identity))
+        Err(refuse_too_few_started("promote", first, requested, identity))
     }
 }
 
+/// How many of `members` have started. A member has no name until it publishes its attributes.
 fn started(members: &[&MemberInfo]) -> usize {
     members.iter().filter(|member| !member.name.is_empty()).count()
 }
 
-fn not_enough(what: &str, voters: &[&MemberInfo], quorum: usize, identity: Identity) -> LogLine {
+fn below_quorum_line(
+    what: &str,
+    voters: &[&MemberInfo],
+    quorum: usize,
+    identity: Identity,
+) -> LogLine {
     let text = format!("rejecting member {what}; started member will be less than quorum");
     LogLine::warn(text)
         .with("number-of-started-member", started(voters))
@@ -162,7 +170,7 @@ fn not_enough(what: &str, voters: &[&MemberInfo], quorum: usize, identity: Ident
         .with("local-member-id", identity.member)
 }
 
-fn few_started(
+fn refuse_too_few_started(
     what: &str,
     first: LogLine,
     requested: (&'static str, String),

@@ -146,7 +146,7 @@ impl Store {
         for op in ops {
             let response = match &op.request {
                 Some(Request::RequestRange(request)) if execution.is_answered => {
-                    Some(Response::ResponseRange(self.reread(request, execution)?))
+                    Some(Response::ResponseRange(self.execute_range(request, execution)?))
                 }
                 Some(Request::RequestPut(request)) => {
                     self.spend(1);
@@ -169,14 +169,15 @@ impl Store {
         Ok(pb::TxnResponse { header: Some(pb::ResponseHeader::default()), succeeded, responses })
     }
 
-    fn reread(
+    /// Reads a range within a transaction, so it sees the transaction's earlier changes.
+    fn execute_range(
         &self,
         request: &pb::RangeRequest,
         execution: Execution,
     ) -> Result<pb::RangeResponse, ApiError> {
         if self.state.defect.is(Defect::TxnStaleRange) && request.revision == 0 {
             let before = pb::RangeRequest { revision: execution.begin, ..request.clone() };
-            return self.reread(&before, execution);
+            return self.execute_range(&before, execution);
         }
         let mut units = 0;
         self.counts.add_range();
@@ -216,8 +217,8 @@ impl Store {
         let kept = request.ignore_lease.then(|| self.state.live(&request.key)).flatten();
         let lease = kept.map_or(request.lease, |previous| previous.head().lease);
         let old_lease = self.record(execution, &request.key, Some((value, lease)));
-        let is_kept = self.state.defect.is(Defect::LeaseNeverDetached);
-        if old_lease != lease && old_lease != 0 && !is_kept {
+        if old_lease != lease && old_lease != 0 && !self.state.defect.is(Defect::LeaseNeverDetached)
+        {
             lessor.detach(old_lease, &request.key);
         }
         if old_lease != lease && lease != 0 {
@@ -273,7 +274,7 @@ impl Store {
             lease_before = previous.map_or(0, |previous| previous.lease);
             let kv = KeyValue {
                 key: key.clone(),
-                create_revision: previous.map_or(revision.main, |it| it.create_revision),
+                create_revision: previous.map_or(revision.main, |head| head.create_revision),
                 mod_revision: revision.main,
                 // A damaged database can hold any version. It wraps, as in etcd.
                 version: previous.map_or(0, |previous| previous.version).wrapping_add(1),
@@ -300,7 +301,7 @@ impl Store {
         let mut replaced = 0;
         let change = self.state.keys.append(key, |newest| {
             replaced =
-                newest.filter(|newest| !newest.is_delete()).map_or(0, |it| it.head().digest());
+                newest.filter(|newest| !newest.is_delete()).map_or(0, |put| put.head().digest());
             make(newest)
         });
         let head = change.head();
@@ -309,6 +310,8 @@ impl Store {
             self.live_digest = self.live_digest.wrapping_add(head.digest());
         }
         self.value_bytes_max = self.value_bytes_max.max(head.value.len());
+        // Only uncompacted changes count in `Store::digest`, as members remove the others at
+        // different times.
         if change.revision().main > self.state.compact_revision {
             let link = Digest::of(1).u64(head.digest()).u64(replaced).finish();
             self.trail.push_back(self.trail_end().wrapping_add(link as u32));

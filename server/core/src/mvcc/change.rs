@@ -18,10 +18,10 @@ use super::revision::{Revision, Stamp};
 use crate::proto::mvccpb::KeyValue;
 use crate::stored::{Pins, ReadError, StoredRow};
 
-/// The most that is copied from the page cache for one request, or for one revision's events.
+/// The most bytes that one request, or one revision's events, may copy from the page cache.
 const PINNED_BYTES_MAX: usize = 2 << 20;
 
-/// Up to this size, a copy of a row costs less than sharing one, and no more than its response.
+/// A row up to this size is copied for each reader, which is cheaper than sharing one copy.
 const COPIED_BYTES_MAX: usize = 1 << 10;
 
 /// A put or a delete. Clones share their memory.
@@ -34,7 +34,7 @@ enum Layout {
     Archived(Record),
 }
 
-/// A row, with its fields and the place of its key.
+/// An encoded row. The header holds its decoded fields and the range of its key within the row.
 #[derive(Clone)]
 struct Whole(ThinArc<(Head, Range<usize>), u8>);
 
@@ -51,14 +51,15 @@ impl From<Record> for Change {
 }
 
 impl Change {
-    /// A change with this pair. A delete has only its key.
+    /// Encodes a change. For a delete, only the key of `kv` is kept.
     pub(crate) fn new(revision: Revision, is_delete: bool, kv: KeyValue) -> Change {
         let kv = if is_delete { KeyValue { key: kv.key, ..KeyValue::default() } } else { kv };
         Change::of_row(Stamp::new(revision, is_delete), kv.encode_to_vec().into())
             .expect("a pair that was just encoded can be decoded")
     }
 
-    /// A change with a copy of this row, which so keeps no larger buffer and no mapping in use.
+    /// Decodes a row of the `key` bucket. The row is copied, so that the change does not keep a
+    /// larger buffer or a file mapping alive.
     pub(super) fn of_row(stamp: Stamp, row: Bytes) -> Result<Change, DecodeError> {
         let kv = KeyValue::decode(row.clone())?;
         let within_row = |part: &Bytes| {
@@ -125,7 +126,7 @@ impl Change {
         Bytes::copy_from_slice(self.key())
     }
 
-    /// All but its key and its value.
+    /// The change's fields other than the key and the value.
     #[inline]
     pub(super) fn head(&self) -> Head {
         match &self.0 {
@@ -134,12 +135,12 @@ impl Change {
         }
     }
 
-    /// The length of its value.
+    /// The length of the value in bytes.
     pub fn value_bytes(&self) -> usize {
         self.head().value.len()
     }
 
-    /// The length of its row in the `key` bucket.
+    /// The length of the change's row in the `key` bucket.
     pub fn row_bytes(&self) -> usize {
         self.head().row_bytes
     }
@@ -180,7 +181,7 @@ impl Change {
         let mut value = Bytes::from(row.read_cached()?);
         value.truncate(head.value.end);
         value.advance(head.value.start);
-        Some(head.with(self.owned_key(), value))
+        Some(head.to_kv(self.owned_key(), value))
     }
 
     /// The key-value pair, and whether it had to be read from the database's file.
@@ -197,12 +198,12 @@ impl Change {
                 None => return Ok((self.key_only(), false)),
             },
         };
-        Ok((head.with(key, row.slice(head.value.clone())), was_read))
+        Ok((head.to_kv(key, row.slice(head.value.clone())), was_read))
     }
 
     /// The key-value pair without its value, which is not read.
     pub fn key_only(&self) -> KeyValue {
-        self.head().with(self.owned_key(), Bytes::new())
+        self.head().to_kv(self.owned_key(), Bytes::new())
     }
 
     /// The key of the change's row in the `key` bucket.

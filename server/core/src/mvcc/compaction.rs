@@ -13,7 +13,7 @@ use super::revision::Revision;
 use super::state::StoreState;
 use crate::planted::Defect;
 
-/// The number of changes whose cache misses overlap.
+/// How many changes are prefetched together, so that their cache misses overlap.
 const PREFETCHED: usize = 32;
 
 /// A compaction that was applied and is not finished.
@@ -71,13 +71,13 @@ impl Compaction {
         self.revision
     }
 
-    /// Visits changes until the budget is spent, and passes the removed ones to `removed`. Returns
-    /// whether the compaction is finished.
+    /// Visits changes until the budget is spent, and passes each removed one to `on_removed`.
+    /// Returns whether the compaction is finished.
     pub fn advance(
         &mut self,
         state: &mut StoreState,
         budget: &mut Budget,
-        forget: &mut dyn FnMut(&Change),
+        on_removed: &mut dyn FnMut(&Change),
     ) -> bool {
         while !budget.is_spent() {
             let mut changes = Vec::new();
@@ -93,9 +93,15 @@ impl Compaction {
             let mut removed = Vec::new();
             for batch in changes.chunks(PREFETCHED) {
                 prefetch(state, batch);
-                removed.extend(batch.iter().filter(|it| !self.visit(state, it)).cloned());
+                for change in batch {
+                    if !self.visit(state, change) {
+                        removed.push(change.clone());
+                    }
+                }
             }
-            removed.iter().for_each(&mut *forget);
+            for change in &removed {
+                on_removed(change);
+            }
             state.log.remove(&removed, &mut state.keys);
         }
         false

@@ -12,14 +12,14 @@ use crate::proto::etcdserverpb::compare::CompareTarget;
 use crate::proto::etcdserverpb::range_request::SortTarget;
 use crate::proto::etcdserverpb::request_op::Request;
 
-/// More than etcd's default limit on a request. A larger value cannot be divided either, and counts
-/// no more.
+/// The cap on the units of one value, which is above etcd's default limit on a request. The work on
+/// a single value cannot be split, so counting more would gain nothing.
 const VALUE_UNITS_MAX: u64 = 2_500;
 
-/// The values of a range are taken to be as long as the longest of its first few.
+/// How many values at the start of a range are sampled. The longest is the estimate for all values.
 const SAMPLED_VALUES: usize = 4;
 
-/// A read that may wait for the disk costs more than any step may.
+/// The cost of a read that may wait for the disk. It exceeds the limit of any step of the member.
 pub(super) const FILE_READ_UNITS: u64 = 1 << 20;
 
 /// The units for the bytes of one value or entry.
@@ -31,7 +31,7 @@ pub fn units_of(bytes: usize) -> u64 {
 #[derive(Default)]
 struct Sum {
     units: u64,
-    /// Later ranges may find the keys that were put.
+    /// The number of puts so far. Each may add a key that a later range visits.
     puts: u64,
 }
 
@@ -60,7 +60,7 @@ impl Store {
         let range = KeyRange::new(&request.key, &request.range_end);
         let count = state.count(range, state.revision);
         let found = count.live.min(range::fetched(request) as u64);
-        // Deleted keys are taken to be spread evenly.
+        // The estimate assumes that deleted keys are spread evenly.
         let walked = if found == count.live { count.keys } else { found * count.keys / count.live };
         let returned = found.min(if request.limit > 0 { request.limit as u64 } else { u64::MAX });
         let histories = range.bounds().map(|(start, end)| state.keys.range(start, end));
@@ -92,7 +92,8 @@ impl Store {
         sum.units
     }
 
-    /// Adds both branches, since the comparisons may be the costly part.
+    /// Adds the cost of both branches, because evaluating the comparisons to choose one may itself
+    /// be expensive.
     fn add_cost(&self, request: &pb::TxnRequest, enough: u64, sum: &mut Sum) {
         for compare in &request.compare {
             let reads_values = compare.target() == CompareTarget::Value;
@@ -105,7 +106,7 @@ impl Store {
             }
             match &op.request {
                 Some(Request::RequestRange(range)) => {
-                    // A range may be walked and counted.
+                    // Each key may be visited twice: once to read it and once to count it.
                     let units = 1 + self.key_units(range.sort_target() == SortTarget::Value);
                     sum.units += self.visited(&range.key, &range.range_end, sum.puts) * units;
                 }

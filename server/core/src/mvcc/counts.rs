@@ -7,7 +7,7 @@ use crate::proto::etcdserverpb::TxnResponse;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreCounts {
     pub puts: u64,
-    /// Of their keys and values.
+    /// The total size of the keys and values that were put.
     pub put_bytes: u64,
     pub deletes: u64,
     pub ranges: Cell<u64>,
@@ -36,7 +36,7 @@ impl StoreCounts {
     /// Counts a read-only transaction, all of whose operations are ranges.
     pub fn add_read(&self, txn: &TxnResponse) {
         let before = self.operations();
-        txn.responses.iter().for_each(|_| self.add_range());
+        self.ranges.set(self.ranges.get() + txn.responses.len() as u64);
         self.end_txn(before);
     }
 

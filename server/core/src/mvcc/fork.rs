@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::store::Store;
 
 impl Store {
-    /// A store with the same keys and history, for one request. Until it is joined or dropped, this
-    /// one must neither be written nor compacted.
+    /// Makes a store with the same keys and history, for one request. Until the fork is joined or
+    /// dropped, `self` must be neither written nor compacted.
     pub fn fork(&self) -> Store {
         let mut fork = Store::new();
         fork.state = self.state.clone();
@@ -22,12 +22,13 @@ impl Store {
         fork
     }
 
-    /// Begins to note the keys whose lease changes, which a fork's lessor cannot hold.
+    /// Starts recording the keys whose lease changes. A fork has only an excerpt of the lessor, so
+    /// these moves must be repeated on the real lessor afterwards.
     pub fn note_moves(&mut self) {
         self.moves = Some(Vec::new());
     }
 
-    /// The noted keys in order, each with its old and its new lease; 0 for none.
+    /// Takes the recorded moves in order, as (key, old lease, new lease). Lease 0 means none.
     pub fn take_moves(&mut self) -> Vec<(Bytes, i64, i64)> {
         self.moves.take().unwrap_or_default()
     }

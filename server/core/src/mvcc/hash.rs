@@ -58,8 +58,9 @@ impl KeyHasher {
             return;
         }
         let is_old = main <= self.compact_revision;
-        let is_requested = is_old || matches!(self.keep, Keep::Nothing(_));
-        let is_kept = is_requested && !change.is_delete() && is_newest();
+        // `is_newest` costs an index lookup, so it is called only where its answer matters.
+        let needs_lookup = is_old || matches!(self.keep, Keep::Nothing(_));
+        let is_kept = needs_lookup && !change.is_delete() && is_newest();
         if is_kept {
             self.keep = Keep::Something;
         }
@@ -108,11 +109,11 @@ fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError
     }
     let revision = if revision == 0 { state.revision } else { revision };
     // The hash depends only on these two revisions.
-    let of_the_same = |last: &CompactionHash| {
+    let is_reusable = |last: &CompactionHash| {
         (last.revision, last.compact_revision) == (revision, state.compact_revision)
     };
     let last = || state.last_hash.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(last) = last().filter(of_the_same) {
+    if let Some(last) = last().filter(is_reusable) {
         return Ok(last);
     }
     let mut hasher = KeyHasher::new(state.compact_revision, revision);
@@ -128,8 +129,9 @@ fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError
     Ok(hash)
 }
 
-/// A CRC-32C times x^(8 * bytes): its share in the checksum of that many more bytes. The `crc32c`
-/// crate squares matrices for this, which takes longer than to read the bytes.
+/// Multiplies a CRC-32C by x^(8 * bytes). XORing the result with the checksum of `bytes` more bytes
+/// gives the checksum of the concatenation. The `crc32c` crate does this by squaring matrices,
+/// which is slower than reading the bytes.
 fn shifted(checksum: u32, bytes: usize) -> u32 {
     /// x^(8 * digit * 256^place), by place and digit. Polynomials are bit-reflected, so 1 is bit 31
     /// and x^8 is bit 23.
@@ -152,7 +154,7 @@ fn shifted(checksum: u32, bytes: usize) -> u32 {
     digits.fold(checksum, |sum, (powers, digit)| product(sum, powers[usize::from(digit)]))
 }
 
-/// The product of two polynomials modulo Castagnoli's.
+/// Multiplies two polynomials modulo the CRC-32C polynomial, which is 0x82F63B78 when reflected.
 const fn product(left: u32, mut right: u32) -> u32 {
     let mut sum = 0;
     let mut bit = u32::BITS;

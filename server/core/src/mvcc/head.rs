@@ -8,6 +8,7 @@ use super::revision::Stamp;
 use crate::digest::Digest;
 use crate::proto::mvccpb::KeyValue;
 
+/// The fixed-size fields of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub stamp: Stamp,
@@ -24,12 +25,13 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub fn with(&self, key: Bytes, value: Bytes) -> KeyValue {
+    /// Combines these fields with a key and a value.
+    pub fn to_kv(&self, key: Bytes, value: Bytes) -> KeyValue {
         let Head { create_revision, mod_revision, version, lease, .. } = *self;
         KeyValue { key, create_revision, mod_revision, version, value, lease }
     }
 
-    /// The digest of its pair.
+    /// The digest of the key-value pair. The row's checksum stands in for the key and the value.
     pub fn digest(&self) -> u64 {
         Digest::of(2).u64(self.checksum.into()).i64(self.mod_revision).finish()
     }

@@ -16,13 +16,15 @@ use crate::proto::etcdserverpb::range_request::SortTarget;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::stored::Pins;
 
-/// The pins of one request. Its methods return whether all values could be pinned.
+/// Collects the pins of one request. The methods return whether all values could be pinned.
 struct Pinner<'a> {
     store: &'a Store,
     pins: Pins,
-    /// Whether a response is made. Otherwise only the values that decide the effect are read.
+    /// Whether a client waits for the response. Otherwise only the values that decide the effect
+    /// are read.
     is_answered: bool,
-    /// The request may supersede a value and then read it, which finds the copy in the archive.
+    /// Whether the request reads a past revision. It may overwrite a value and then read the old
+    /// one from the archive, so the archived copy must be pinned too.
     rereads: bool,
 }
 
@@ -37,7 +39,7 @@ impl Store {
         self.state.log.has_archived_current() || revision > 0 && self.has_stored_values()
     }
 
-    /// Answers a range request for one key. That needs no pin that outlasts it.
+    /// Answers a range request for one key, or returns `None` if that would wait for the disk.
     pub fn try_get(
         &self,
         request: &pb::RangeRequest,
@@ -46,11 +48,15 @@ impl Store {
             return Some(self.range(request));
         }
         let mut pins = Pins::default();
+        // `Stopped` only signals here that the value is not cached. It never reaches the client.
         let read = |change: &Change| change.try_kv(&mut pins).ok_or(ApiError::Stopped);
         let response = range::get(&self.state, request, read);
         self.spend(1 + units_of(pins.read_bytes()));
-        let is_answered = !matches!(response, Err(ApiError::Stopped));
-        is_answered.then_some(response).inspect(|_| self.counts.add_range())
+        if matches!(response, Err(ApiError::Stopped)) {
+            return None;
+        }
+        self.counts.add_range();
+        Some(response)
     }
 
     /// Pins the values that a put reads.
@@ -101,26 +107,28 @@ impl Pinner<'_> {
         let is_read = !request.keys_only || request.sort_target() == SortTarget::Value;
         let revision = self.store.state.readable(request.revision).ok();
         let revision = revision.filter(|_| self.is_answered && is_read && !request.count_only);
-        revision.is_none_or(|revision| self.values(&request.key, &request.range_end, revision))
+        revision.is_none_or(|revision| self.pin_values(&request.key, &request.range_end, revision))
     }
 
     fn put(&mut self, request: &pb::PutRequest) -> bool {
         let is_read = request.ignore_value || request.prev_kv && self.is_answered;
-        !is_read || self.values(&request.key, b"", self.store.revision())
+        !is_read || self.pin_values(&request.key, b"", self.store.revision())
     }
 
     fn delete(&mut self, request: &pb::DeleteRangeRequest) -> bool {
         let is_read = request.prev_kv && self.is_answered;
-        !is_read || self.values(&request.key, &request.range_end, self.store.revision())
+        !is_read || self.pin_values(&request.key, &request.range_end, self.store.revision())
     }
 
-    /// An operation finds the values from before the transaction, or new ones, which are in memory.
+    /// Pins only values from before the transaction. The values that it writes are in memory.
     fn txn(&mut self, request: &pb::TxnRequest) -> bool {
         let store = self.store;
-        let mut compared = request.compare.iter().filter(|it| it.target() == CompareTarget::Value);
-        if !compared.all(|compare| self.values(&compare.key, &compare.range_end, store.revision()))
-        {
-            return false;
+        for compare in &request.compare {
+            if compare.target() == CompareTarget::Value
+                && !self.pin_values(&compare.key, &compare.range_end, store.revision())
+            {
+                return false;
+            }
         }
         let succeeds = txn::succeeds(&store.state, request, &mut 0).expect("its values are pinned");
         txn::branch(request, succeeds).iter().all(|op| match &op.request {
@@ -132,7 +140,7 @@ impl Pinner<'_> {
         })
     }
 
-    fn values(&mut self, key: &[u8], range_end: &[u8], revision: i64) -> bool {
+    fn pin_values(&mut self, key: &[u8], range_end: &[u8], revision: i64) -> bool {
         let state = &self.store.state;
         let pin = |change: Cow<'_, Change>| {
             change.try_pin(&mut self.pins)

@@ -1,8 +1,6 @@
 //! Range reads: `limit`, filters, sorting and counting as etcd combines them
 //! (contract-api.md, section 2.4).
 
-use std::cmp::Ordering;
-
 use super::change::Change;
 use super::keys::KeyRange;
 use super::state::StoreState;
@@ -39,8 +37,8 @@ impl Sort {
         self.target == SortTarget::Key && self.order != SortOrder::Descend
     }
 
-    /// Sorts keys that are in ascending order, which decides ties. Only the first `wanted` end up
-    /// in order.
+    /// Sorts `found`, which must be in key order. Ties keep that order. Only the first `wanted`
+    /// items are guaranteed to be sorted.
     fn apply(
         self,
         state: &StoreState,
@@ -50,16 +48,20 @@ impl Sort {
     ) -> Result<(), ApiError> {
         match self.target {
             _ if self.is_by_key_ascending() => {}
-            SortTarget::Key => self.by(found, wanted, |it| (it.key(), it.key())),
-            SortTarget::Version => self.by(found, wanted, |it| (it.head().version, it.key())),
-            SortTarget::Create => {
-                self.by(found, wanted, |it| (it.head().create_revision, it.key()))
+            SortTarget::Key => self.sort_by_fields(found, wanted, |put| (put.key(), put.key())),
+            SortTarget::Version => {
+                self.sort_by_fields(found, wanted, |put| (put.head().version, put.key()))
             }
-            SortTarget::Mod => self.by(found, wanted, |it| (it.head().mod_revision, it.key())),
+            SortTarget::Create => {
+                self.sort_by_fields(found, wanted, |put| (put.head().create_revision, put.key()))
+            }
+            SortTarget::Mod => {
+                self.sort_by_fields(found, wanted, |put| (put.head().mod_revision, put.key()))
+            }
             SortTarget::Value => {
-                let read = found.iter().map(|it| Ok((state.read(it, units)?.value, *it)));
+                let read = found.iter().map(|put| Ok((state.read(put, units)?.value, *put)));
                 let mut read = read.collect::<Result<Vec<_>, ApiError>>()?;
-                self.by(&mut read, wanted, |(value, it)| (value.clone(), it.key()));
+                self.sort_by_fields(&mut read, wanted, |(value, put)| (value.clone(), put.key()));
                 *found = read.into_iter().map(|(_, change)| change).collect();
             }
         }
@@ -67,7 +69,7 @@ impl Sort {
     }
 
     /// `fields` gives an item's sort target and its key.
-    fn by<'k, T, F: Ord>(
+    fn sort_by_fields<'k, T, F: Ord>(
         self,
         found: &mut [T],
         wanted: usize,
@@ -99,10 +101,8 @@ fn is_filtered(request: &pb::RangeRequest) -> bool {
 }
 
 fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
-    let within = |value: i64, min: i64, max: i64| {
-        (min == 0 || value.cmp(&min) != Ordering::Less)
-            && (max == 0 || value.cmp(&max) != Ordering::Greater)
-    };
+    let within =
+        |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
     let pair = change.head();
     within(pair.mod_revision, request.min_mod_revision, request.max_mod_revision)
         && within(pair.create_revision, request.min_create_revision, request.max_create_revision)
@@ -141,13 +141,41 @@ pub(super) fn range(
     }
     let sort = Sort::of(request)?;
     let revision = state.readable(request.revision)?;
-    let mut response = pb::RangeResponse { header: state.header(), ..Default::default() };
     let range = KeyRange::new(&request.key, &request.range_end);
-    fill(state, request, (sort, range, revision, counting), &mut response, units)?;
+    let mut response = pb::RangeResponse { header: state.header(), ..Default::default() };
+
+    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
+    let fetch = fetched(request);
+    let fetched: Vec<_> = state.live_range(range, revision, units).take(fetch).collect();
+    let mut found: Vec<&Change> = fetched.iter().map(|change| &**change).collect();
+    response.count = found.len() as i64;
+    // If the walk stopped early, the census supplies the total.
+    if found.len() == fetch && counting == Counting::Range {
+        let count = state.count(range, revision);
+        *units += count.visited;
+        response.count = count.live as i64;
+    }
+
+    // As in etcd, filters, sorting and the limit apply after the keys are counted.
+    if is_filtered(request) {
+        found.retain(|change| passes_filters(request, change));
+    }
+    sort.apply(state, &mut found, limit.unwrap_or(usize::MAX), units)?;
+    if let Some(limit) = limit.filter(|limit| *limit < found.len()) {
+        found.truncate(limit);
+        response.more = true;
+    }
+    if counting == Counting::Chunk || state.defect.is(Defect::RangeCountLimited) && response.more {
+        response.count = found.len() as i64;
+    }
+    response.kvs.reserve_exact(found.len());
+    for change in found {
+        response.kvs.push(kv_for(state, request, change, units)?);
+    }
     Ok(response)
 }
 
-/// Answers a range request for one key, whose pair `read` gets.
+/// Answers a range request for one key, and calls `read` to get the key-value pair.
 pub(super) fn get(
     state: &StoreState,
     request: &pb::RangeRequest,
@@ -172,48 +200,14 @@ fn kv_for(
     change: &Change,
     units: &mut u64,
 ) -> Result<KeyValue, ApiError> {
-    match request.keys_only {
-        true if state.defect.is(Defect::RangeKeysOnlyLease) => {
-            Ok(KeyValue { lease: 0, ..change.key_only() })
-        }
-        true => Ok(change.key_only()),
-        false => state.read(change, units),
+    if !request.keys_only {
+        return state.read(change, units);
     }
-}
-
-fn fill(
-    state: &StoreState,
-    request: &pb::RangeRequest,
-    (sort, range, revision, counting): (Sort, KeyRange<'_>, i64, Counting),
-    response: &mut pb::RangeResponse,
-    units: &mut u64,
-) -> Result<(), ApiError> {
-    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
-    let fetch = fetched(request);
-    let fetched: Vec<_> = state.live_range(range, revision, units).take(fetch).collect();
-    let mut found: Vec<&Change> = fetched.iter().map(|change| &**change).collect();
-    response.count = found.len() as i64;
-    if found.len() == fetch && counting == Counting::Range {
-        let count = state.count(range, revision);
-        *units += count.visited;
-        response.count = count.live as i64;
+    let mut kv = change.key_only();
+    if state.defect.is(Defect::RangeKeysOnlyLease) {
+        kv.lease = 0;
     }
-    if is_filtered(request) {
-        found.retain(|change| passes_filters(request, change));
-    }
-    sort.apply(state, &mut found, limit.unwrap_or(usize::MAX), units)?;
-    if let Some(limit) = limit.filter(|limit| *limit < found.len()) {
-        found.truncate(limit);
-        response.more = true;
-    }
-    if counting == Counting::Chunk || state.defect.is(Defect::RangeCountLimited) && response.more {
-        response.count = found.len() as i64;
-    }
-    response.kvs.reserve_exact(found.len());
-    for change in found {
-        response.kvs.push(kv_for(state, request, change, units)?);
-    }
-    Ok(())
+    Ok(kv)
 }
 
 /// Checks a range in a transaction before anything is executed. Unlike in a standalone range, a

@@ -19,9 +19,9 @@ pub enum RestoreError {
     /// Revisions are out of order.
     #[error("key bucket has revision {found:?} after {last:?}")]
     Order {
-        /// The revision.
+        /// The revision that is out of order.
         found: Revision,
-        /// The one before it.
+        /// The revision of the previous row.
         last: Revision,
     },
     /// A revision above `Revision::LOADED_MAX`, or with an impossible sub revision.
@@ -59,7 +59,8 @@ impl Restore {
         }
     }
 
-    /// Lets the store read values from the database that has these places, if it archives.
+    /// Lets the store read archived values from the database that `places` describes. Does nothing
+    /// if archiving is off.
     pub fn read_from(&mut self, places: &Places) {
         if self.store.is_archiving {
             self.store.state.log.attach(places);
@@ -102,10 +103,11 @@ impl Restore {
     pub fn finish(self, lessor: &mut Lessor) -> Store {
         let Restore { mut store, scheduled, last, mut leased, .. } = self;
         let finished = store.state.compact_revision;
-        store.state.revision = match store.defect().is(Defect::MvccRevFromRows) {
-            true => last.main.max(finished).max(1),
-            false => last.main.max(finished).max(scheduled).max(1),
-        };
+        store.state.revision = last.main.max(finished).max(1);
+        // An unfinished compaction may already have removed the rows of the latest revision.
+        if !store.defect().is(Defect::MvccRevFromRows) {
+            store.state.revision = store.state.revision.max(scheduled);
+        }
         if scheduled > finished {
             store.begin_compaction(Compaction::resumed(finished, scheduled));
         }

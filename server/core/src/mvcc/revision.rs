@@ -19,8 +19,8 @@ impl Revision {
     /// than a cluster ever makes, so that revisions cannot overflow.
     pub const LOADED_MAX: i64 = i64::MAX - (1 << 48);
 
-    /// The highest main revision that a restore bumps to. As many writes later, the database is
-    /// still accepted.
+    /// The highest main revision that a restore bumps to. It leaves room for 2^48 more writes below
+    /// `LOADED_MAX`.
     pub const BUMPED_MAX: i64 = Revision::LOADED_MAX - (1 << 48);
 
     /// Builds a revision from its two parts.
@@ -36,7 +36,7 @@ impl Revision {
         key
     }
 
-    /// The name of its row among the stored ones.
+    /// The ID of this revision's row in `crate::stored`.
     pub fn row_id(self) -> RowId {
         [self.main as u64, self.sub as u64]
     }
@@ -56,9 +56,11 @@ impl Revision {
     }
 }
 
-/// A change's revision and whether it is a delete, in 12 bytes. There are millions of these.
+/// A change's revision and whether it is a delete, packed into 12 bytes because a store holds
+/// millions of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Stamp {
+    /// The low and the high half. An `i64` would pad the struct to 16 bytes.
     main: [u32; 2],
     /// The sub revision times two, plus one for a delete.
     rest: u32,

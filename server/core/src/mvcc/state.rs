@@ -102,7 +102,7 @@ impl StoreState {
         Some(self.logged(history.at(revision).filter(|it| !it.is_delete())?.revision()))
     }
 
-    /// A change that a key's history names, as a reader finds it once it is superseded.
+    /// Looks up a change in the log. The revision must come from a key's history.
     pub fn logged(&self, revision: Revision) -> Cow<'_, Change> {
         self.log.get(revision).expect("a key's changes are in the log")
     }

@@ -36,11 +36,11 @@ pub struct Store {
     /// Prefix sums of the history's digests: at the compacted revision, then per later change.
     pub(super) trail: VecDeque<u32>,
     pub(super) written: WrittenLog,
-    /// Keys whose lease has changed, with the old and the new one, if they are noted.
+    /// The lease changes as (key, old lease, new lease), or `None` until `note_moves` is called.
     pub(super) moves: Option<Vec<(Bytes, i64, i64)>>,
-    /// No value was ever longer.
+    /// The length of the longest value ever stored, for cost bounds.
     pub(super) value_bytes_max: usize,
-    /// Whether older changes are archived once it is loaded from a database.
+    /// Whether older changes are archived once the store is loaded from a database.
     pub(super) is_archiving: bool,
     units: Cell<u64>,
     pub(crate) counts: StoreCounts,
@@ -85,7 +85,8 @@ impl Store {
         store
     }
 
-    /// Makes it archive older changes, once it is loaded from a database and written to that.
+    /// Sets the archiving limits, or turns archiving off. They take effect only in a store that is
+    /// then restored from a database.
     #[must_use]
     pub fn archiving(mut self, archiving: Option<Archiving>) -> Store {
         self.state.log.sizes = archiving.unwrap_or(Archiving::DEFAULT);
@@ -213,11 +214,11 @@ impl Store {
                 return (budget.spent(), false);
             }
             let written = &mut self.written;
-            let mut forget = |change: &Change| {
+            let mut on_removed = |change: &Change| {
                 self.counts.compacted += 1;
                 written.add(|| Written::Removed(change.clone()));
             };
-            if compaction.advance(&mut self.state, &mut budget, &mut forget) {
+            if compaction.advance(&mut self.state, &mut budget, &mut on_removed) {
                 let revision = compaction.revision();
                 let hash = compaction.hash();
                 self.compactions.pop_front();

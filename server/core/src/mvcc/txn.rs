@@ -79,6 +79,7 @@ pub(super) fn succeeds(
     all(request.compare.iter().map(|compare| holds(state, compare, units)))
 }
 
+/// Like `Iterator::all`, but also stops at the first error.
 fn all(mut outcomes: impl Iterator<Item = Result<bool, ApiError>>) -> Result<bool, ApiError> {
     outcomes.find(|outcome| *outcome != Ok(true)).unwrap_or(Ok(true))
 }
@@ -89,9 +90,12 @@ fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<b
     // A missing key compares as zeros, except that every comparison of its value fails.
     let missing = || Ok(!is_of_value && holds_for(KeyValue::default()));
     let mut read_units = 0;
-    let mut present = |change: &Change| match is_of_value {
-        true => Ok(holds_for(state.read(change, &mut read_units)?)),
-        false => Ok(holds_for(change.head().with(Bytes::new(), Bytes::new()))),
+    let mut present = |change: &Change| {
+        if is_of_value {
+            Ok(holds_for(state.read(change, &mut read_units)?))
+        } else {
+            Ok(holds_for(change.head().to_kv(Bytes::new(), Bytes::new())))
+        }
     };
     let outcome = match KeyRange::new(&compare.key, &compare.range_end) {
         KeyRange::One(key) => {
@@ -139,7 +143,8 @@ fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
 }
 
 /// Checks everything on the taken path that could fail, against the state before the transaction.
-/// The first operation that fails gives the error, but as etcd 3.5 a put precedes all ranges.
+/// The first operation that fails gives the error, except that etcd 3.5 reports a failing put
+/// before any failing range.
 pub(super) fn check(
     state: &StoreState,
     request: &pb::TxnRequest,

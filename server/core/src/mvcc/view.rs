@@ -17,7 +17,7 @@ pub struct View {
 }
 
 impl View {
-    /// The newest revision it shows.
+    /// The revision at which the view was taken.
     pub fn revision(&self) -> i64 {
         self.state.revision
     }

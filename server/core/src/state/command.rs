@@ -75,6 +75,7 @@ impl Proposal {
     ///
     /// If the payload is neither a v3 request with an ID nor a known v2 request.
     pub fn decode(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
+        // Try a v3 request, then one that is nested too deeply for `prost`, then a v2 request.
         let read = match pb::InternalRaftRequest::decode(data.clone()) {
             Ok(request) if request.v2.is_some() => None,
             Ok(mut request) => {

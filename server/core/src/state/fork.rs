@@ -25,7 +25,7 @@ pub enum Prepared {
     OnFork(Box<Fork>),
 }
 
-/// A command that has passed its checks, with all that it needs of the state.
+/// A command that has passed its checks, with the parts of the state that it needs.
 #[derive(Debug)]
 pub struct Fork {
     command: Command,
@@ -47,12 +47,13 @@ pub struct Forked {
     store: Store,
     answer: Result<Option<Response>, ApiError>,
     rows: Vec<BucketChange>,
-    /// Keys whose lease has changed, with the old and the new one.
+    /// The lease changes as (key, old lease, new lease).
     moved: Vec<(Bytes, LeaseId, LeaseId)>,
 }
 
 impl State {
-    /// Decides where a command runs, if a step can afford `units_max` in the units of `mvcc`.
+    /// Decides where a command runs. It needs a fork if it costs more than `units_max` (in the
+    /// units of `mvcc`), or if a value that it reads cannot be pinned.
     pub fn prepare(&self, command: &Command, by: &Applier<'_>, units_max: u64) -> Prepared {
         let cost = match command {
             Command::DeleteRange(delete) => self.store.delete_cost(delete),
@@ -69,6 +70,7 @@ impl State {
             Command::DeepTxn(_) if self.store.has_stored_values() => None,
             _ => Some(Pins::default()),
         };
+        // A command that will be rejected does no work, so it needs no fork.
         if pins.is_some() || self.admits(command, by).is_err() {
             return Prepared::InStep(pins.unwrap_or_default());
         }
@@ -149,7 +151,7 @@ fn leases_of(txn: &pb::TxnRequest) -> Vec<LeaseId> {
     txn.success.iter().chain(&txn.failure).flat_map(of_op).collect()
 }
 
-/// For the trace of a simulation, which has the command already.
+/// Hashes only the revision, because a simulation's trace already contains the command.
 impl Hash for Fork {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.store.revision().hash(hasher);

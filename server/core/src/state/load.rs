@@ -140,7 +140,9 @@ impl Store {
         let finished = image.finished_compact_revision()?;
         let scheduled = image.scheduled_compact_revision()?;
         let mut restore = Restore::new(empty, finished, scheduled);
-        image.places.iter().for_each(|places| restore.read_from(places));
+        if let Some(places) = &image.places {
+            restore.read_from(places);
+        }
         if let Some(rows) = image.bucket(KEY) {
             rows.try_each(|key, value| {
                 restore.pair(key, value).map_err(|error| SchemaError::new(KEY, key, error.into()))
@@ -152,7 +154,8 @@ impl Store {
     /// The changes since the last call, as database writes. Empty until `note_written` is called.
     pub fn take_changes(&mut self) -> Vec<BucketChange> {
         let written = self.take_written();
-        // A long list has room for the rest of its transaction, so that it need not be copied.
+        // Spare capacity lets the other changes of the same commit be added without copying a long
+        // list.
         let mut changes: Vec<BucketChange> = Vec::with_capacity(written.len() + written.len() / 8);
         changes.extend(written.into_iter().map(|written| match written {
             Written::Recorded(change) => schema::change_recorded(&change),

@@ -420,7 +420,11 @@ impl State {
         match self.membership.get(id).map(schema::member_saved) {
             Some(row) => self.record(|| row),
             None if self.store.defect().is(Defect::MemberDualStore) => {}
-            None => schema::member_removed(id).into_iter().for_each(|row| self.record(|| row)),
+            None => {
+                for row in schema::member_removed(id) {
+                    self.record(|| row);
+                }
+            }
         }
         line
     }

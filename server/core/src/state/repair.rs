@@ -111,10 +111,14 @@ fn promoted(stored: &Membership, conf_state: &ConfState, entries: &[LogEntry]) -
     let mut learners: BTreeSet<_> = conf_state.learners.iter().copied().map(MemberId).collect();
     for change in entries.iter().filter_map(member_change) {
         match change {
-            MemberChange::Add(member) => learners.insert(member.id),
-            MemberChange::Promote(id) => learners.contains(&id) && voters.insert(id),
-            MemberChange::Remove(_) | MemberChange::Update { .. } => continue,
-        };
+            MemberChange::Add(member) => {
+                learners.insert(member.id);
+            }
+            MemberChange::Promote(id) if learners.contains(&id) => {
+                voters.insert(id);
+            }
+            _ => {}
+        }
     }
     let mut actual = stored.clone();
     for id in voters {
@@ -155,14 +159,17 @@ impl Replay<'_> {
                     && self.stored_learners.contains(&id.0);
                 let limit = self.learners_max(id, last_additions.get(&id), entry);
                 if !is_rejected && actual.validate(&change, limit).is_ok() {
-                    updated.extend(matches!(change, MemberChange::Update { .. }).then_some(id));
+                    if matches!(change, MemberChange::Update { .. }) {
+                        updated.insert(id);
+                    }
                     actual.apply(change, NOBODY);
                 }
             }
             match command(entry) {
-                Some(Command::Attributes(id, it)) => {
+                Some(Command::Attributes(id, attributes)) => {
                     // The member may have been removed.
-                    let _ = actual.set_attributes(id, it.name, it.client_urls, NOBODY);
+                    let _ =
+                        actual.set_attributes(id, attributes.name, attributes.client_urls, NOBODY);
                 }
                 Some(Command::ClusterVersion(text)) => {
                     version = Version::parse(&text).ok().or(version);
@@ -174,7 +181,10 @@ impl Replay<'_> {
         Membership::from_parts(members, actual.removed(), version, Default::default())
     }
 
-    /// The limit under which `entry` adds a learner. Every release writes a row for a new member.
+    /// The learner limit with which to validate `entry`. The limit that etcd applied is unknown,
+    /// but every release writes a row for a new member. If the database has never seen the ID, the
+    /// addition may have been rejected, so the limit is at most 1. Otherwise the last addition of
+    /// that ID was accepted.
     fn learners_max(&self, id: MemberId, last_addition: Option<&u64>, entry: &LogEntry) -> usize {
         if self.stored.get(id).is_none() && !self.stored.is_removed(id) {
             self.config.max_learners.min(1)

@@ -74,9 +74,10 @@ impl State {
         caller: &Caller,
     ) -> Result<(), ApiError> {
         self.auth.may_write(caller, &delete.key, &delete.range_end)?;
-        match delete.prev_kv {
-            true => self.auth.may_read(caller, &delete.key, &delete.range_end),
-            false => Ok(()),
+        if delete.prev_kv {
+            self.auth.may_read(caller, &delete.key, &delete.range_end)
+        } else {
+            Ok(())
         }
     }
 
@@ -99,12 +100,13 @@ impl State {
         caller: &Caller,
         compat: CompatVersion,
     ) -> Result<(), ApiError> {
-        let is_own = match request {
+        // Users may read their own record and roles. Since 3.7, anyone may read the status.
+        let is_open = match request {
             AuthRequest::Status(_) => compat >= CompatVersion::V3_7,
             AuthRequest::UserGet(request) => request.name == caller.user,
             AuthRequest::RoleGet(request) => self.auth.has_role(&caller.user, &request.role),
             _ => false,
         };
-        if is_own { Ok(()) } else { self.auth.require_root(caller) }
+        if is_open { Ok(()) } else { self.auth.require_root(caller) }
     }
 }

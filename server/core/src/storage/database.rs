@@ -43,8 +43,8 @@ impl From<&BucketChange> for BucketChange {
     }
 }
 
-/// Joins two lists of changes in the one that has more room. One request may change millions of
-/// rows, and each copy of their list would add to the peak of memory.
+/// Concatenates two lists of changes, reusing the list with the larger capacity. One request may
+/// change millions of rows, and each copy of their list would add to the peak of memory.
 pub(crate) fn concat_changes(
     mut earlier: Vec<BucketChange>,
     mut later: Vec<BucketChange>,
@@ -87,8 +87,8 @@ pub struct DatabaseSize {
     pub total_bytes: u64,
     /// The size without free pages.
     pub in_use_bytes: u64,
-    /// In a receipt, the part of `in_use_bytes` that the commit has freed. The next one can reuse
-    /// it, unless a reader keeps it.
+    /// In a receipt, the part of `in_use_bytes` that the commit has freed. The next commit can
+    /// reuse that space, unless a reader still needs it.
     pub freed_bytes: u64,
 }
 

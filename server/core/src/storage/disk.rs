@@ -86,8 +86,8 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Opens an existing file that will be neither written nor synced. A disk with permissions
-    /// requires only that to read, and lets such handles share the file's lock.
+    /// Opens an existing file that will be neither written nor synced. On a real disk this needs
+    /// only read permission, and such handles can share the file's lock.
     fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.open(path)
     }
@@ -108,7 +108,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     }
 
     /// Removes the file or directory that a failed operation has left, because it may hold the
-    /// disk's last free space. The caller reports that first failure, and not one of the removal.
+    /// disk's last free space. Errors are ignored, because the caller reports the original failure.
     fn discard(&self, path: &Path) {
         let _ = self.remove_if_exists(path).or_else(|_| self.remove_dir_all(path));
     }

@@ -10,14 +10,14 @@ use super::RowId;
 #[derive(Clone, Default)]
 pub(super) struct Copies(Arc<Mutex<BTreeMap<RowId, Weak<RowCopy>>>>);
 
-/// The one copy of a row.
+/// The bytes of a row, shared by all its readers. Dropping it removes the row from `Copies`.
 pub(super) struct RowCopy {
     id: RowId,
     bytes: Vec<u8>,
     owner: Copies,
 }
 
-/// Keeps a copy shared while a part of it is in use.
+/// The owner behind a `Bytes`: it keeps the copy alive while any slice of the row is in use.
 pub(super) struct Held(pub Arc<RowCopy>);
 
 impl Copies {
@@ -45,7 +45,8 @@ impl Copies {
 impl Drop for RowCopy {
     fn drop(&mut self) {
         let mut copies = self.owner.lock();
-        // Another copy may have taken its place meanwhile.
+        // Another thread may have added a new copy of the row since the last reference to this one
+        // was dropped.
         if let Some(other) = copies.remove(&self.id).filter(|it| it.strong_count() > 0) {
             copies.insert(self.id, other);
         }

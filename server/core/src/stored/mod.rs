@@ -6,7 +6,8 @@
 //! which succeeds only if the page cache has them, and otherwise leaves the reading to a worker.
 //!
 //! All readers of a row share one copy of it. A value is therefore in memory only once, however
-//! many slow clients have it in a pending response. Only a read of one small row has its own.
+//! many slow clients have it in a pending response. Only a read of a single small row makes a
+//! private copy.
 
 mod copies;
 mod offsets;
@@ -28,7 +29,7 @@ pub type RowId = [u64; 2];
 
 /// A second handle to an open file, for reads on any thread. It holds no lock on the file.
 pub trait Reader: fmt::Debug + Send + Sync {
-    /// Fills `buffer` from `offset` on, however long that takes.
+    /// Fills `buffer` from `offset` on, and blocks on the disk if necessary.
     ///
     /// # Errors
     ///
@@ -57,13 +58,13 @@ pub enum ReadError {
 /// An encoded key-value pair in the database.
 #[derive(Clone, Debug)]
 pub struct StoredRow {
-    /// The rows of its database.
+    /// The locations of the rows in the database.
     pub places: Places,
-    /// Its revision.
+    /// The row's revision.
     pub id: RowId,
-    /// Its length.
+    /// The row's length.
     pub size_bytes: usize,
-    /// The CRC-32C of its bytes.
+    /// The CRC-32C of the row, which every read from the file verifies.
     pub checksum: u32,
 }
 
@@ -78,7 +79,7 @@ impl StoredRow {
         Ok((Bytes::from_owner(Held(copy)), was_read))
     }
 
-    /// A copy of its own for one reader, unless that would wait.
+    /// Reads a private copy of the row, or returns `None` if that would block.
     pub fn read_cached(&self) -> Option<Vec<u8>> {
         self.places.read_cached(self)
     }
@@ -106,7 +107,7 @@ pub struct Pins {
 }
 
 impl Pins {
-    /// Pins rows, however long that takes.
+    /// Pins rows, and blocks on the disk if necessary.
     ///
     /// # Errors
     ///
@@ -120,12 +121,18 @@ impl Pins {
     /// it did. An error counts as a wait: the worker that tries again will report it.
     #[must_use]
     pub fn try_add(&mut self, row: &StoredRow, bytes_max: usize) -> bool {
-        let copy = row.places.copies().get(row.id).or_else(|| {
-            self.read_bytes =
-                Some(self.read_bytes + row.size_bytes).filter(|it| *it <= bytes_max)?;
-            Some(row.places.copies().add(row.id, row.read_cached()?))
-        });
-        copy.map(|copy| self.copies.push(copy)).is_some()
+        let copies = row.places.copies();
+        if let Some(copy) = copies.get(row.id) {
+            self.copies.push(copy);
+            return true;
+        }
+        if self.read_bytes + row.size_bytes > bytes_max {
+            return false;
+        }
+        self.read_bytes += row.size_bytes;
+        let Some(bytes) = row.read_cached() else { return false };
+        self.copies.push(copies.add(row.id, bytes));
+        true
     }
 
     /// How much `try_add` has read from the page cache.

@@ -11,14 +11,14 @@ use prost::encoding::{decode_varint, encode_varint};
 
 use super::RowId;
 
-/// A lookup decodes half a block.
+/// The rows per block. A lookup decodes half a block on average.
 const BLOCK_ROWS: usize = 48;
-/// At most so many changes are made to one block before it is split.
+/// The most changes that are applied to a decoded block before it is split and encoded again.
 const CHANGES_MAX: usize = 16 * BLOCK_ROWS;
 
 #[derive(Default)]
 pub(super) struct Offsets {
-    /// By their first rows.
+    /// The encoded blocks, keyed by the ID of their first row.
     blocks: BTreeMap<RowId, Box<[u8]>>,
 }
 
@@ -32,14 +32,17 @@ impl Offsets {
     pub(super) fn update(&mut self, changes: impl Iterator<Item = (RowId, Option<u64>)>) {
         let mut changes = changes.peekable();
         while let Some(&(id, _)) = changes.peek() {
+            // Decode the block that covers `id`, and apply the next changes that fall into it.
             let from = self.blocks.range(..=id).next_back().map_or(id, |(first, _)| *first);
             let end = self.blocks.range((Excluded(id), Unbounded)).next().map(|(first, _)| *first);
             let mut rows: Vec<_> = decode(&self.blocks.remove(&from).unwrap_or_default()).collect();
             let is_within = |(id, _): &(RowId, _)| from <= *id && end.is_none_or(|end| *id < end);
             for (id, offset) in from_fn(|| changes.next_if(is_within)).take(CHANGES_MAX) {
                 match (rows.binary_search_by_key(&id, |(row, _)| *row), offset) {
-                    (Ok(at), Some(offset)) => rows[at].1 = offset,
-                    (Ok(at), None) => _ = rows.remove(at),
+                    (Ok(at), Some(offset)) => rows[at] = (id, offset),
+                    (Ok(at), None) => {
+                        rows.remove(at);
+                    }
                     (Err(at), Some(offset)) => rows.insert(at, (id, offset)),
                     (Err(_), None) => {}
                 }

@@ -5,7 +5,7 @@
 //!
 //! A view from before a compaction can still read the rows that the compaction removes. The views
 //! between two compactions share an **era**. A row that is removed while earlier eras are in use
-//! goes to those, and the database keeps its page until they end.
+//! is handed to those eras, and the database keeps the row's page until they end.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard, Weak};
@@ -24,7 +24,7 @@ pub struct Places(Arc<Shared>);
 struct Shared {
     table: RwLock<Table>,
     copies: Copies,
-    /// Oldest first.
+    /// The eras that may still be in use, oldest first.
     eras: Mutex<Vec<Weak<Era>>>,
 }
 
@@ -40,11 +40,11 @@ struct Table {
 
 /// A row of a leaf that was committed.
 pub struct Placed<'a> {
-    /// Its revision.
+    /// The row's revision.
     pub id: RowId,
-    /// Its offset in the file, unless its bucket is inline.
+    /// The row's offset in the file, or `None` if the bucket is inline.
     pub offset: Option<u64>,
-    /// Its bytes.
+    /// The row's bytes.
     pub row: &'a [u8],
 }
 
@@ -57,9 +57,10 @@ enum Place {
 /// Rows that one commit has removed, and that views may still read.
 pub struct Removed(BTreeMap<RowId, Place>);
 
-/// Keeps all rows readable that its holders can see.
+/// Shared by the views between two compactions. While it lives, the rows that later compactions
+/// remove stay readable.
 pub struct Era {
-    /// The rows.
+    /// The locations of the database's rows.
     pub places: Places,
     removed: Mutex<Vec<Arc<Removed>>>,
 }
@@ -83,9 +84,10 @@ impl Table {
         };
         let mut bytes = vec![0; row.size_bytes];
         read(&*file, offset, &mut bytes).map_err(|error| ReadError::Io(offset, error))?;
-        match crc32c::crc32c(&bytes) == row.checksum {
-            true => Ok(bytes),
-            false => Err(ReadError::Changed(offset)),
+        if crc32c::crc32c(&bytes) == row.checksum {
+            Ok(bytes)
+        } else {
+            Err(ReadError::Changed(offset))
         }
     }
 
@@ -107,18 +109,19 @@ impl Table {
 }
 
 impl Places {
-    /// No rows yet, in this file.
+    /// Creates an empty table for the rows in `file`.
     pub fn new(file: Box<dyn Reader>) -> Places {
         let table = RwLock::new(Table::new(file));
         Places(Arc::new(Shared { table, copies: Copies::default(), eras: Mutex::default() }))
     }
 
-    /// Records where a commit has put rows. Their last places may be reused once this returns.
+    /// Records where a commit has put rows. The pages that held them before may be reused once this
+    /// returns.
     pub fn place<'a>(&self, rows: impl Iterator<Item = Placed<'a>>) {
         self.write().place(rows);
     }
 
-    /// Moves to a file that has all rows.
+    /// Switches to a defragmented copy of the file. `rows` must list all rows of the copy.
     pub fn move_to<'a>(&self, file: Box<dyn Reader>, rows: impl Iterator<Item = Placed<'a>>) {
         let mut moved = Table::new(file);
         moved.place(rows);
@@ -130,13 +133,16 @@ impl Places {
 
     /// Forgets rows that the next commit removes. Their pages must stay while the result lives.
     pub fn remove(&self, ids: &[RowId]) -> Weak<Removed> {
+        // The newest era began with the compaction, so its views cannot read the removed rows.
         let eras: Vec<_> =
             lock(&self.0.eras).iter().rev().skip(1).flat_map(Weak::upgrade).collect();
         let mut table = self.write();
         let needed = ids.iter().filter(|_| !eras.is_empty());
         let removed = needed.filter_map(|id| Some((*id, table.find(*id)?)));
         let removed = Arc::new(Removed(removed.collect()));
-        eras.iter().for_each(|era| lock(&era.removed).push(Arc::clone(&removed)));
+        for era in &eras {
+            lock(&era.removed).push(Arc::clone(&removed));
+        }
         table.removed.retain(|rows| rows.strong_count() > 0);
         table.removed.push(Arc::downgrade(&removed));
         table.offsets.update(ids.iter().map(|id| (*id, None)));
@@ -153,7 +159,7 @@ impl Places {
         era
     }
 
-    /// Whether all rows up to this one are known to be committed. It does not wait.
+    /// Whether all rows up to `id` are committed. Returns false instead of waiting for the lock.
     pub fn reaches(&self, id: RowId) -> bool {
         self.0.table.try_read().is_ok_and(|table| id <= table.last)
     }
@@ -162,7 +168,7 @@ impl Places {
         &self.0.copies
     }
 
-    /// Reads a row, however long that takes.
+    /// Reads a row, and blocks on the lock or the disk if necessary.
     pub(super) fn read(&self, row: &StoredRow) -> Result<Vec<u8>, ReadError> {
         let table = self.0.table.read().unwrap_or_else(PoisonError::into_inner);
         table.read(row, |file, offset, bytes| file.read_exact_at(offset, bytes))

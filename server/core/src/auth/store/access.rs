@@ -29,9 +29,10 @@ impl AuthStore {
     pub fn require_root(&self, caller: &Caller) -> Result<(), ApiError> {
         self.require_user(caller)?;
         let account = self.users.get(caller.user.as_bytes());
-        match !self.is_enabled || account.is_some_and(Account::is_root) {
-            true => Ok(()),
-            false => Err(ApiError::PermissionDenied),
+        if !self.is_enabled || account.is_some_and(Account::is_root) {
+            Ok(())
+        } else {
+            Err(ApiError::PermissionDenied)
         }
     }
 
@@ -55,7 +56,7 @@ impl AuthStore {
         self.check_permission(caller, |account| account.writes.cover(key, end))
     }
 
-    /// Like `may_read`, for each key of these sets. No key needs no permission.
+    /// Like `may_read`, for each key of these sets. If all sets are empty, any caller is allowed.
     ///
     /// # Errors
     ///
@@ -99,9 +100,10 @@ impl AuthStore {
             return Err(ApiError::AuthRevisionOld);
         }
         let account = self.users.get(caller.user.as_bytes());
-        match account.is_some_and(|account| account.is_root() || covers(account)) {
-            true => Ok(()),
-            false => Err(ApiError::PermissionDenied),
+        if account.is_some_and(|account| account.is_root() || covers(account)) {
+            Ok(())
+        } else {
+            Err(ApiError::PermissionDenied)
         }
     }
 }

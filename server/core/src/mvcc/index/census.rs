@@ -12,14 +12,14 @@ use super::history::History;
 use super::{Index, IndexNode, Sorted, Subtree, child_for};
 use crate::mvcc::change::Change;
 
-/// The keys of a subtree.
+/// The key counts of a subtree.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Census {
-    /// How many have a history.
+    /// The number of keys with a history, including deleted keys.
     pub keys: u64,
-    /// How many exist now.
+    /// The number of keys that exist now.
     pub live: u64,
-    /// None was created or deleted after this revision.
+    /// No key was created or deleted after this revision.
     pub changed: i64,
 }
 
@@ -32,7 +32,7 @@ impl Census {
             }
             IndexNode::Branch { children, .. } => {
                 let all = children.iter().map(|child| child.census);
-                all.fold((0, 0), |(keys, live), it| (keys + it.keys, live + it.live))
+                all.fold((0, 0), |(keys, live), child| (keys + child.keys, live + child.live))
             }
         };
         Census { keys, live, changed }
@@ -46,14 +46,14 @@ impl Census {
     }
 }
 
-/// The keys of a range.
+/// The key counts of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::mvcc) struct Count {
-    /// How many have a history.
+    /// The number of keys with a history, including deleted keys.
     pub keys: u64,
-    /// How many exist at the revision that was asked for.
+    /// The number of keys that exist at the requested revision.
     pub live: u64,
-    /// How many had to be looked at.
+    /// The number of keys that the count had to visit.
     pub visited: u64,
 }
 
@@ -69,9 +69,10 @@ impl Index {
 impl Subtree {
     /// Counts a change that deletes a key of this subtree, or creates it again.
     pub(super) fn recount(&mut self, change: &Change) {
-        match change.is_delete() {
-            true => self.census.live -= 1,
-            false => self.census.live += 1,
+        if change.is_delete() {
+            self.census.live -= 1;
+        } else {
+            self.census.live += 1;
         }
         self.census.changed = self.census.changed.max(change.revision().main);
         if let IndexNode::Branch { bounds, children } = Arc::make_mut(&mut self.node) {
@@ -79,7 +80,8 @@ impl Subtree {
         }
     }
 
-    /// A bound that lies outside this subtree is left out.
+    /// Adds this subtree's keys in the range to `count`. The caller passes `None` or `Unbounded`
+    /// for a bound that lies outside this subtree.
     fn count(&self, start: Option<&[u8]>, end: Bound<&[u8]>, revision: i64, count: &mut Count) {
         let is_unchanged = self.census.changed <= revision;
         match &*self.node {
@@ -88,9 +90,12 @@ impl Subtree {
                 count.live += self.census.live;
             }
             IndexNode::Leaf(leaf) => {
-                let is_live = |history: &&History| match is_unchanged {
-                    true => !history.newest().is_delete(),
-                    false => history.at(revision).is_some_and(|change| !change.is_delete()),
+                let is_live = |history: &&History| {
+                    if is_unchanged {
+                        !history.newest().is_delete()
+                    } else {
+                        history.at(revision).is_some_and(|change| !change.is_delete())
+                    }
                 };
                 let histories = within(leaf, start, end);
                 count.keys += histories.len() as u64;
@@ -112,6 +117,7 @@ impl Subtree {
     }
 }
 
+/// The histories of a leaf whose keys are in the range.
 fn within<'a>(leaf: &'a Sorted<History>, start: Option<&[u8]>, end: Bound<&[u8]>) -> &'a [History] {
     let below = |key| leaf.search(key).unwrap_or_else(|at| at);
     let to = match end {

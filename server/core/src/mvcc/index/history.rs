@@ -1,6 +1,7 @@
-//! The versions of one key. The newest change is stored here, as most reads need only it. Of older
-//! ones there are only the revisions, by which the store finds them in its log.
+//! The versions of one key. The newest change is stored here, as most reads need only it. For older
+//! changes only the revisions are stored, and the store looks those up in its log.
 
+use std::cmp::Ordering::{Greater, Less};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -10,18 +11,18 @@ use crate::mvcc::change::Change;
 use crate::mvcc::log::segment::SharedKey;
 use crate::mvcc::revision::Stamp;
 
-/// A write copies up to this many revisions if a view shares them. A persistent vector would copy
-/// fewer, but takes 3 KB however short it is.
+/// The maximum length of `Older::later`, which a write must copy if a view shares it. A persistent
+/// vector would copy less, but takes 3 KB however short it is.
 const COPIED_MAX: usize = 512;
 
-/// A list of revisions grows by this many: doubling would leave a quarter of it empty.
+/// `Older::later` grows by this many slots, because doubling would leave a quarter of it empty.
 const GROWTH: usize = 4;
 
-/// Never empty, ascending by revision.
+/// The retained changes of one key, in revision order. There is always at least one.
 #[derive(Clone, Debug)]
 pub(in crate::mvcc) struct History {
     newest: Change,
-    /// All before the newest; absent if there are none.
+    /// The changes before `newest`, or `None` if there are none.
     older: Option<Arc<Older>>,
 }
 
@@ -31,6 +32,7 @@ struct Older {
     key: SharedKey,
     /// The stamps that come before those in `later`.
     earlier: Option<Box<Vector<Stamp>>>,
+    /// The most recent stamps. This list is never empty.
     later: VecDeque<Stamp>,
 }
 
@@ -58,13 +60,13 @@ impl History {
         &self.newest
     }
 
-    /// Takes the same change in another layout.
+    /// Replaces the newest change with its archived form.
     pub(in crate::mvcc) fn replace_newest(&mut self, same: Change) {
         assert_eq!(self.newest.stamp(), same.stamp(), "only the layout changes");
         self.newest = same;
     }
 
-    /// The copy of the key that its versions share, if it has several.
+    /// The copy of the key that all versions share, or `None` if there is only one version.
     pub(in crate::mvcc) fn shared_key(&self) -> Option<&SharedKey> {
         self.older.as_ref().map(|older| &older.key)
     }
@@ -84,8 +86,8 @@ impl History {
         let is_visible = |stamp: &Stamp| stamp.revision().main <= revision;
         let count = match (older.later.partition_point(is_visible), &older.earlier) {
             (0, Some(earlier)) => {
-                let side =
-                    |stamp: &Stamp| true.cmp(&is_visible(stamp)).then(std::cmp::Ordering::Less);
+                // `Vector` has no `partition_point`, so search with an order that never matches.
+                let side = |stamp: &Stamp| if is_visible(stamp) { Less } else { Greater };
                 earlier.binary_search_by(side).unwrap_or_else(|count| count)
             }
             (count, _) => older.earlier_len() + count,

@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 
-/// The longest key that fits in a cache line, with its length. Most separators of Kubernetes do.
+/// The longest inline key: with its length and the enum's tag, it fills a cache line. Most
+/// separators between Kubernetes keys are shorter.
 const SHORT_BYTES: usize = 62;
 
 #[derive(Clone, Debug)]

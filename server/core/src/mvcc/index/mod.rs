@@ -23,7 +23,8 @@ pub(super) use census::Count;
 use history::History;
 use key::{IndexKey, shared_len};
 
-/// A node with this many keys is split. A write while a view is held copies its nodes.
+/// A node with this many keys is split. It is small because a write copies every node on its path
+/// while a view is held.
 pub(super) const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
 /// A node grows by this many slots: doubling would leave a third of them empty.
 const GROWTH: usize = 8;
@@ -39,7 +40,7 @@ impl Index {
         self.root.census.keys as usize
     }
 
-    /// Whether it stays in the CPU's cache, so that prefetching would only cost.
+    /// Whether the index fits in the CPU's cache, so that prefetching would only waste time.
     pub fn is_small(&self) -> bool {
         self.len() <= 1_000
     }
@@ -72,7 +73,7 @@ impl Index {
     /// Loads what `get` will need for these keys into the CPU's cache. One lookup waits for three
     /// cache misses in a row; here all keys descend in lockstep, so that their misses overlap (Chen
     /// et al., "Improving hash join performance through prefetching", 2004). Returns the histories
-    /// that are likely theirs.
+    /// that probably belong to the keys; the full keys are not compared.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<&History> {
         let mut cursors: Vec<_> = keys.map(|key| (key, &*self.root.node)).collect();
         // All leaves have the same depth.
@@ -87,10 +88,14 @@ impl Index {
             IndexNode::Leaf(leaf) => Some((key, leaf)),
             IndexNode::Branch { .. } => None,
         });
-        leaves.clone().for_each(|(_, leaf)| touch(&leaf.heads));
+        for (_, leaf) in leaves.clone() {
+            touch(&leaf.heads);
+        }
         let mut found = Vec::with_capacity(cursors.len());
         found.extend(leaves.filter_map(|(key, leaf)| leaf.items.get(leaf.rank(key).0)));
-        found.iter().for_each(|history| touch(history.key()));
+        for history in &found {
+            touch(history.key());
+        }
         found
     }
 
@@ -150,14 +155,16 @@ impl Index {
         start: &'k [u8],
         end: Bound<&'k [u8]>,
     ) -> impl Iterator<Item = &'a History> + use<'a, 'k> {
-        let first = self.leaf(start);
-        let mut skipped = Some(first.0.search(start).unwrap_or_else(|at| at));
+        let first @ (first_leaf, _) = self.leaf(start);
+        let mut skipped = Some(first_leaf.search(start).unwrap_or_else(|at| at));
         successors(Some(first), |(_, next)| next.map(|bound| self.leaf(bound.bytes())))
             .flat_map(move |(leaf, _)| match skipped.take() {
                 Some(skipped) => &leaf.items[skipped..],
                 // A range that leaves its first leaf is likely long: let its cache misses overlap.
                 None => {
-                    leaf.items.iter().for_each(|history| touch(history.key()));
+                    for history in &leaf.items {
+                        touch(history.key());
+                    }
                     &leaf.items[..]
                 }
             })
@@ -190,13 +197,14 @@ impl Default for IndexNode {
     }
 }
 
-/// Reads one item of each cache line.
+/// Reads one item of each 64-byte cache line, to load the slice into the CPU's cache.
 fn touch<T: Copy>(items: &[T]) {
     for item in items.iter().step_by(64 / size_of::<T>()) {
         black_box(*item);
     }
 }
 
+/// The position of the child whose key range contains `key`.
 fn child_for(bounds: &Sorted<IndexKey>, key: &[u8]) -> usize {
     bounds.search(key).map_or_else(|at| at, |at| at + 1)
 }
@@ -206,7 +214,7 @@ impl Subtree {
         Subtree { census: Census::of(&node, changed), node: Arc::new(node) }
     }
 
-    /// Returns the upper half and its lower bound if the node was split.
+    /// Inserts a new key. If that splits the node, returns the upper half with its lower bound.
     fn insert(&mut self, history: History) -> Option<(IndexKey, Subtree)> {
         self.census.add(history.newest());
         let (bound, upper) = match Arc::make_mut(&mut self.node) {
@@ -293,7 +301,8 @@ impl<T: Keyed> Sorted<T> {
         Sorted { heads: std::array::from_fn(head_at), prefix_len, items }
     }
 
-    /// A key's position, or its insertion point. The latter needs a key with the common prefix.
+    /// A key's position, or else its insertion point. The insertion point is correct only if the
+    /// key has the node's common prefix; `search` has no such condition.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let (from, head) = self.rank(key);
         let ties = self.heads[from..self.items.len()].iter().take_while(|it| **it == head).count();

@@ -20,20 +20,22 @@ use super::revision::Revision;
 use crate::config::Archiving;
 use crate::stored::{Era, Places};
 
-/// The most changes that one call of `Log::archive` takes, since that is a part of a step.
+/// The most changes that one call of `Log::archive` handles, which bounds the time of a step.
 const ARCHIVED_MAX: usize = 32_768;
-/// A chunk is closed when it has this share of the bytes that may be recent.
+/// A chunk is closed once it holds more than `Archiving::recent_bytes` divided by this number.
 const CHUNKS_OF_RECENT_BYTES: usize = 16;
-/// The bound of the open chunk.
+/// The key of the open chunk in `Log::chunks`. It is above every real revision.
 const OPEN: Revision = Revision::new(i64::MAX, i64::MAX);
 
 #[derive(Clone)]
 pub(super) struct Log {
     pub sizes: Archiving,
-    /// `None` if all changes stay whole.
+    /// The current era of the database's rows, or `None` if nothing is ever archived.
     era: Option<Arc<Era>>,
-    /// By their bounds. A chunk has the changes above the bound before it, up to its own.
+    /// The chunks by their upper bounds. Each has the changes above the previous chunk's bound, up
+    /// to and including its own bound.
     chunks: OrdMap<Revision, Arc<Chunk>>,
+    /// Everything that was ever appended.
     total: Mark,
     /// How many changes were ever removed.
     pub removed: usize,
@@ -58,6 +60,7 @@ struct Chunk {
     whole: Vec<Change>,
     segment: Option<Segment>,
     len: usize,
+    /// `Log::total` after the chunk's last change was appended.
     end: Mark,
 }
 
@@ -88,7 +91,7 @@ impl Log {
         }
     }
 
-    /// Makes it archive into the database that has these places.
+    /// Enables archiving. Archived values are read from the database that `places` describes.
     pub fn attach(&mut self, places: &Places) {
         self.era = Some(places.begin_era());
     }
@@ -166,7 +169,10 @@ impl Log {
                 || self.total.bytes - start.bytes > self.sizes.recent_bytes;
             let Some(era) = self.era.as_ref().filter(|_| is_due) else { return };
             let next = self.chunks.range((Excluded(last), Excluded(OPEN))).next();
-            let Some((&bound, chunk)) = next.filter(|it| era.places.reaches(it.0.row_id())) else {
+            // Values may leave memory only after the database has committed them.
+            let Some((&bound, chunk)) =
+                next.filter(|(bound, _)| era.places.reaches(bound.row_id()))
+            else {
                 return;
             };
             self.archived = (bound, chunk.end);
@@ -207,6 +213,8 @@ impl Log {
         if !keys.is_small() {
             keys.prefetch(changes.iter().map(Change::key));
         }
+        // For each change: whether the index must point to the new record, because the change is
+        // its key's newest and its value does not stay in memory.
         let mut is_replaced = Vec::with_capacity(changes.len());
         let described = changes.iter().map(|change| {
             let history = keys.get(change.key()).expect("a change stands under its key");
@@ -220,9 +228,13 @@ impl Log {
         });
         let era = self.era.as_ref().expect("only a log with a database archives");
         let segment = Segment::of(described, &era.places);
-        for (record, _) in segment.records(Revision::default()).zip(is_replaced).filter(|it| it.1) {
-            keys.get_mut(record.key()).expect("it was just found").replace_newest(record.into());
-            self.has_archived_current = true;
+        for (record, is_replaced) in segment.records(Revision::default()).zip(is_replaced) {
+            if is_replaced {
+                keys.get_mut(record.key())
+                    .expect("it was just found")
+                    .replace_newest(record.into());
+                self.has_archived_current = true;
+            }
         }
         let chunk = Chunk { whole: Vec::new(), segment: Some(segment), len: changes.len(), end };
         self.chunks.insert(bound, Arc::new(chunk));

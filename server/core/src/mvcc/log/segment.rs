@@ -1,8 +1,9 @@
 //! Archived changes: immutable records without values, of about 15 bytes and a key each.
 //!
 //! A record is a series of varints: its length, its stamp, its key, and the rest of its `Head`. A
-//! key with one version is in the record. One with more is shared, and the record has its index.
-//! The last numbers are usually zero, and are then left out.
+//! key with one version is stored in the record. A key with several versions is shared, and the
+//! record holds its position in `Context::keys`. The last numbers are usually zero, and are then
+//! left out.
 
 use std::iter::successors;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use crate::mvcc::head::Head;
 use crate::mvcc::revision::{Revision, Stamp};
 use crate::stored::{Places, StoredRow};
 
-/// A key behind a pointer of one word, because each of its versions has that pointer.
+/// A shared key. The box makes the pointer one word long, and every version stores that pointer.
 pub(in crate::mvcc) type SharedKey = Arc<Box<[u8]>>;
 
 /// Consecutive records. Clones share them.
@@ -24,7 +25,7 @@ pub(in crate::mvcc) struct Segment(ThinArc<Context, u8>);
 
 struct Context {
     places: Places,
-    /// The first main revision. Records have their distance from it.
+    /// The first record's main revision. Each record stores its revision relative to this one.
     base: i64,
     keys: Box<[SharedKey]>,
 }
@@ -33,12 +34,12 @@ struct Context {
 #[derive(Clone)]
 pub(in crate::mvcc) struct Record {
     segment: Segment,
-    /// The offset of its length.
+    /// The offset of the record's length prefix in the segment.
     at: usize,
 }
 
 impl Segment {
-    /// Archives changes, each with its key, and with a shared copy of that if there is one.
+    /// Encodes changes, each given as its head, its key, and the shared copy of the key, if any.
     pub(in crate::mvcc) fn of<'a>(
         changes: impl Iterator<Item = (Head, &'a [u8], Option<&'a SharedKey>)>,
         places: &Places,
@@ -51,6 +52,7 @@ impl Segment {
             let Revision { main, sub } = head.stamp.revision();
             encode_varint((main - *first.get_or_insert(main)) as u64, &mut record);
             encode_varint((sub as u64) << 1 | u64::from(head.stamp.is_delete()), &mut record);
+            // The lowest bit says whether the rest is a position in `keys` or the key's length.
             let key_field = if shared.is_some() { keys.len() << 1 | 1 } else { key.len() << 1 };
             encode_varint(key_field as u64, &mut record);
             match shared {
@@ -61,10 +63,13 @@ impl Segment {
             let Head { create_revision, mod_revision, version, lease, row_bytes, value, .. } = head;
             let [start, len, tail] =
                 [value.start, value.len(), row_bytes - value.end].map(|it| it as i64);
+            // XOR with `main` makes a revision zero where it equals the change's own.
             let numbers =
                 [start, len, version, create_revision ^ main, tail, lease, mod_revision ^ main];
             let count = numbers.iter().rposition(|number| *number != 0).map_or(0, |last| last + 1);
-            numbers[..count].iter().for_each(|number| encode_varint(*number as u64, &mut record));
+            for &number in &numbers[..count] {
+                encode_varint(number as u64, &mut record);
+            }
             encode_varint(record.len() as u64, &mut records);
             records.append(&mut record);
         }
@@ -81,7 +86,8 @@ impl Segment {
         offsets.map(|at| Record { segment: self.clone(), at })
     }
 
-    /// Where the content of the record at an offset is. It is empty at the end.
+    /// The byte range of the record at `at`, without its length prefix. The range is empty at the
+    /// end of the segment.
     #[inline]
     fn span(&self, at: usize) -> Range<usize> {
         let mut rest = &self.0.slice[at..];
@@ -139,7 +145,7 @@ impl Record {
         }
     }
 
-    /// The row that has its value, unless that is empty.
+    /// The database row that holds the record's value, or `None` if the value is empty.
     pub(in crate::mvcc) fn stored_row(&self, head: &Head) -> Option<StoredRow> {
         (!head.value.is_empty()).then(|| StoredRow {
             places: self.segment.0.header.header.places.clone(),
@@ -150,7 +156,7 @@ impl Record {
     }
 }
 
-/// Takes the next number, which is zero after the last.
+/// Consumes a varint. Returns zero at the end, because records omit their trailing zeros.
 #[inline]
 fn number(bytes: &mut &[u8]) -> u64 {
     if bytes.is_empty() { 0 } else { decode_varint(bytes).expect("a number is complete") }

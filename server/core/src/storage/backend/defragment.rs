@@ -39,7 +39,7 @@ fn sizes(line: LogLine, now: DatabaseSize) -> LogLine {
 }
 
 /// Replaces the database, whose size was `before`, with `copy` and opens the copy.
-pub(super) fn take(
+pub(super) fn switch_to_copy(
     disk: &Arc<dyn Disk>,
     engine: &BoltEngine,
     layout: &Layout,
@@ -81,5 +81,5 @@ pub(super) fn at_start(
     lines.push(begun(&named(layout), now));
     database.copy_into(&beside).map_err(Failure::fatal(REFUSED))?;
     drop(database);
-    take(disk, engine, layout, now, &beside, lines)
+    switch_to_copy(disk, engine, layout, now, &beside, lines)
 }

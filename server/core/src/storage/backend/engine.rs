@@ -78,9 +78,10 @@ pub struct Database {
     disk: Arc<dyn Disk>,
     engine: BoltEngine,
     places: Option<Places>,
-    /// Deleted rows that a view may still read, each batch with a state that keeps their pages.
+    /// Batches of deleted rows that a view may still read. The read transaction of each batch keeps
+    /// its pages from being reused.
     deleted: Vec<(ReadTx, Weak<Removed>)>,
-    /// A planted defect: rows keep their first places.
+    /// A planted defect: a row's offset is not updated when a commit moves the row.
     pub(super) is_forgetful: bool,
 }
 
@@ -91,13 +92,14 @@ impl Database {
             self.deleted.push((self.bolt.read(), places.remove(&schema::removed_rows(&changes))));
         }
         self.deleted.retain(|(_, rows)| rows.strong_count() > 0);
-        let tell = |leaves: &_| {
+        // The rows are collected first, because `reaches` needs the lock that `place` holds.
+        let record_places = |leaves: &_| {
             let Some(places) = &self.places else { return };
-            let is_told = |row: &Placed<'_>| !self.is_forgetful || !places.reaches(row.id);
-            places
-                .place(schema::placed_rows(leaves).filter(is_told).collect::<Vec<_>>().into_iter());
+            let is_recorded = |row: &Placed<'_>| !self.is_forgetful || !places.reaches(row.id);
+            let rows: Vec<_> = schema::placed_rows(leaves).filter(is_recorded).collect();
+            places.place(rows.into_iter());
         };
-        let made = self.bolt.commit_and_tell(changes, tell)?;
+        let made = self.bolt.commit_and_tell(changes, record_places)?;
         Ok(DatabaseSize {
             total_bytes: made.size_bytes,
             in_use_bytes: made.in_use_bytes,
@@ -139,7 +141,8 @@ impl Database {
         Ok(schema::hash_file(&self.bolt.read(), scope)?)
     }
 
-    /// Moves the stored rows of `original` here. This must be a copy of it.
+    /// Redirects the readers of stored rows from `original` to this database, which must be a copy
+    /// of `original`.
     pub fn inherit(&mut self, original: &Database) -> Result<(), DatabaseError> {
         if let Some((places, file)) = original.places.clone().zip(self.bolt.reader()) {
             let leaves = self.bolt.read().leaves(bucket::KEY.as_bytes())?;
@@ -149,7 +152,7 @@ impl Database {
         Ok(())
     }
 
-    /// Tells it the new path of its file, for its errors.
+    /// Updates the path in error messages after the file was renamed.
     pub fn renamed(&mut self, path: &Path) {
         self.bolt.renamed(path);
     }

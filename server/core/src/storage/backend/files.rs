@@ -68,11 +68,13 @@ pub(super) fn remove_temporary(
 
 /// For a planted defect: installs partly written temporary files as the member's database.
 pub(super) fn take_temporary(disk: &dyn Disk, dir: &Path) -> Result<(), Cause> {
-    let names = list(disk, dir)?.into_iter().filter(|name| name.starts_with(BUILDING));
-    names.into_iter().try_for_each(|name| {
-        let path = join(dir, &name);
-        disk.rename(&path, &join(dir, DATABASE)).map_err(Cause::io("rename", path))
-    })
+    for name in list(disk, dir)? {
+        if name.starts_with(BUILDING) {
+            let path = join(dir, &name);
+            disk.rename(&path, &join(dir, DATABASE)).map_err(Cause::io("rename", path))?;
+        }
+    }
+    Ok(())
 }
 
 /// A file that is written sequentially.

@@ -233,7 +233,7 @@ impl Backend {
         match written? {
             None => Ok(None),
             Some(file) => self
-                .received(index, &file)
+                .load_received(index, &file)
                 .inspect_err(|_| self.disk.discard(file.path()))
                 .map(Some),
         }
@@ -265,7 +265,8 @@ impl Backend {
         file.map_or(Ok(()), |file| files::remove(&*self.disk, file.path()))
     }
 
-    fn received(&mut self, index: u64, file: &NewFile) -> Result<DatabaseImage, Cause> {
+    /// Gives a completely received file its final name, opens it and reads its rows.
+    fn load_received(&mut self, index: u64, file: &NewFile) -> Result<DatabaseImage, Cause> {
         let dir = &*self.layout.snap_dir;
         let path = join(dir, &files::received(index));
         let is_new = !self.disk.exists(&path).map_err(Cause::io("stat", &*path))?;
@@ -276,7 +277,7 @@ impl Backend {
         }
         let open = self.received.remove(&index).filter(|_| !is_new);
         let opened = open.map_or_else(|| self.engine.open(&self.disk, &path), Ok);
-        let opened = opened.and_then(|it| Ok((it.image()?, it)));
+        let opened = opened.and_then(|database| Ok((database.image()?, database)));
         if opened.is_err() && is_new {
             // Do not let a corrupt file block a retry that sends a valid one.
             files::remove(&*self.disk, &path)?;
@@ -334,8 +335,14 @@ impl Backend {
     fn take_copy(&mut self, copy: &Path) -> Result<(), Failure> {
         let before = self.database.size();
         let lines = &mut self.lines;
-        let mut taken =
-            defragment::take(&self.disk, &self.engine, &self.layout, before, copy, lines)?;
+        let mut taken = defragment::switch_to_copy(
+            &self.disk,
+            &self.engine,
+            &self.layout,
+            before,
+            copy,
+            lines,
+        )?;
         taken.inherit(&self.database).map_err(Failure::fatal("failed to open database"))?;
         self.database = taken;
         Ok(())
@@ -351,8 +358,8 @@ impl Backend {
     }
 }
 
-/// Replaces the member's database with the one received for `index`, and opens it unless it is
-/// `open`.
+/// Replaces the member's database with the one received for `index`, and opens it, unless `open`
+/// already holds its handle.
 fn take_received(
     disk: &Arc<dyn Disk>,
     engine: &BoltEngine,

@@ -80,6 +80,8 @@ fn begin(
     let mark = chosen.mark;
     prepare(&**disk, dir, &chosen.broken, lines).map_err(Failure::fatal(REFUSED))?;
     let database = database.map_or_else(|| create_database(disk, engine, dir), Ok)?;
+
+    // Find the database that covers the snapshot.
     let mut database = defragment::at_start(disk, engine, &layout, database, lines)?;
     let mut image = read(&database)?;
     if mark.index > 0 {
@@ -88,6 +90,7 @@ fn begin(
     } else if has_log {
         lines.push(LogLine::info("No snapshot found. Recovering WAL from scratch!"));
     }
+    // As in etcd, a member whose cluster has a version must have had a database file.
     let version = image.cluster_version().map_err(Failure::fatal(REFUSED))?;
     if !existed && version.is_some() {
         let removed = files::remove(&**disk, &path);
@@ -95,6 +98,8 @@ fn begin(
         let path = named(&layout);
         return Err(Failure::fatal(REFUSED)(Cause::Missing { path }));
     }
+
+    // Open the log at the snapshot, and check that it reaches the database's index.
     let (writer, mut log, notes) = LogWriter::open_at(Arc::clone(disk), wal_dir, settings, &mark)?;
     if let Some(log) = &mut log {
         log.snapshot.conf_state.clone_from(&mark.conf_state);
@@ -282,16 +287,16 @@ impl Recovery<'_> {
         lines: &mut Vec<LogLine>,
     ) -> Result<(Database, DatabaseImage), Failure> {
         let consistent = consistent_index(&image)?;
-        let tell = |text: &str| {
+        let index_line = |text: &str| {
             LogLine::info(text)
                 .with("consistent-index", consistent)
                 .with("snapshot-index", self.index)
         };
         let (database, image) = if self.index <= consistent {
-            lines.push(tell("Skipping snapshot backend"));
+            lines.push(index_line("Skipping snapshot backend"));
             (own, image)
         } else {
-            lines.push(tell("Recovering from snapshot backend"));
+            lines.push(index_line("Recovering from snapshot backend"));
             drop(own);
             let Recovery { disk, engine, layout, index, .. } = *self;
             let taken = take_received(disk, engine, &layout.snap_dir, index, None);

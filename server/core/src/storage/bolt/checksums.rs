@@ -8,7 +8,7 @@
 /// The CRC-32C of each branch and leaf of a state.
 #[derive(Debug, Default)]
 pub(super) struct Checksums {
-    /// By page ID. It is 0 where no branch or leaf of the state begins.
+    /// The checksums by page ID, with 0 for IDs at which no branch or leaf begins.
     of_pages: Vec<u32>,
     sum: u64,
 }

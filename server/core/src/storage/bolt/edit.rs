@@ -118,10 +118,11 @@ impl LeafEdit {
     }
 
     /// Appends the encoded page to `to`.
-    pub fn encode(&self, to: &mut BytesMut, index: PageLocation) {
+    pub fn encode(&self, to: &mut BytesMut, location: PageLocation) {
         let begin = to.len();
-        encode_header(to, index, LEAF, self.len());
+        encode_header(to, location, LEAF, self.len());
         let shift = self.rows.len() * ELEMENT;
+        // A leaf element has its key offset at byte 4, after the flags.
         copy_table(&self.page, to, 4, shift);
         let data = &self.page.bytes()[HEADER + self.page.len() * ELEMENT..self.page.used()];
         put_leaf_table(to, data.len() + shift, &self.rows);
@@ -197,16 +198,16 @@ impl BranchEdit {
 pub(super) type Spilled = [(usize, Vec<(Bytes, u64)>)];
 
 /// The children to append to the branch, or `None` if anything else but page IDs has changed.
-pub(super) fn behind<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [(Bytes, u64)]> {
-    let mut behind: &[(Bytes, u64)] = &[];
+pub(super) fn appended<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [(Bytes, u64)]> {
+    let mut appended: &[(Bytes, u64)] = &[];
     for (index, parts) in spilled {
-        let (first, more) = parts.split_first()?;
-        if first.0[..] != *page.key(*index) || (!more.is_empty() && *index + 1 < page.len()) {
+        let ((first_key, _), more) = parts.split_first()?;
+        if first_key[..] != *page.key(*index) || (!more.is_empty() && *index + 1 < page.len()) {
             return None;
         }
-        behind = more;
+        appended = more;
     }
-    Some(behind)
+    Some(appended)
 }
 
 /// The first keys and page IDs of all children, with `spilled` merged in.
@@ -222,26 +223,30 @@ pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<(Bytes, u64)>)>) -> V
     all
 }
 
-/// Encodes a branch whose only changes are new child page IDs and the appended children `behind`.
+/// Encodes a branch whose only changes are new child page IDs and the appended children `appended`.
 pub(super) fn encode_branch_edit(
     to: &mut BytesMut,
-    index: PageLocation,
+    location: PageLocation,
     page: &Page,
     spilled: &Spilled,
-    behind: &[(Bytes, u64)],
+    appended: &[(Bytes, u64)],
 ) {
     let begin = to.len() + HEADER;
-    encode_header(to, index, BRANCH, page.len() + behind.len());
-    let shift = behind.len() * ELEMENT;
+    encode_header(to, location, BRANCH, page.len() + appended.len());
+    let shift = appended.len() * ELEMENT;
     copy_table(page, to, 0, shift);
     for (changed, parts) in spilled {
+        // A branch element has its child's page ID at byte 8.
         let at = begin + changed * ELEMENT + 8;
-        to[at..at + 8].copy_from_slice(&parts[0].1.to_le_bytes());
+        let (_, id) = parts[0];
+        to[at..at + 8].copy_from_slice(&id.to_le_bytes());
     }
     let data = &page.bytes()[HEADER + page.len() * ELEMENT..page.used()];
-    put_branch_table(to, data.len() + shift, behind);
+    put_branch_table(to, data.len() + shift, appended);
     to.extend_from_slice(data);
-    behind.iter().for_each(|(key, _)| to.extend_from_slice(key));
+    for (key, _) in appended {
+        to.extend_from_slice(key);
+    }
 }
 
 #[cfg(test)]
@@ -322,15 +327,15 @@ mod tests {
         let more = [(key(60), 203), (key(66), 204)];
         for last in [vec![first(8, 202)], [&[first(8, 202)][..], &more].concat()] {
             let spilled = vec![(0, vec![first(0, 200)]), (5, vec![first(5, 201)]), (8, last)];
-            let behind = behind(&page, &spilled).unwrap();
-            let edited = encoded(|to| encode_branch_edit(to, LOCATION, &page, &spilled, behind));
+            let appended = appended(&page, &spilled).unwrap();
+            let edited = encoded(|to| encode_branch_edit(to, LOCATION, &page, &spilled, appended));
             let merged = merged(&page, spilled.clone());
             assert_eq!(edited, encoded(|to| encode_branch(to, LOCATION, &merged)));
         }
         let in_between = vec![(5, [&[first(5, 201)][..], &more].concat())];
         let other_key = vec![(5, vec![(key(36), 201)])];
         for spilled in [in_between, other_key, vec![(5, Vec::new())]] {
-            assert_eq!(behind(&page, &spilled), None);
+            assert_eq!(appended(&page, &spilled), None);
             assert_eq!(merged(&page, spilled.clone()).len(), 8 + spilled[0].1.len());
         }
     }

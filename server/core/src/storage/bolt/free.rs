@@ -18,10 +18,10 @@ pub(super) struct Extent {
 pub(super) struct Freelist {
     /// First page and length of each run. Adjacent runs are merged.
     free: BTreeMap<u64, u64>,
-    /// By the ID of the newest state in which a reader may see them.
+    /// The pending pages, keyed by the newest transaction ID at which a reader may see them.
     pending: BTreeMap<u64, Vec<Extent>>,
-    /// The transaction that wrote each extent, by its first page. One that is not listed is no
-    /// newer than any reader.
+    /// The transaction that wrote each extent, by its first page. An extent that is not listed was
+    /// written before every current reader began.
     written_by: BTreeMap<u64, u64>,
     /// How many pages are free.
     count: u64,
@@ -98,6 +98,8 @@ impl Freelist {
             self.written_by.clear();
         }
         while let Some(&state) = self.pending.keys().find(|it| !readers.contains_key(it)) {
+            // No reader is at `state`. The next older reader keeps the pages that existed when it
+            // began.
             let older = readers.range(..state).next_back().map(|(txid, _)| *txid);
             for extent in self.pending.remove(&state).unwrap_or_default() {
                 let written_by = self.written_by.get(&extent.id).copied().unwrap_or(0);

@@ -5,6 +5,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::error::BoltError;
 use super::page::{HEADER, Header, META, u32_at, u64_at};
+use crate::digest::fnv;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
@@ -97,13 +98,6 @@ impl Meta {
     pub fn size_bytes(&self) -> u64 {
         self.high_water * u64::from(self.page_bytes)
     }
-}
-
-/// 64-bit FNV-1a.
-pub(super) fn fnv(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
 }
 
 #[cfg(test)]

@@ -188,9 +188,10 @@ impl Bolt {
         path: &Path,
         options: BoltOptions,
     ) -> Result<Bolt, BoltError> {
-        match disk.exists(path).map_err(BoltError::io("stat", path))? {
-            true => Bolt::open(disk, path, options),
-            false => Bolt::create(disk, path, options),
+        if disk.exists(path).map_err(BoltError::io("stat", path))? {
+            Bolt::open(disk, path, options)
+        } else {
+            Bolt::create(disk, path, options)
         }
     }
 
@@ -251,8 +252,8 @@ impl Bolt {
         self.commit_and_tell(changes, |_| {})
     }
 
-    /// Like `commit`. Once that is durable, `tell` gets the new leaves of the sequential bucket.
-    /// The pages that they replace are intact until the next commit.
+    /// Like `commit`. Once the commit is durable, `on_durable` gets the new leaves of the
+    /// sequential bucket. The pages that they replace are intact until the next commit.
     ///
     /// # Errors
     ///
@@ -260,15 +261,16 @@ impl Bolt {
     pub fn commit_and_tell<C: Into<BucketChange>>(
         &mut self,
         changes: impl IntoIterator<Item = C>,
-        tell: impl FnOnce(&Leaves),
+        on_durable: impl FnOnce(&Leaves),
     ) -> Result<Committed, BoltError> {
         let sequential = self.options.sequential;
-        let gather = |transaction: &mut Transaction<'_>| {
+        let apply_changes = |transaction: &mut Transaction<'_>| {
             let mut is_sequential = false;
             let mut changes = changes.into_iter().map(C::into).peekable();
             while let Some(BucketChange { bucket, key, value, .. }) = changes.next() {
                 let name = bucket.as_bytes();
                 let Some(value) = value else {
+                    // Consecutive deletions from one bucket are passed on together.
                     let next = || changes.next_if(|it| it.bucket == bucket && it.value.is_none());
                     let more = std::iter::from_fn(next).map(|change| change.key);
                     transaction.delete(name, [key].into_iter().chain(more))?;
@@ -282,7 +284,7 @@ impl Bolt {
             }
             Ok(())
         };
-        self.shared.borrow_mut().transact(&self.options, gather, tell)
+        self.shared.borrow_mut().transact(&self.options, apply_changes, on_durable)
     }
 
     /// Creates any missing buckets, durably.
@@ -298,9 +300,9 @@ impl Bolt {
 
     fn transact(
         &mut self,
-        gather: impl FnOnce(&mut Transaction<'_>) -> Result<(), BoltError>,
+        apply_changes: impl FnOnce(&mut Transaction<'_>) -> Result<(), BoltError>,
     ) -> Result<Committed, BoltError> {
-        self.shared.borrow_mut().transact(&self.options, gather, |_| {})
+        self.shared.borrow_mut().transact(&self.options, apply_changes, |_| {})
     }
 
     /// Begins a read transaction on the last committed state.
@@ -320,7 +322,7 @@ impl Bolt {
         check::state(&shared.pager, &shared.meta, Some(&free))
     }
 
-    /// A handle for reading the file on other threads, if the disk has such.
+    /// A handle for reading the file on other threads, if the disk supports that.
     pub fn reader(&self) -> Option<Box<dyn Reader>> {
         self.shared.borrow().pager.reader()
     }
@@ -355,8 +357,8 @@ impl Shared {
     fn transact(
         &mut self,
         options: &BoltOptions,
-        gather: impl FnOnce(&mut Transaction<'_>) -> Result<(), BoltError>,
-        tell: impl FnOnce(&Leaves),
+        apply_changes: impl FnOnce(&mut Transaction<'_>) -> Result<(), BoltError>,
+        on_durable: impl FnOnce(&Leaves),
     ) -> Result<Committed, BoltError> {
         if self.has_failed {
             return Err(BoltError::Failed);
@@ -369,22 +371,29 @@ impl Shared {
             return Err(self.pager.fault(page, PageFault::MultipleReferences));
         }
         let mut transaction = Transaction::begin(&mut self.pager, &mut self.free, self.meta);
-        gather(&mut transaction)?;
-        let mut made = match transaction.finish(options.sequential) {
-            Ok(made) => made,
+        apply_changes(&mut transaction)?;
+        let mut pending = match transaction.finish(options.sequential) {
+            Ok(pending) => pending,
             Err((error, allocated)) => {
-                allocated.into_iter().for_each(|extent| self.free.add(extent));
+                for extent in allocated {
+                    self.free.add(extent);
+                }
                 return Err(error);
             }
         };
-        made.freed.iter().for_each(|extent| self.checksums.remove(extent.id));
-        made.pages.iter().for_each(|(id, bytes)| self.checksums.add(*id, bytes));
-        made.meta.pages_sum = self.checksums.sum();
+        for extent in &pending.freed {
+            self.checksums.remove(extent.id);
+        }
+        for (id, bytes) in &pending.pages {
+            self.checksums.add(*id, bytes);
+        }
+        pending.meta.pages_sum = self.checksums.sum();
+        // The flag stays set if the write fails, because the state of the file is then unknown.
         self.has_failed = true;
-        self.write(options, &made)?;
+        self.write(options, &pending)?;
         self.has_failed = false;
-        let PendingCommit { meta, pages, freed, leaves } = made;
-        tell(&Leaves::new(leaves, meta.page_bytes));
+        let PendingCommit { meta, pages, freed, leaves } = pending;
+        on_durable(&Leaves::new(leaves, meta.page_bytes));
         self.meta = meta;
         if !self.readers.is_empty() {
             self.free.written(meta.txid, pages.iter().map(|(id, _)| *id));
@@ -397,20 +406,20 @@ impl Shared {
         Ok(Committed { txid, size_bytes, in_use_bytes: self.in_use_bytes(), freed_bytes })
     }
 
-    fn write(&mut self, options: &BoltOptions, made: &PendingCommit) -> Result<(), BoltError> {
-        let meta = made.meta;
+    fn write(&mut self, options: &BoltOptions, pending: &PendingCommit) -> Result<(), BoltError> {
+        let meta = pending.meta;
         assert_eq!(meta.txid, self.meta.txid + 1, "a commit spares the durable meta page");
         assert!(meta.high_water >= self.meta.high_water, "the high water mark never falls");
         assert!((2..meta.high_water).contains(&meta.root), "the root is an allocated page");
-        if let Some((id, bytes)) = made.pages.last() {
+        if let Some((id, bytes)) = pending.pages.last() {
             let end = id * u64::from(meta.page_bytes) + bytes.len() as u64;
             assert!(end <= meta.size_bytes(), "pages are written below the high water mark");
         }
         if meta.high_water > self.meta.high_water {
             self.grow((meta.high_water + 1) * u64::from(meta.page_bytes), options)?;
         }
-        if !made.pages.is_empty() {
-            self.pager.write_pages(&made.pages)?;
+        if !pending.pages.is_empty() {
+            self.pager.write_pages(&pending.pages)?;
             self.pager.sync()?;
         }
         self.pager.write_meta(&meta)?;
@@ -425,9 +434,10 @@ impl Shared {
         if needed <= self.file_bytes {
             return Ok(());
         }
-        let len = match self.map_bytes <= options.growth_bytes {
-            true => self.map_bytes,
-            false => needed + options.growth_bytes,
+        let len = if self.map_bytes <= options.growth_bytes {
+            self.map_bytes
+        } else {
+            needed + options.growth_bytes
         };
         assert!(len >= needed, "the file grows to hold all pages");
         self.pager.set_len(len)?;
@@ -438,9 +448,10 @@ impl Shared {
 
 /// bbolt's mmap size for a file size: a power of two from 32 KiB to 1 GiB, then whole GiB.
 fn map_size(bytes: u64) -> u64 {
-    match bytes <= 1 << 30 {
-        true => bytes.next_power_of_two().max(1 << 15),
-        false => bytes.next_multiple_of(1 << 30),
+    if bytes <= 1 << 30 {
+        bytes.next_power_of_two().max(1 << 15)
+    } else {
+        bytes.next_multiple_of(1 << 30)
     }
 }
 

@@ -58,9 +58,10 @@ impl TreeNode {
     }
 
     pub fn from_page(page: Page, source: Option<Extent>) -> TreeNode {
-        let elements = match page.is_leaf() {
-            true => Elements::EditedLeaf(LeafEdit::new(page)),
-            false => Elements::EditedBranch(BranchEdit::new(page)),
+        let elements = if page.is_leaf() {
+            Elements::EditedLeaf(LeafEdit::new(page))
+        } else {
+            Elements::EditedBranch(BranchEdit::new(page))
         };
         TreeNode { source, elements, is_unbalanced: false }
     }
@@ -159,10 +160,10 @@ impl TreeNode {
         let mut value = BytesMut::with_capacity(BUCKET_HEAD + self.size());
         value.put_u64_le(0);
         value.put_u64_le(sequence);
-        let index = PageLocation { id: 0, overflow: 0 };
+        let location = PageLocation { id: 0, overflow: 0 };
         match &self.elements {
-            Elements::EditedLeaf(edit) => edit.encode(&mut value, index),
-            Elements::Leaf(rows) => encode_leaf(&mut value, index, rows),
+            Elements::EditedLeaf(edit) => edit.encode(&mut value, location),
+            Elements::Leaf(rows) => encode_leaf(&mut value, location, rows),
             _ => unreachable!("only a leaf is inlined"),
         }
         assert_eq!(value.len(), BUCKET_HEAD + self.size(), "a bucket is encoded in its size");
@@ -200,6 +201,7 @@ pub(super) fn split(
     let threshold = page_bytes * fill_percent / 100;
     loop {
         let len = sizes.len();
+        // A running total stops at the first page's worth, which keeps the split linear.
         let mut total = HEADER;
         let fits = sizes.clone().all(|size| {
             total += size;
@@ -235,14 +237,20 @@ fn count(elements: usize) -> u16 {
     u16::try_from(elements).expect("a page of the largest size holds fewer elements")
 }
 
-pub(super) fn encode_header(to: &mut BytesMut, index: PageLocation, flags: u16, elements: usize) {
-    let header = Header { id: index.id, flags, count: count(elements), overflow: index.overflow };
+pub(super) fn encode_header(
+    to: &mut BytesMut,
+    location: PageLocation,
+    flags: u16,
+    elements: usize,
+) {
+    let header =
+        Header { id: location.id, flags, count: count(elements), overflow: location.overflow };
     header.encode(to);
 }
 
 /// Appends the page of a leaf.
-pub(super) fn encode_leaf(to: &mut BytesMut, index: PageLocation, rows: &[Row]) {
-    encode_header(to, index, LEAF, rows.len());
+pub(super) fn encode_leaf(to: &mut BytesMut, location: PageLocation, rows: &[Row]) {
+    encode_header(to, location, LEAF, rows.len());
     put_leaf_table(to, ELEMENT * rows.len(), rows);
     put_rows(to, rows);
 }
@@ -266,8 +274,8 @@ pub(super) fn put_rows(to: &mut BytesMut, rows: &[Row]) {
 }
 
 /// Appends the page of a branch.
-pub(super) fn encode_branch(to: &mut BytesMut, index: PageLocation, children: &[(Bytes, u64)]) {
-    encode_header(to, index, BRANCH, children.len());
+pub(super) fn encode_branch(to: &mut BytesMut, location: PageLocation, children: &[(Bytes, u64)]) {
+    encode_header(to, location, BRANCH, children.len());
     put_branch_table(to, ELEMENT * children.len(), children);
     for (key, _) in children {
         to.put_slice(key);

@@ -9,7 +9,11 @@ use bytes::{BufMut, Bytes};
 
 use super::error::{BucketFault, PageFault};
 
+/// The size of a page's header.
 pub(super) const HEADER: usize = 16;
+/// The size of an entry in the element table that follows the header. A leaf element is four
+/// `u32`s: flags, key offset, key length and value length. A branch element has the key offset and
+/// the key length as `u32`s, then the child's page ID as a `u64`.
 pub(super) const ELEMENT: usize = 16;
 pub(super) const BRANCH: u16 = 0x01;
 pub(super) const LEAF: u16 = 0x02;

@@ -20,7 +20,7 @@ const PAGE_BYTES_MIN: u32 = 512;
 const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// Adjacent pages are coalesced into writes of about this size at most.
 const RUN_BYTES_MAX: usize = 64 << 10;
-/// The most that is read ahead. It stays in the CPU's cache.
+/// The most bytes that are read ahead, which is few enough to stay in the CPU's cache.
 const AHEAD_BYTES_MAX: usize = 128 << 10;
 /// How many buffers of evicted pages are kept for reuse.
 const SPARE_MAX: usize = 8;
@@ -36,7 +36,7 @@ pub(super) struct Pager {
     cache: Cache,
     /// A buffer for coalescing adjacent pages into one write.
     run: Vec<u8>,
-    /// Large leaves are mostly read in the file's order, and this saves them their system calls.
+    /// Large leaves are mostly read in file order, so reading ahead saves system calls.
     ahead: RefCell<ReadAhead>,
 }
 
@@ -46,7 +46,8 @@ struct ReadAhead {
     /// The offset of `bytes` in the file.
     at: u64,
     bytes: Bytes,
-    /// How many bytes of large pages were read in order before them. As many are read ahead.
+    /// How many bytes of overflowing pages have just been read in sequence. The next read fetches
+    /// that many extra bytes, up to `AHEAD_BYTES_MAX`.
     run_bytes: usize,
 }
 
@@ -135,14 +136,15 @@ impl Pager {
         let first = self.decode_meta(0, &mut bytes)?;
         let locations = match first {
             Ok(meta) => vec![u64::from(meta.page_bytes)],
+            // The page size is unknown, so try each from `PAGE_BYTES_MIN` to `PAGE_BYTES_MAX`.
             Err(_) => (9..=20).map(|power| 1 << power).collect(),
         };
         let mut best = first;
         let mut has_both = false;
-        for index in locations {
-            let second = self.decode_meta(index, &mut bytes)?;
+        for offset in locations {
+            let second = self.decode_meta(offset, &mut bytes)?;
             let Ok(second) = second else { continue };
-            if first.is_err() && u64::from(second.page_bytes) != index {
+            if first.is_err() && u64::from(second.page_bytes) != offset {
                 continue;
             }
             has_both = first.is_ok();
@@ -233,6 +235,7 @@ impl Pager {
         let bytes = self.read_raw(id, high_water, &[FREELIST])?;
         let header = Header::decode(&bytes);
         let (from, count) = match header.count {
+            // A count that does not fit into the header is stored as the first element.
             u16::MAX => (HEADER + 8, u64_at(&bytes, HEADER)),
             count => (HEADER, u64::from(count)),
         };
@@ -272,7 +275,7 @@ impl Pager {
         Ok(bytes)
     }
 
-    /// Contiguous pages, which also remain at the front of `ahead`.
+    /// Reads contiguous pages through the read-ahead buffer, and leaves them at its front.
     fn read_pages(&self, id: u64, pages: u64) -> Result<Bytes, BoltError> {
         let at = id * self.page_bytes as u64;
         let len = pages as usize * self.page_bytes;
@@ -289,9 +292,10 @@ impl Pager {
             bytes.truncate(known + read);
             ahead.bytes = bytes.into();
         }
-        match ahead.bytes.len() < len {
-            true => Err(self.fault(id, PageFault::PastEnd)),
-            false => Ok(ahead.bytes.slice(..len)),
+        if ahead.bytes.len() < len {
+            Err(self.fault(id, PageFault::PastEnd))
+        } else {
+            Ok(ahead.bytes.slice(..len))
         }
     }
 
@@ -299,9 +303,10 @@ impl Pager {
         if header.id != id {
             return Err(self.fault(id, PageFault::WrongId { found: header.id }));
         }
-        match types.contains(&header.flags) {
-            true => Ok(()),
-            false => Err(self.fault(id, PageFault::InvalidType { flags: header.flags })),
+        if types.contains(&header.flags) {
+            Ok(())
+        } else {
+            Err(self.fault(id, PageFault::InvalidType { flags: header.flags }))
         }
     }
 
@@ -404,7 +409,7 @@ struct Cache {
     limit: usize,
     held: usize,
     pages: BTreeMap<u64, Slot>,
-    round: VecDeque<u64>,
+    eviction_queue: VecDeque<u64>,
     /// Empty buffers of one page.
     spare: Vec<BytesMut>,
 }
@@ -417,7 +422,13 @@ struct Slot {
 
 impl Cache {
     fn new(limit: usize) -> Cache {
-        Cache { limit, held: 0, pages: BTreeMap::new(), round: VecDeque::new(), spare: Vec::new() }
+        Cache {
+            limit,
+            held: 0,
+            pages: BTreeMap::new(),
+            eviction_queue: VecDeque::new(),
+            spare: Vec::new(),
+        }
     }
 
     fn get(&mut self, id: u64) -> Option<Page> {
@@ -430,23 +441,28 @@ impl Cache {
         let id = page.id();
         self.held += page.bytes().len();
         match self.pages.insert(id, Slot { page, is_used: false }) {
-            Some(old) => self.gone(old),
-            None => self.round.push_back(id),
+            Some(old) => self.recycle(old),
+            None => self.eviction_queue.push_back(id),
         }
         while self.held > self.limit {
-            let id = self.round.pop_front().expect("the bytes held are those of cached pages");
+            let id =
+                self.eviction_queue.pop_front().expect("the bytes held are those of cached pages");
             let slot = self.pages.get_mut(&id).expect("only cached pages await eviction");
             if std::mem::take(&mut slot.is_used) {
-                self.round.push_back(id);
+                self.eviction_queue.push_back(id);
             } else if let Some(slot) = self.pages.remove(&id) {
-                self.gone(slot);
+                self.recycle(slot);
             }
         }
-        assert_eq!(self.round.len(), self.pages.len(), "each cached page awaits eviction once");
+        assert_eq!(
+            self.eviction_queue.len(),
+            self.pages.len(),
+            "each cached page awaits eviction once"
+        );
     }
 
     /// Accounts for a removed page, and recycles its buffer unless it is shared or has overflow.
-    fn gone(&mut self, slot: Slot) {
+    fn recycle(&mut self, slot: Slot) {
         let bytes = slot.page.into_bytes();
         self.held -= bytes.len();
         if Header::decode(&bytes).overflow == 0

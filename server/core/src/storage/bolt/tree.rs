@@ -13,7 +13,7 @@ use super::node::{
     Child, Elements, Link, PageLocation, Row, TreeNode, child_of, encode_branch, encode_leaf,
     fits_one_page, split,
 };
-use super::page::{ELEMENT, HEADER, Page};
+use super::page::{BRANCH, ELEMENT, HEADER, LEAF, Page};
 use super::pager::Pager;
 
 /// No valid tree is this deep, because every branch has at least two children.
@@ -32,13 +32,6 @@ pub(super) struct Work<'a> {
     pub freed: Vec<Extent>,
     /// Pages to write.
     pub pages: Vec<(u64, Bytes)>,
-}
-
-/// A row to insert or replace.
-pub(super) struct Put {
-    pub key: Bytes,
-    pub value: Bytes,
-    pub is_bucket: bool,
 }
 
 /// The key holds a bucket where a value is expected, or the reverse.
@@ -127,10 +120,9 @@ impl Work<'_> {
     pub fn put(
         &mut self,
         root: &mut Link,
-        put: Put,
+        mut row: Row,
     ) -> Result<Result<(), Incompatible>, BoltError> {
-        let leaf = self.leaf(root, &put.key)?;
-        let mut row = Row { key: put.key, value: put.value, is_bucket: put.is_bucket };
+        let leaf = self.leaf(root, &row.key)?;
         if let Elements::EditedLeaf(edit) = &mut leaf.elements {
             row = match edit.put(row) {
                 edit::Put::Done => return Ok(Ok(())),
@@ -152,7 +144,8 @@ impl Work<'_> {
         Ok(Ok(()))
     }
 
-    /// Deletes rows and returns whether any existed. Neighbours share one descent.
+    /// Deletes rows and returns whether any existed. Keys of consecutive rows in one leaf need only
+    /// one descent of the tree.
     pub fn delete(
         &mut self,
         root: &mut Link,
@@ -169,7 +162,8 @@ impl Work<'_> {
             if rows.drain(from..=last).any(|row| row.is_bucket) {
                 return Ok(Err(Incompatible));
             }
-            (has_deleted, leaf.is_unbalanced) = (true, true);
+            has_deleted = true;
+            leaf.is_unbalanced = true;
         }
         Ok(Ok(has_deleted))
     }
@@ -254,7 +248,7 @@ impl Work<'_> {
             (Elements::Leaf(rows), Elements::Leaf(more)) => rows.append(more),
             (Elements::Branch(below), Elements::Branch(more)) => below.append(more),
             _ => {
-                let flags = if right.is_leaf() { 2 } else { 1 };
+                let flags = if right.is_leaf() { LEAF } else { BRANCH };
                 let page = right.source.map_or(0, |extent| extent.id);
                 return Err(self.pager.fault(page, PageFault::InvalidType { flags }));
             }
@@ -311,7 +305,7 @@ impl Work<'_> {
         if !fits_one_page(edit.len(), size, self.pager.page_bytes()) {
             return self.write_leaves(&edit.unpack(), fill_percent);
         }
-        let id = self.write_page(size, |page, index| edit.encode(page, index));
+        let id = self.write_page(size, |page, location| edit.encode(page, location));
         vec![(first, id)]
     }
 
@@ -327,13 +321,14 @@ impl Work<'_> {
                 spilled.push((index, self.spill_node(*node, fill_percent)?));
             }
         }
-        if let Some(behind) = edit::behind(&page, &spilled) {
-            let more = behind.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
-            let len = page.len() + behind.len();
+        if let Some(appended) = edit::appended(&page, &spilled) {
+            let more = appended.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
+            let len = page.len() + appended.len();
             let size = page.used() + more;
             if fits_one_page(len, size, self.pager.page_bytes()) {
-                let encode =
-                    |to: &mut _, index| encode_branch_edit(to, index, &page, &spilled, behind);
+                let encode = |to: &mut _, location| {
+                    encode_branch_edit(to, location, &page, &spilled, appended)
+                };
                 let id = self.write_page(size, encode);
                 return Ok(vec![(page.key_bytes(0), id)]);
             }
@@ -358,7 +353,7 @@ impl Work<'_> {
 
     fn write_leaf(&mut self, rows: &[Row]) -> u64 {
         let size = HEADER + rows.iter().map(Row::size).sum::<usize>();
-        self.write_page(size, |page, index| encode_leaf(page, index, rows))
+        self.write_page(size, |page, location| encode_leaf(page, location, rows))
     }
 
     fn write_branches(
@@ -375,7 +370,7 @@ impl Work<'_> {
         for part in parts {
             let (these, rest) = below.split_at(part);
             let size = HEADER + these.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
-            let id = self.write_page(size, |page, index| encode_branch(page, index, these));
+            let id = self.write_page(size, |page, location| encode_branch(page, location, these));
             written.push((these[0].0.clone(), id));
             below = rest;
         }

@@ -142,9 +142,10 @@ impl<'a> Walk<'a> {
             return Ok(());
         }
         for index in 0..page.len() {
-            let below = match index + 1 < page.len() {
-                true => Some(page.key_bytes(index + 1)),
-                false => bounds.below.clone(),
+            let below = if index + 1 < page.len() {
+                Some(page.key_bytes(index + 1))
+            } else {
+                bounds.below.clone()
             };
             let bounds = Bounds { from: Some(page.key_bytes(index)), below };
             self.page(page.child(index), &bounds, depth + 1)?;

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::meta::{Meta, NO_FREELIST};
-use super::node::{Link, TreeNode};
+use super::node::{Link, Row, TreeNode};
 use super::page::{BUCKET_HEAD, BucketValue, Page};
 use super::pager::Pager;
-use super::tree::{Put, Work};
+use super::tree::Work;
 
 pub(super) const KEY_BYTES_MAX: usize = 32_768;
 pub(super) const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
@@ -76,10 +76,10 @@ impl<'a> Transaction<'a> {
             return Err(BoltError::ValueTooLarge { size: value.len() });
         }
         let index = self.bucket(bucket)?;
-        let put = Put { key, value, is_bucket: false };
+        let row = Row { key, value, is_bucket: false };
         let open = &mut self.open[index];
         open.is_changed = true;
-        let done = self.work.put(&mut open.tree, put)?;
+        let done = self.work.put(&mut open.tree, row)?;
         done.map_err(|_| incompatible(bucket))
     }
 
@@ -154,7 +154,8 @@ impl<'a> Transaction<'a> {
         }))
     }
 
-    /// Rebalances and spills all changes to pages.
+    /// Rebalances and spills all changes to pages, and collects the new leaves of `bucket`. An
+    /// error comes with the pages taken from the freelist, which the caller must put back.
     pub fn finish(mut self, bucket: &str) -> Result<PendingCommit, (BoltError, Vec<Extent>)> {
         let mut leaves = Vec::new();
         match self.lay_out(bucket, &mut leaves) {
@@ -167,6 +168,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
+    /// Spills the changed buckets and then the root bucket, and returns the new meta page.
     fn lay_out(&mut self, bucket: &str, leaves: &mut Vec<Page>) -> Result<Meta, BoltError> {
         for mut open in std::mem::take(&mut self.open).into_iter().filter(|open| open.is_changed) {
             self.work.rebalance(&mut open.tree)?;
@@ -177,8 +179,8 @@ impl<'a> Transaction<'a> {
                 let inline = (value.len() > BUCKET_HEAD).then(|| value.slice(BUCKET_HEAD..));
                 leaves.extend(pages.chain(inline).map(Page::encoded).filter(Page::is_leaf));
             }
-            let put = Put { key: open.name, value, is_bucket: true };
-            let done = self.work.put(&mut self.root, put)?;
+            let row = Row { key: open.name, value, is_bucket: true };
+            let done = self.work.put(&mut self.root, row)?;
             done.map_err(|_| incompatible(b""))?;
         }
         self.work.rebalance(&mut self.root)?;

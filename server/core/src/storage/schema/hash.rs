@@ -70,7 +70,10 @@ pub fn hash_file(tx: &ReadTx, scope: HashScope) -> Result<u32, BoltError> {
     let mut hasher = DatabaseHasher::new(scope);
     for name in tx.buckets()? {
         hasher.bucket(&name);
-        tx.rows(&name)?.try_for_each(|row| row.map(|(key, value)| hasher.row(&key, &value)))?;
+        for row in tx.rows(&name)? {
+            let (key, value) = row?;
+            hasher.row(&key, &value);
+        }
     }
     Ok(hasher.finish())
 }

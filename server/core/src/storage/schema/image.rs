@@ -34,6 +34,7 @@ impl Rows {
     }
 
     fn map_mut(&mut self) -> &mut OrdMap<Bytes, Bytes> {
+        // Build the map before the leaves are dropped.
         self.map();
         self.leaves = None;
         self.map.get_mut().expect("it was just made")
@@ -128,7 +129,9 @@ impl DatabaseImage {
 
     /// Applies changes in order.
     pub fn apply(&mut self, changes: &[BucketChange]) {
-        changes.iter().for_each(|change| drop(self.replace(change)));
+        for change in changes {
+            self.replace(change);
+        }
     }
 
     /// Applies a change, and returns the value that the row had.

@@ -17,13 +17,13 @@ pub fn change_removed(change: &Change) -> BucketChange {
     BucketChange { deleted_bytes: change.row_bytes() as u64, ..delete }
 }
 
-/// The rows in leaves of this bucket.
+/// The rows in leaves of the `key` bucket, with their offsets in the file.
 pub fn placed_rows(leaves: &Leaves) -> impl Iterator<Item = Placed<'_>> {
     let rows = leaves.placed_rows();
     rows.filter_map(|(key, row, offset)| Some(Placed { id: row_id(key)?, offset, row }))
 }
 
-/// The rows of this bucket that changes remove.
+/// The IDs of the rows that `changes` delete from the `key` bucket.
 pub fn removed_rows(changes: &[BucketChange]) -> Vec<RowId> {
     let removals = changes.iter().filter(|change| change.bucket == KEY && change.value.is_none());
     removals.filter_map(|change| row_id(&change.key)).collect()

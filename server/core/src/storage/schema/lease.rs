@@ -31,6 +31,7 @@ impl DatabaseImage {
     /// All leases. IDs come from the encoded values, not from the row keys.
     pub fn leases(&self) -> impl Iterator<Item = Result<leasepb::Lease, SchemaError>> {
         self.rows(LEASE).map(|(key, value)| {
+            // The row's key is not used, but it must be a valid eight-byte ID.
             number(LEASE, key, key)?;
             leasepb::Lease::decode(&value[..])
                 .map_err(|_| SchemaError::new(LEASE, key, Problem::Message("Lease")))

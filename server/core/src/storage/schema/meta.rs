@@ -37,7 +37,7 @@ struct ConfStateText {
 /// The index and term of the last entry whose effects the same transaction makes durable.
 pub fn consistent(index: u64, term: u64) -> [BucketChange; 2] {
     let row = |key: &'static str, value: u64| {
-        BucketChange::put(META, Bytes::from_static(key.as_bytes()), be(value))
+        BucketChange::put(META, Bytes::from_static(key.as_bytes()), big_endian(value))
     };
     [row(CONSISTENT_INDEX, index), row(TERM, term)]
 }
@@ -73,7 +73,7 @@ pub fn finished_compact_revision(main: i64) -> BucketChange {
     BucketChange::put(META, FINISHED_COMPACT, revision(main))
 }
 
-fn be(value: u64) -> Bytes {
+fn big_endian(value: u64) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }
 
@@ -91,7 +91,7 @@ impl DatabaseImage {
         self.meta_number(CONSISTENT_INDEX)
     }
 
-    /// The term of that entry; 3.4 does not store it.
+    /// The term of the last applied entry; 3.4 does not store it.
     ///
     /// # Errors
     ///

@@ -10,9 +10,10 @@ pub const UNWRITTEN_VERSION: Version = Version::new(3, 5, 0);
 
 /// The migration steps within one major version, each with its resulting version.
 pub fn migration(from: &Version, to: &Version) -> Vec<(Version, BucketChange)> {
-    let minors: Vec<i64> = match from.minor <= to.minor {
-        true => (from.minor + 1..=to.minor).collect(),
-        false => (to.minor..from.minor).rev().collect(),
+    let minors: Vec<i64> = if from.minor <= to.minor {
+        (from.minor + 1..=to.minor).collect()
+    } else {
+        (to.minor..from.minor).rev().collect()
     };
     let step = |minor| {
         let version = Version::new(from.major, minor, 0);

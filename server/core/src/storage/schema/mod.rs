@@ -1,9 +1,8 @@
 //! etcd's database schema: its buckets, and the encoding and decoding of their rows
 //! (contract-cluster.md, section 6.7).
 //!
-//! All but `Places` is a pure function of rows. A row is written as a `BucketChange` and read from
-//! a `DatabaseImage`; both match etcd's encodings byte for byte. For the file format, see
-//! `storage::bolt`.
+//! A row is written as a `BucketChange` and read from a `DatabaseImage`; both match etcd's
+//! encodings byte for byte. For the file format, see `storage::bolt`.
 
 mod alarm;
 mod auth;

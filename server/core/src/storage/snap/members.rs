@@ -20,6 +20,7 @@ const EVENTS_MAX: usize = 1000;
 /// one. Nothing listens on it.
 const GONE: &str = "http://127.0.0.1:9";
 
+/// Go's zero time, which marks a node that never expires.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// The JSON of a v2 store that holds the membership. Clones share it.
@@ -178,7 +179,9 @@ impl MembersImage {
     /// number of failed member lookups in the store's statistics (one since 3.6).
     pub fn founded(members: &[MemberInfo], lookups_failed: u64) -> MembersImage {
         let mut image = Draft::default();
-        members.iter().for_each(|member| image.add(member));
+        for member in members {
+            image.add(member);
+        }
         image.stats.gets_fail = lookups_failed;
         image.finish()
     }
@@ -274,6 +277,7 @@ impl Draft {
     fn finish(self) -> MembersImage {
         let count = self.events.len();
         let size = count.min(EVENTS_MAX);
+        // etcd keeps the events in a ring buffer, and encodes its empty slots as null.
         let mut events = vec![None; EVENTS_MAX];
         for (at, event) in self.events.iter().enumerate() {
             events[at % EVENTS_MAX] = Some(event);

@@ -38,7 +38,7 @@ pub(super) struct V2Node {
 /// The expiry of a node without a TTL, which etcd writes as 0.
 const PERMANENT: i64 = i64::MAX;
 
-/// Data of the v2 API that the operator has not given up.
+/// There is data of the v2 API, and the operator has not allowed detcd to discard it.
 #[derive(Debug, Error)]
 #[error(
     "{holder} holds data of etcd's v2 API, which detcd would lose: {summary}. Run etcd 3.5 with \
@@ -52,7 +52,7 @@ pub struct V2DataError {
 }
 
 impl V2Data {
-    /// Returns a warning if there is data that the policy gives up. `holder` says where it was
+    /// Returns a warning if there is data that the policy discards. `holder` says where it was
     /// found, as the subject of a sentence.
     ///
     /// # Errors
@@ -119,6 +119,7 @@ impl V2Data {
     fn delete(&mut self, request: &Request) {
         let path = request.path();
         let Some(node) = self.nodes.get(path).filter(|_| !compares(request)) else { return };
+        // `0` follows `/` in ASCII, so this range holds exactly the paths below `path`.
         let inside = self.nodes.range(format!("{path}/")..format!("{path}0"));
         let inside: Vec<String> = inside.map(|(path, _)| path.clone()).collect();
         let is_empty = !inside.iter().any(|path| self.is_live(path));

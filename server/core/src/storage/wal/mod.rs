@@ -160,7 +160,7 @@ impl Wal {
         assert!(number > self.appended, "log writes come in order");
         self.guarded(|wal| match write {
             LogWrite::Create { .. } => Err(WalError::AlreadyExists { dir: wal.dir.clone() }),
-            LogWrite::Save { .. } => wal.save(write),
+            LogWrite::Save { entries, hard_state, sync } => wal.save(entries, *hard_state, *sync),
             LogWrite::Snapshot(mark) => wal.save_snapshot(mark),
         })?;
         self.appended = number;
@@ -168,7 +168,7 @@ impl Wal {
     }
 
     /// Asserts that the log can still be read after a write: a reader refuses gaps, and terms that
-    /// decrease. `append` takes any write, so that tests can build the logs that it refuses.
+    /// decrease. `append` does not check this itself, so that tests can build such logs.
     pub(super) fn assert_continued_by(&self, write: &LogWrite) {
         let (entries, hard_state) = write.content();
         if let Some(first) = entries.first() {
@@ -226,10 +226,14 @@ impl Wal {
             wal.needs_sync = true;
             wal.sync()
         })?;
+        // A segment is obsolete if its successor begins at or below the snapshot's index.
         let later = self.held.iter().skip(1).map(|(name, _)| name).chain([&self.tail_name]);
         let below = later.take_while(|name| name.first_index <= index).count();
         self.held.drain(..below.min(self.held.len()));
-        assert!(self.held.last().is_none_or(|it| it.0 < self.tail_name), "the tail is newest");
+        assert!(
+            self.held.last().is_none_or(|(name, _)| *name < self.tail_name),
+            "the tail is newest"
+        );
         Ok(())
     }
 
@@ -282,10 +286,12 @@ impl Wal {
         Ok(())
     }
 
-    fn save(&mut self, write: &LogWrite) -> Result<(), WalError> {
-        let LogWrite::Save { entries, hard_state, sync } = write else {
-            unreachable!("only saves come here")
-        };
+    fn save(
+        &mut self,
+        entries: &[LogEntry],
+        hard_state: Option<HardState>,
+        sync: bool,
+    ) -> Result<(), WalError> {
         if !entries.is_empty() && self.snapshot_index > self.state.commit {
             self.save_commit_of_snapshot(hard_state.unwrap_or(self.state))?;
         }
@@ -294,7 +300,7 @@ impl Wal {
             self.last_index = entry.index;
         }
         if let Some(state) = hard_state {
-            self.save_state(*state)?;
+            self.save_state(state)?;
         }
         self.needs_sync |= sync;
         if self.tail.offset() >= self.settings.segment_bytes { self.cut() } else { Ok(()) }

@@ -113,6 +113,7 @@ impl Wal {
             .map(|name| format!("ignored file in WAL directory: {}", join(dir, name)))
             .collect();
         let names = following(&names, snapshot.index).map_err(WalError::refused(UNOPENED))?;
+        // A torn tail is repaired at most once. The planted defect never repairs it.
         let mut has_repaired = settings.planted.is(Defect::WalFatalOnHole);
         loop {
             let sources = open_locked(&*disk, dir, names).map_err(WalError::refused(UNOPENED))?;
@@ -157,7 +158,7 @@ impl Wal {
         // before syncing the last records or the directory.
         file.sync_data().map_err(WalError::io("fdatasync", &path))?;
         disk.sync_dir(dir).map_err(WalError::io("fsync", dir))?;
-        // Or before syncing the rename that created the log, if that has seen no election since.
+        // If the log has seen no election yet, the rename that created it may be unsynced too.
         if image.hard_state.term <= 1 && image.snapshot.index == 0 {
             sync_ancestors(&*disk, dir)?;
         }

@@ -9,6 +9,7 @@ use super::error::WalError;
 use super::record::{self, Frame, HEADER, Parsed, RecordKind, SECTOR};
 use crate::storage::disk::File;
 
+/// The minimum number of bytes that one read fetches.
 const WINDOW: u64 = 64 * 1024;
 
 /// One segment to read.
@@ -178,7 +179,8 @@ impl<'a> Reader<'a> {
                 let data = parsed.data.clone().unwrap_or(0..0);
                 let data = &self.window[from + data.start..from + data.end];
                 let crc = crc32c::crc32c_append(self.chain(), data);
-                if parsed.kind != 4 && crc != parsed.crc {
+                // A CRC record has no data. `follow_chain` checks it.
+                if parsed.kind != RecordKind::Crc as i64 && crc != parsed.crc {
                     return Err(self.torn_or(frame, Reader::checksum)?);
                 }
                 Ok(parsed)

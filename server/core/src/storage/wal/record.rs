@@ -3,8 +3,14 @@
 //!
 //! Pure functions of bytes. The checksum covers a record's data and, through the chain, all data
 //! before it; it covers neither the type nor the frame, so readers have more to check.
+//!
+//! Protobuf is encoded by hand, to match etcd's bytes without copying payloads. A tag is the field
+//! number times 8 plus the wire type: 0x08, 0x10, 0x18, 0x20 and 0x28 are the varint fields 1 to 5,
+//! and 0x1a and 0x22 are the length-delimited fields 3 and 4.
 
 use std::ops::Range;
+
+use prost::encoding::{encode_varint, encoded_len_varint};
 
 use crate::message::SnapshotMark;
 use crate::storage::log::{EntryKind, HardState, LogEntry};
@@ -15,27 +21,17 @@ pub(super) const HEADER: u64 = 8;
 /// The unit of atomic disk writes.
 pub(super) const SECTOR: u64 = 512;
 
-/// The type of a record.
+/// The type of a record, with etcd's number for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordKind {
-    Metadata,
-    Entry,
-    State,
-    Crc,
-    Snapshot,
+    Metadata = 1,
+    Entry = 2,
+    State = 3,
+    Crc = 4,
+    Snapshot = 5,
 }
 
 impl RecordKind {
-    fn number(self) -> u8 {
-        match self {
-            RecordKind::Metadata => 1,
-            RecordKind::Entry => 2,
-            RecordKind::State => 3,
-            RecordKind::Crc => 4,
-            RecordKind::Snapshot => 5,
-        }
-    }
-
     pub fn from_number(number: i64) -> Option<RecordKind> {
         let kinds = [
             RecordKind::Metadata,
@@ -44,7 +40,7 @@ impl RecordKind {
             RecordKind::Crc,
             RecordKind::Snapshot,
         ];
-        kinds.into_iter().find(|kind| i64::from(kind.number()) == number)
+        kinds.into_iter().find(|kind| *kind as i64 == number)
     }
 }
 
@@ -115,9 +111,12 @@ fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
 fn field(bytes: &[u8], from: usize) -> Result<(u64, Field, usize), &'static str> {
     let (tag, length) = varint(&bytes[from..]).ok_or("bad field tag")?;
     let at = from + length;
-    let fixed = |size: usize| match at + size <= bytes.len() {
-        true => Ok((tag >> 3, Field::Fixed, at + size)),
-        false => Err("a field reaches past the record"),
+    let fixed = |size: usize| {
+        if at + size <= bytes.len() {
+            Ok((tag >> 3, Field::Fixed, at + size))
+        } else {
+            Err("a field reaches past the record")
+        }
     };
     match tag & 7 {
         _ if tag >> 3 == 0 => Err("field number 0"),
@@ -206,18 +205,7 @@ pub(super) fn begins_with_whole_record(bytes: &[u8], chain: u32) -> bool {
     data.is_some_and(|data| u64::from(crc32c::crc32c_append(chain, data)) == crc)
 }
 
-fn put_varint(buffer: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        buffer.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    buffer.push(value as u8);
-}
-
-fn varint_len(value: u64) -> u64 {
-    u64::from((64 - (value | 1).leading_zeros()).div_ceil(7))
-}
-
+/// Appends a framed `walpb.Record`. Its data is the concatenation of the two parts.
 pub(super) fn put_frame(
     buffer: &mut Vec<u8>,
     kind: RecordKind,
@@ -225,16 +213,17 @@ pub(super) fn put_frame(
     data: Option<[&[u8]; 2]>,
 ) {
     let size = data.map(|parts| (parts[0].len() + parts[1].len()) as u64);
-    let field = size.map_or(0, |size| 1 + varint_len(size) + size);
-    let frame = Frame::of(2 + 1 + varint_len(u64::from(crc)) + field);
+    let field = size.map_or(0, |size| 1 + encoded_len_varint(size) as u64 + size);
+    // The type takes two bytes with its tag, and the checksum's tag takes one.
+    let frame = Frame::of(2 + 1 + encoded_len_varint(u64::from(crc)) as u64 + field);
     buffer.reserve((HEADER + frame.body()) as usize);
     let end = buffer.len() + (HEADER + frame.body()) as usize;
     buffer.extend_from_slice(&frame.encode().to_le_bytes());
-    buffer.extend_from_slice(&[0x08, kind.number(), 0x10]);
-    put_varint(buffer, u64::from(crc));
+    buffer.extend_from_slice(&[0x08, kind as u8, 0x10]);
+    encode_varint(u64::from(crc), buffer);
     if let (Some(size), Some(parts)) = (size, data) {
         buffer.push(0x1a);
-        put_varint(buffer, size);
+        encode_varint(size, buffer);
         buffer.extend_from_slice(parts[0]);
         buffer.extend_from_slice(parts[1]);
     }
@@ -282,12 +271,12 @@ impl Encoder {
             EntryKind::ConfChange => 1,
         };
         self.scratch.extend_from_slice(&[0x08, kind, 0x10]);
-        put_varint(&mut self.scratch, entry.term);
+        encode_varint(entry.term, &mut self.scratch);
         self.scratch.push(0x18);
-        put_varint(&mut self.scratch, entry.index);
+        encode_varint(entry.index, &mut self.scratch);
         if !entry.data.is_empty() {
             self.scratch.push(0x22);
-            put_varint(&mut self.scratch, entry.data.len() as u64);
+            encode_varint(entry.data.len() as u64, &mut self.scratch);
         }
         self.put(buffer, RecordKind::Entry, &entry.data);
     }
@@ -296,7 +285,7 @@ impl Encoder {
         self.scratch.clear();
         for (tag, value) in [(0x08, state.term), (0x10, state.vote), (0x18, state.commit)] {
             self.scratch.push(tag);
-            put_varint(&mut self.scratch, value);
+            encode_varint(value, &mut self.scratch);
         }
         self.put(buffer, RecordKind::State, &[]);
     }
@@ -312,7 +301,7 @@ impl Encoder {
             ] {
                 for &id in ids {
                     configuration.push(tag);
-                    put_varint(&mut configuration, id);
+                    encode_varint(id, &mut configuration);
                 }
             }
             if let Some(auto_leave) = conf.auto_leave {
@@ -321,12 +310,12 @@ impl Encoder {
         }
         self.scratch.clear();
         self.scratch.push(0x08);
-        put_varint(&mut self.scratch, mark.index);
+        encode_varint(mark.index, &mut self.scratch);
         self.scratch.push(0x10);
-        put_varint(&mut self.scratch, mark.term);
+        encode_varint(mark.term, &mut self.scratch);
         if mark.conf_state.is_some() {
             self.scratch.push(0x1a);
-            put_varint(&mut self.scratch, configuration.len() as u64);
+            encode_varint(configuration.len() as u64, &mut self.scratch);
         }
         self.put(buffer, RecordKind::Snapshot, &configuration);
     }

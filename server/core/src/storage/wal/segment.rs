@@ -8,8 +8,10 @@ use super::record::{Encoder, HEADER};
 use crate::storage::disk::{Disk, File, Path};
 
 const PAGE: u64 = 4096;
+/// The buffer is written to the file when it reaches this size.
 const BUFFER_MAX: usize = 128 * 1024;
-/// The buffer's capacity between syncs. A follower that catches up needs many times more, once.
+/// The buffer shrinks to this capacity at each sync. It grows far larger while a follower catches
+/// up.
 const BUFFER_KEPT: usize = 2 << 20;
 
 /// A parsed segment file name.

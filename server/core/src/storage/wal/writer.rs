@@ -31,10 +31,8 @@ impl LogWriter {
         dir: &Path,
         settings: WalSettings,
     ) -> Result<(LogWriter, Option<LogImage>, Vec<String>), WalError> {
-        let newest = match exists(&*disk, dir)? {
-            true => newest(&*disk, dir)?,
-            false => SnapshotMark::default(),
-        };
+        let newest =
+            if exists(&*disk, dir)? { newest(&*disk, dir)? } else { SnapshotMark::default() };
         LogWriter::open_at(disk, dir, settings, &newest)
     }
 

@@ -2,8 +2,9 @@
 //! opens must be readable and writable.
 
 use super::*;
+use crate::digest::fnv;
 use crate::storage::bolt::check;
-use crate::storage::bolt::meta::{Meta, fnv};
+use crate::storage::bolt::meta::Meta;
 
 const PAGE: usize = SMALL.page_bytes as usize;
 

@@ -270,7 +270,7 @@ impl FlagChecker<'_> {
                 // A watch that has not reached its start revision gets no progress notifications.
                 let is_due = due < end
                     && !last.message.canceled
-                    && watch.start_revision <= last.message.revision + 1;
+                    && watch.start_revision <= last.message.revision;
                 if !is_due {
                     report.count(&[Rule::ProgressMissed], usize::from(last.message.progress));
                     continue;

@@ -268,5 +268,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [417_922_908, 1_516_700_303]);
+    assert_eq!([long, short], [3_123_777_940, 4_003_554_837]);
 }

@@ -8,8 +8,8 @@ macro_rules! tables {
 
             /// The name of a number, or else its digits.
             pub fn name(number: u32) -> alloc::string::String {
-                let found = [$(($name, stringify!($name))),*].iter().find(|row| row.0 == number);
-                found.map_or_else(|| alloc::format!("{number:#x}"), |row| row.1.into())
+                let found = [$(($name, stringify!($name))),*].iter().find(|(known, _)| *known == number);
+                found.map_or_else(|| alloc::format!("{number:#x}"), |(_, name)| (*name).into())
             }
         }
     )*};

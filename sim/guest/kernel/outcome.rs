@@ -25,6 +25,8 @@ pub enum Stop {
     Errno(Errno),
     /// The calling thread blocks, and will retry the call.
     Blocked,
+    /// The call has ended the calling thread, as `exit` and `execve` do, so it never returns.
+    ThreadEnded,
     /// The result depends on this action. No caller may drop it.
     Action(Action),
 }

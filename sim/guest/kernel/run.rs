@@ -25,7 +25,7 @@ impl Kernel {
     /// Takes an entry of the current thread.
     pub fn entered(&mut self, cause: Cause) -> Next {
         const SI_KERNEL: u64 = 0x80;
-        let Some(mut cause) = self.screen(cause) else {
+        let Some(mut cause) = self.absorb_own_fault(cause) else {
             return Next::Thread(&mut *self.scheduler.current().frame);
         };
         self.breakpoints.wake(self.scheduler.now());
@@ -76,12 +76,13 @@ impl Kernel {
     }
 
     /// Mends a fault that the guest kernel has caused. Returns `None` if the run must not show it.
-    fn screen(&mut self, cause: Cause) -> Option<Cause> {
+    fn absorb_own_fault(&mut self, cause: Cause) -> Option<Cause> {
         let at = self.scheduler.current().frame.general[RIP];
         match cause {
             Cause::Fault { signal: SIGSEGV, address, .. } => {
-                let is_mended = self.spaces.current_mut().mend_fault(&mut self.world, at, address);
-                (!is_mended).then_some(cause)
+                let is_resolved =
+                    self.spaces.current_mut().resolve_fault(&mut self.world, at, address);
+                (!is_resolved).then_some(cause)
             }
             Cause::Fault { signal: SIGTRAP, .. } => {
                 let address = at - 1;
@@ -90,7 +91,7 @@ impl Kernel {
                 if let Hit::Stall = hit {
                     return Some(Cause::Breakpoint);
                 }
-                self.world.tell(self.scheduler.now(), &Call::Covered { address });
+                self.tell(&Call::Covered { address });
                 None
             }
             _ => Some(cause),
@@ -173,16 +174,16 @@ impl Kernel {
             Ok(value) => (value, None),
             Err(Stop::Errno(ERESTART)) => (i64::from(-EINTR.0) as u64, Some(number)),
             Err(Stop::Errno(errno)) => (i64::from(-errno.0) as u64, None),
-            Err(Stop::Blocked) => return Ok(false),
+            Err(Stop::Blocked | Stop::ThreadEnded) => return Ok(false),
             Err(Stop::Action(_)) => unreachable!("it is settled"),
         };
         self.end_call(self.scheduler.current_index());
         let now = self.scheduler.now();
         let thread = self.scheduler.current();
         thread.frame.general[RAX] = result;
-        thread.owed += self.cores.cost_of_result(number, result);
-        let who = number << 32 | u64::from(thread.id);
-        self.world.record(who ^ result);
+        thread.uncharged_ns += self.cores.cost_of_result(number, result);
+        let call_and_thread = number << 32 | u64::from(thread.id);
+        self.world.record(call_and_thread ^ result);
         self.world.record(now ^ thread.frame.general[RSP]);
         if !(is_clock && self.spaces.current().is_go()) {
             self.signal_calls().deliver(restart)?;

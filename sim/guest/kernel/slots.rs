@@ -55,12 +55,12 @@ impl<T> Slots<T> {
         self.slots.iter_mut().flatten()
     }
 
-    pub fn position(&self, is_meant: impl Fn(&T) -> bool) -> Option<usize> {
-        self.iter().find(|(_, value)| is_meant(value)).map(|(index, _)| index)
+    pub fn position(&self, predicate: impl Fn(&T) -> bool) -> Option<usize> {
+        self.iter().find(|(_, value)| predicate(value)).map(|(index, _)| index)
     }
 
-    pub fn select(&self, is_meant: impl Fn(&T) -> bool) -> Vec<usize> {
-        self.iter().filter(|(_, value)| is_meant(value)).map(|(index, _)| index).collect()
+    pub fn select(&self, predicate: impl Fn(&T) -> bool) -> Vec<usize> {
+        self.iter().filter(|(_, value)| predicate(value)).map(|(index, _)| index).collect()
     }
 }
 

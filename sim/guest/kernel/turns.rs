@@ -13,6 +13,11 @@ use crate::protocol::{self, Call, Event, NEVER};
 use crate::random::Entropy;
 
 impl Kernel {
+    /// Queues a call for the world, at the current virtual time.
+    pub fn tell(&mut self, call: &Call) {
+        self.world.tell(self.scheduler.now(), call);
+    }
+
     pub fn end_turn(&mut self, next_turn: NextTurn) {
         self.world.end_turn(self.scheduler.now(), next_turn, self.cores.computed());
         self.await_turn();
@@ -20,7 +25,7 @@ impl Kernel {
 
     /// Ends the program. Its memory stays for the world to hash, until that ends the process.
     pub fn exit(&mut self, Exit { code, signal }: Exit) -> ! {
-        self.world.tell(self.scheduler.now(), &Call::Exit { code, signal });
+        self.tell(&Call::Exit { code, signal });
         self.world.flush();
         self.await_turn();
         unreachable!("a program that has ended has no turn")
@@ -31,7 +36,6 @@ impl Kernel {
         let mut events = Vec::new();
         loop {
             self.world.receive(&mut events);
-            let now = self.scheduler.now();
             match events.pop() {
                 Some(Event::Run { clocks }) => break self.scheduler.clock_mut().begin_turn(clocks),
                 Some(Event::HashMemory {}) => {
@@ -40,24 +44,25 @@ impl Kernel {
                     // There is no address space before the first turn.
                     let space = self.spaces.get(self.spaces.current_index());
                     let hash = space.map_or(0, |space| space.memory().hash(is_emulated));
-                    let answer = Call::Yield { ready: NEVER, deadline: NEVER, hash, computed: 0 };
-                    self.world.tell(now, &answer);
+                    self.tell(&Call::Yield { ready: NEVER, deadline: NEVER, hash, computed: 0 });
                     self.world.flush();
                 }
                 Some(Event::Collect {}) => {
-                    self.files.write_back_all(&mut self.world, now);
+                    self.files.write_back_all(&mut self.world, self.scheduler.now());
                     self.world.flush();
                 }
                 Some(Event::Fork { input, output }) => {
                     if let Some(process) = self.checkpoint(&input, &output) {
-                        self.world.tell(now, &Call::Forked { process });
+                        self.tell(&Call::Forked { process });
                         self.world.flush();
                     }
                 }
                 _ => unreachable!("a batch ends with a question"),
             }
         }
-        events.into_iter().for_each(|event| self.handle(event));
+        for event in events {
+            self.handle(event);
+        }
     }
 
     /// Copies the process. Returns the copy's ID, 0 if that is impossible, and in the copy `None`.

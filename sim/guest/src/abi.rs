@@ -10,10 +10,6 @@ macro_rules! constants {
     };
 }
 
-const fn same(value: u64) -> u64 {
-    value
-}
-
 constants! { Errno, Errno;
     EPERM = 1  ENOENT = 2  ESRCH = 3  EINTR = 4  EIO = 5  ENXIO = 6  ENOEXEC = 8  EBADF = 9
     ECHILD = 10  EAGAIN = 11  ENOMEM = 12  EACCES = 13  EFAULT = 14  EBUSY = 16  EEXIST = 17
@@ -25,7 +21,7 @@ constants! { Errno, Errno;
     ENOTCONN = 107  ETIMEDOUT = 110  ECONNREFUSED = 111  EALREADY = 114  EINPROGRESS = 115
 }
 
-constants! { u64, same;
+constants! { u64, core::convert::identity;
     O_ACCMODE = 3  O_CREAT = 0o100  O_EXCL = 0o200  O_TRUNC = 0o1000  O_APPEND = 0o2000
     O_NONBLOCK = 0o4000  O_DSYNC = 0o10000  O_DIRECTORY = 0o200000  O_NOFOLLOW = 0o400000
     O_CLOEXEC = 0o2000000  O_PATH = 0o10000000  O_RDONLY = 0  O_WRONLY = 1  O_RDWR = 2

@@ -81,7 +81,9 @@ macro_rules! lists {
         impl Field for Vec<$type> {
             fn put(&self, to: &mut Vec<u8>) {
                 (self.len() as u32).put(to);
-                self.iter().for_each(|item| item.put(to));
+                for item in self {
+                    item.put(to);
+                }
             }
             fn take(from: &mut &[u8]) -> Option<Self> {
                 (0..u32::take(from)?).map(|_| Field::take(from)).collect()
@@ -94,7 +96,9 @@ lists!(u64 String Entry);
 impl<T: Field> Field for Option<T> {
     fn put(&self, to: &mut Vec<u8>) {
         self.is_some().put(to);
-        self.iter().for_each(|it| it.put(to));
+        if let Some(value) = self {
+            value.put(to);
+        }
     }
     fn take(from: &mut &[u8]) -> Option<Option<T>> {
         if bool::take(from)? { T::take(from).map(Some) } else { Some(None) }

@@ -8,7 +8,7 @@ use crate::abi::{O_RDWR, SIGCHLD};
 use crate::machine::frame::Frame;
 use crate::machine::frame::register::{RAX, RSP};
 use crate::machine::user;
-use crate::outcome::{Channel, Exit, Outcome, Stop};
+use crate::outcome::{Channel, Exit, Outcome, Stop, done};
 use crate::parts::descriptors::{Device, Object};
 use crate::parts::futexes;
 use crate::parts::paths::At;
@@ -54,50 +54,63 @@ impl Kernel {
 
     fn tell_of_sidecar(&mut self, call: &Call) {
         if self.program.is_sidecar {
-            self.world.tell(self.scheduler.now(), call);
+            self.tell(call);
         }
     }
 
-    pub fn clone_task(&mut self, [flags, stack, parent_id, child_id, tls, _]: [u64; 6]) -> Outcome {
-        let given = |flag: u64, value: u64| (flags & flag != 0).then_some(value);
+    /// Serves `clone`, `fork` and `vfork`. The call is dispatched more than once, and
+    /// `Pending::progress` tells the cases apart: it is 0 on the parent's first attempt, the child's ID
+    /// when a parent retries that waits in `vfork`, and `IN_CHILD` when a new process first runs.
+    pub fn clone_task(&mut self, arguments @ [flags, _, _, child_tid, ..]: [u64; 6]) -> Outcome {
         match self.scheduler.call().progress {
-            0 => {}
-            IN_CHILD => {
-                let id = self.processes.current().id();
-                given(CLONE_CHILD_SETTID, child_id).into_iter().for_each(|at| user::write(at, id));
-                return Ok(0);
+            0 => self.create_task(arguments),
+            // Only now is the child's address space the current one.
+            IN_CHILD if flags & CLONE_CHILD_SETTID != 0 => {
+                done(user::write(child_tid, self.processes.current().id()))
             }
-            child => return self.await_vfork(child as u32),
+            IN_CHILD => Ok(0),
+            child_id => self.await_vfork(child_id as u32),
         }
-        let is_thread = flags & CLONE_THREAD != 0;
+    }
+
+    /// Creates a thread or a process. `parent_tid` and `child_tid` are addresses, as in clone(2).
+    fn create_task(&mut self, [flags, stack, parent_tid, child_tid, tls, _]: [u64; 6]) -> Outcome {
+        let has = |flag| flags & flag != 0;
+        let is_thread = has(CLONE_THREAD);
         let process =
             if is_thread { self.processes.current_index() } else { self.copy_process(flags)? };
-        let parent = self.scheduler.current().id;
-        let child = self.scheduler.next_id();
-        self.tell_of_sidecar(&Call::Cloned { parent, child });
+        let parent_id = self.scheduler.current().id;
+        let child_id = self.scheduler.next_id();
+        self.tell_of_sidecar(&Call::Cloned { parent: parent_id, child: child_id });
+
         let number = self.scheduler.call().number;
         let parent = self.scheduler.current();
         let signals =
             if is_thread { parent.signals.for_new_thread() } else { parent.signals.after_fork() };
-        let thread_pointer = given(CLONE_SETTLS, tls).unwrap_or(parent.thread_pointer);
+        let thread_pointer = if has(CLONE_SETTLS) { tls } else { parent.thread_pointer };
         let mut frame = (*parent.frame).clone();
         frame.general[RAX] = 0;
         if stack != 0 {
             frame.general[RSP] = stack;
         }
+
         let child = self.scheduler.spawn(process, frame, self.scheduler.now() + START_NS);
         child.thread_pointer = thread_pointer;
         child.signals = signals;
-        child.exit_futex = given(CLONE_CHILD_CLEARTID, child_id).unwrap_or(0);
-        let own = given(CLONE_CHILD_SETTID, child_id).filter(|_| is_thread);
-        let id = child.id;
-        let places = [given(CLONE_PARENT_SETTID, parent_id), own];
-        places.into_iter().flatten().for_each(|at| user::write(at, id));
+        if has(CLONE_CHILD_CLEARTID) {
+            child.exit_futex = child_tid;
+        }
+        if has(CLONE_PARENT_SETTID) {
+            user::write(parent_tid, child_id);
+        }
         if is_thread {
-            return Ok(id.into());
+            if has(CLONE_CHILD_SETTID) {
+                user::write(child_tid, child_id);
+            }
+            return Ok(child_id.into());
         }
         child.call.insert(Pending::new(number, &child.frame.general)).progress = IN_CHILD;
-        self.await_vfork(id)
+        self.await_vfork(child_id)
     }
 
     fn await_vfork(&mut self, child: u32) -> Outcome {
@@ -141,7 +154,7 @@ impl Kernel {
         thread.id = self.processes[process].id();
         thread.signals = signals;
         self.processes[process].release_parent(&mut self.scheduler);
-        Err(Stop::Blocked)
+        Err(Stop::ThreadEnded)
     }
 
     pub fn exit_thread(&mut self, code: u64) -> Outcome {
@@ -151,7 +164,7 @@ impl Kernel {
         futexes::clear_at_exit(&mut self.scheduler, &self.spaces);
         let id = self.scheduler.current().id;
         self.remove_threads(|thread| thread.id == id);
-        Err(Stop::Blocked)
+        Err(Stop::ThreadEnded)
     }
 
     pub fn end_dying_processes(&mut self) -> Result<(), Exit> {
@@ -172,8 +185,8 @@ impl Kernel {
     }
 
     /// Removes some threads, whatever they are doing. Afterwards there is no current thread.
-    fn remove_threads(&mut self, is_meant: impl Fn(&Thread) -> bool) {
-        while let Some(index) = self.scheduler.threads().iter().position(&is_meant) {
+    fn remove_threads(&mut self, should_remove: impl Fn(&Thread) -> bool) {
+        while let Some(index) = self.scheduler.threads().iter().position(&should_remove) {
             self.end_call(index);
             self.scheduler.remove(index);
         }

@@ -133,7 +133,7 @@ impl Kernel {
             && wanted.kind == F_WRLCK
             && self.program.is_minimal
         {
-            self.world.tell(self.scheduler.now(), &Call::Locked { handle });
+            self.tell(&Call::Locked { handle });
         }
         self.locks.grant(wanted);
         self.scheduler.wake(Channel::Lock, u64::MAX);

@@ -130,9 +130,9 @@ impl Kernel {
         self.release(id);
     }
 
-    pub fn close_where(&mut self, process: usize, is_meant: fn(&Descriptor) -> bool) {
+    pub fn close_where(&mut self, process: usize, should_close: fn(&Descriptor) -> bool) {
         for (number, descriptor) in Vec::from_iter(self.processes[process].descriptors.iter()) {
-            if is_meant(&descriptor) {
+            if should_close(&descriptor) {
                 self.close_in(process, number);
             }
         }
@@ -141,9 +141,9 @@ impl Kernel {
     pub fn close_range(&mut self, first: u32, last: u32, flags: u32) -> Outcome {
         const CLOSE_RANGE_CLOEXEC: u32 = 4;
         let process = self.processes.current_index();
-        let open = self.processes[process].descriptors.iter().map(|(number, _)| number);
-        let in_range = open.filter(|number| (first..=last).contains(&(*number as u32)));
-        for number in Vec::from_iter(in_range) {
+        let mut open = Vec::from_iter(self.processes[process].descriptors.iter());
+        open.retain(|(number, _)| (first..=last).contains(&(*number as u32)));
+        for (number, _) in open {
             if flags & CLOSE_RANGE_CLOEXEC == 0 {
                 self.close_in(process, number);
             } else {
@@ -153,7 +153,14 @@ impl Kernel {
         Ok(0)
     }
 
-    /// Gives a reference up. The last one ends the description.
+    /// Drops one reference to each of these descriptions.
+    pub fn release_all(&mut self, ids: Vec<DescriptionId>) {
+        for id in ids {
+            self.release(id);
+        }
+    }
+
+    /// Drops one reference to a description, and closes the description if that was the last.
     pub fn release(&mut self, id: DescriptionId) {
         if !self.descriptions.drop_reference(id) {
             return;
@@ -166,7 +173,7 @@ impl Kernel {
                 let handle = self.files.close(id);
                 self.forget_unused_inodes();
                 if handle != 0 {
-                    self.world.tell(self.scheduler.now(), &Call::Release { handle });
+                    self.tell(&Call::Release { handle });
                 }
             }
             Object::Socket => {

@@ -46,9 +46,8 @@ impl Kernel {
     /// Closes the files that only a mapping has kept open, and forgets the inodes of closed files
     /// and of removed segments.
     pub fn forget_unused_inodes(&mut self) {
-        for id in self.files.take_former_mappers() {
-            self.release(id);
-        }
+        let unmapped = self.files.take_former_mappers();
+        self.release_all(unmapped);
         self.segments.forget_removed();
         self.files.forget_closed_inodes(&mut self.world, self.scheduler.now());
     }

@@ -268,7 +268,10 @@ impl Kernel {
             SETSID => self.processes.setsid(),
             GETUID | GETEUID | SETFSUID | GETGID | GETEGID | SETFSGID => Ok(process.user().into()),
             GETRESUID | GETRESGID => {
-                done([a, b, c].into_iter().for_each(|at| user::write(at, process.user())))
+                for address in [a, b, c] {
+                    user::write(address, process.user());
+                }
+                Ok(0)
             }
             SETUID | SETGID => process.set_credentials(&[a]),
             SETREUID | SETREGID => process.set_credentials(&[a, b]),
@@ -293,7 +296,10 @@ impl Kernel {
             PERSONALITY if a as u32 == u32::MAX => Ok(0),
             SCHED_GET_PRIORITY_MIN => Ok(matches!(a as u32, 1 | 2).into()),
             SCHED_GET_PRIORITY_MAX => Ok(if matches!(a as u32, 1 | 2) { 99 } else { 0 }),
-            GETCPU => done([a, b].into_iter().for_each(|at| user::write_optional(at, 0_u32))),
+            GETCPU => {
+                user::write_optional(a, 0_u32);
+                done(user::write_optional(b, 0_u32))
+            }
             GETRANDOM => done(self.entropy.stream.fill(user::bytes(a, b))).and(Ok(b)),
             _ => self.decline(number),
         }

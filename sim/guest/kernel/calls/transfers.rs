@@ -21,16 +21,18 @@ impl Kernel {
             Object::Node(_) => Err(EISDIR.into()),
             Object::Device(Device::Null | Device::Output(_)) => Ok(0),
             Object::Device(device) => {
-                to.slices().for_each(|slice| match device {
-                    Device::Random => self.entropy.stream.fill(slice),
-                    _ => slice.fill(0),
-                });
+                for slice in to.slices() {
+                    match device {
+                        Device::Random => self.entropy.stream.fill(slice),
+                        _ => slice.fill(0),
+                    }
+                }
                 Ok(to.length())
             }
             _ if offset.is_some() => Err(ESPIPE.into()),
             Object::Socket => {
                 let (count, message) = self.receive(id, to, 0)?;
-                message.rights.into_iter().for_each(|right| self.release(right));
+                self.release_all(message.rights);
                 return Ok(count);
             }
             Object::Pipe(inode) => {
@@ -58,7 +60,7 @@ impl Kernel {
             _ if offset.is_some() => Err(ESPIPE.into()),
             &mut Object::Device(Device::Output(stream)) => {
                 let bytes = from.gather(0, usize::MAX);
-                self.world.tell(self.scheduler.now(), &Call::Print { stream, bytes });
+                self.tell(&Call::Print { stream, bytes });
                 Ok(from.length())
             }
             Object::Socket => self.socket_calls().send(id, from, 0, None),
@@ -78,11 +80,11 @@ impl Kernel {
     }
 
     /// Reads into a temporary mapping, and writes from there.
-    pub fn sendfile(&mut self, to: u64, from: u64, place: u64, count: u64) -> Outcome {
+    pub fn sendfile(&mut self, to: u64, from: u64, offset_at: u64, count: u64) -> Outcome {
         const BYTES_MAX: u64 = 64 << 10;
         let source = self.find(from)?;
-        let own = self.files.get(source)?.offset;
-        let offset = if place == 0 { own } else { user::read(place) };
+        let file_offset = self.files.get(source)?.offset;
+        let offset = if offset_at == 0 { file_offset } else { user::read(offset_at) };
         if self.scheduler.call().staging_buffer == 0 {
             self.scheduler.call().staging_buffer =
                 self.mmap([0, BYTES_MAX, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0])?;
@@ -100,8 +102,8 @@ impl Kernel {
         let outcome = self.settle(attempt);
         match outcome {
             Err(Stop::Blocked) => return outcome,
-            Ok(sent) if place == 0 => self.files.set_offset(source, offset + sent),
-            Ok(sent) => user::write(place, offset + sent),
+            Ok(sent) if offset_at == 0 => self.files.set_offset(source, offset + sent),
+            Ok(sent) => user::write(offset_at, offset + sent),
             Err(_) => {}
         }
         self.munmap(buffer, BYTES_MAX).and(outcome)
@@ -118,7 +120,7 @@ impl Kernel {
         let id = self.socket_calls().hold_socket(descriptor)?;
         let (count, message) = self.receive(id, Buffers::One(to, room), flags)?;
         self.socket_calls().write_sender(id, &message, name, length);
-        message.rights.into_iter().for_each(|right| self.release(right));
+        self.release_all(message.rights);
         Ok(count)
     }
 
@@ -126,9 +128,7 @@ impl Kernel {
         let mut header = ReceiveHeader::read(header, flags);
         let id = self.socket_calls().hold_socket(descriptor)?;
         let (count, mut message) = self.receive(id, header.buffers, flags)?;
-        for lost in header.cut_rights(&mut message) {
-            self.release(lost);
-        }
+        self.release_all(header.truncate_rights(&mut message));
         let installed =
             message.rights.iter().flat_map(|right| self.install(*right, 0, header.open_flags()));
         let descriptors = installed.map(|descriptor| descriptor as u32).collect();
@@ -154,6 +154,7 @@ impl Kernel {
             }
             _ => self.recvmsg(descriptor, array, flags)?,
         };
+        // `msg_len` follows the 56 bytes of the `msghdr`.
         user::write(array + 56, moved as u32);
         Ok(1)
     }

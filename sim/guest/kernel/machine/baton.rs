@@ -22,7 +22,9 @@ pub fn is_shared() -> bool {
 /// Copies the address space into a process that waits for the baton, and returns its ID.
 pub fn fork() -> Option<u64> {
     const CLONE_FILES_AND_PARENT: u64 = 0x8400;
-    (is_shared() || share_heap()).then_some(())?;
+    if !is_shared() && !share_heap() {
+        return None;
+    }
     header().baton.store(host::process_id(), Release);
     let result: i64;
     // SAFETY: the copy leaves for a new stack at once, so it never uses the caller's references.

@@ -8,6 +8,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 use core::arch::global_asm;
+use core::mem::offset_of;
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicI64, AtomicPtr, AtomicU64};
 
@@ -19,6 +20,7 @@ use crate::abi::{
     SIGSYS, SIGTRAP, SIGVTALRM, sys,
 };
 use crate::layout::KERNEL;
+use crate::names::prctl::*;
 use crate::parts::world::{give_up, give_up_spinning};
 use crate::protocol::{CPUID, RDTSC, SYSCALL};
 
@@ -67,7 +69,9 @@ pub struct Gate {
     rsp: AtomicU64,
     /// The end of the running thread's frame.
     frame: AtomicU64,
-    fault: [AtomicU64; 2],
+    /// The `si_code` and the `si_addr` of the last signal.
+    fault_code: AtomicU64,
+    fault_address: AtomicU64,
     /// Each entry of a counted function takes one off.
     pub calls_left: AtomicI64,
 }
@@ -77,7 +81,8 @@ pub static GATE: Gate = Gate {
     cause: AtomicU64::new(0),
     rsp: AtomicU64::new(0),
     frame: AtomicU64::new(0),
-    fault: [const { AtomicU64::new(0) }; 2],
+    fault_code: AtomicU64::new(0),
+    fault_address: AtomicU64::new(0),
     calls_left: AtomicI64::new(0),
 };
 
@@ -91,6 +96,12 @@ static mut STACK: Stack = Stack([0; STACK_BYTES]);
 static mut SIGNAL_STACK: Stack = Stack([0; STACK_BYTES]);
 /// The kernel's state. It is on the heap, which the real processes of all address spaces share.
 static STATE: AtomicPtr<Kernel> = AtomicPtr::new(core::ptr::null_mut());
+
+// The assembly below depends on these layouts.
+const _: () = assert!(
+    offset_of!(Gate, rip) == 0 && offset_of!(Gate, rsp) == 16 && offset_of!(Gate, frame) == 24
+);
+const _: () = assert!(offset_of!(Frame, xmm) == 16 && offset_of!(Frame, general) == 272);
 
 // The three Rust functions return the frame of the thread that is to run. The upper halves of
 // vector registers are not saved: no compiler keeps values there across a call.
@@ -163,7 +174,8 @@ fn resume(first: impl FnOnce(&mut Kernel) -> Next) -> *mut Frame {
 
 extern "C" fn on_entry() -> *mut Frame {
     QUIET_SECONDS.store(0, Relaxed);
-    let [code, address] = [&GATE.fault[0], &GATE.fault[1]].map(|word| word.load(Relaxed));
+    let code = GATE.fault_code.load(Relaxed);
+    let address = GATE.fault_address.load(Relaxed);
     let cause = match GATE.cause.load(Relaxed) as u32 {
         CALL => Cause::Call,
         CLOCK => Cause::Clock,
@@ -177,6 +189,8 @@ extern "C" fn on_entry() -> *mut Frame {
 
 /// The host's handler of all signals. It only changes where the interrupted code goes on.
 extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
+    // `siginfo_t` begins with `si_signo` and `si_errno`, then `si_code` and padding, then `si_addr`.
+    let [_, code, address] = *info;
     // The registers follow `uc_flags`, `uc_link` and `uc_stack`.
     let registers = &mut context[5..];
     let at = registers[register::RIP];
@@ -191,17 +205,14 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
     } else if KERNEL.contains(&at) {
         let frame = GATE.frame.load(Relaxed);
         let caller: [u64; 18] = if frame == 0 { [0; 18] } else { user::read(frame - 18 * 8) };
-        let what = format!(
-            "serve the system call `{}` with the bad pointer {:#x}",
-            sys::name(caller[register::RAX]),
-            info[2]
-        );
+        let name = sys::name(caller[register::RAX]);
+        let what = format!("serve the system call `{name}` with the bad pointer {address:#x}");
         give_up(what, backtrace(&caller).collect());
     } else {
         GATE.rip.store(at, Relaxed);
         GATE.cause.store(signal.into(), Relaxed);
-        GATE.fault[0].store(info[1] & 0xffff_ffff, Relaxed);
-        GATE.fault[1].store(info[2], Relaxed);
+        GATE.fault_code.store(code & 0xffff_ffff, Relaxed);
+        GATE.fault_address.store(address, Relaxed);
         registers[register::RIP] = enter as *const () as u64;
     }
 }
@@ -216,7 +227,7 @@ static FILTER: [u64; 7] = {
     let load = 0x20;
     let equal = 0x15;
     let at_least = 0x35;
-    let give = 0x06;
+    let ret = 0x06;
     let pointer_low = 8;
     let pointer_high = 12;
     let allow = 0x7fff_0000;
@@ -227,20 +238,23 @@ static FILTER: [u64; 7] = {
         bpf(load, 0, 0, pointer_low),
         bpf(at_least, 0, 2, KERNEL.start),
         bpf(at_least, 1, 0, KERNEL.end),
-        bpf(give, 0, 0, allow),
-        bpf(give, 0, 0, trap),
+        bpf(ret, 0, 0, allow),
+        bpf(ret, 0, 0, trap),
     ]
 };
 
 /// Asks the host to trap these instructions outside the kernel. Returns those that it cannot trap.
 pub fn trap(instructions: u32) -> u32 {
     let filter = [FILTER.len() as u64, FILTER.as_ptr() as u64];
-    // ARCH_SET_CPUID, PR_SET_TSC, PR_SET_NO_NEW_PRIVS and PR_SET_SECCOMP.
     let requests = [
+        // ARCH_SET_CPUID with 0 makes `CPUID` fault.
         (CPUID, sys::ARCH_PRCTL, [0x1012, 0, 0]),
-        (RDTSC, sys::PRCTL, [26, 2, 0]),
-        (SYSCALL, sys::PRCTL, [38, 1, 0]),
-        (SYSCALL, sys::PRCTL, [22, 2, filter.as_ptr() as u64]),
+        // The mode 2 is PR_TSC_SIGSEGV.
+        (RDTSC, sys::PRCTL, [PR_SET_TSC.into(), 2, 0]),
+        // Without this, only root may install a filter.
+        (SYSCALL, sys::PRCTL, [PR_SET_NO_NEW_PRIVS.into(), 1, 0]),
+        // The mode 2 is SECCOMP_MODE_FILTER.
+        (SYSCALL, sys::PRCTL, [PR_SET_SECCOMP.into(), 2, filter.as_ptr() as u64]),
     ];
     let mut refused = 0;
     for (bit, number, arguments) in requests {
@@ -252,10 +266,13 @@ pub fn trap(instructions: u32) -> u32 {
     refused
 }
 
-/// Makes a call that sets the process up, or gives up.
-fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
-    // SAFETY: each of these calls only reads what its arguments point to. The handlers that they
-    // install run on a stack of their own.
+/// Makes a system call that sets the process up, and gives up if it fails.
+///
+/// # Safety
+///
+/// As for `host::call`.
+unsafe fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
+    // SAFETY: the caller guarantees it.
     if let Err(errno) = unsafe { host::call(number, arguments) } {
         give_up(format!("{what} on this machine (errno {})", errno.0), Vec::new());
     }
@@ -263,11 +280,17 @@ fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
 
 /// Has Linux send a signal for each second of CPU time. A fork does not inherit that.
 pub fn watch_for_spinning() {
-    must("watch for spinning", sys::SETITIMER, [1, [1_u64, 0, 1, 0].as_ptr() as u64]);
+    const ITIMER_VIRTUAL: u64 = 1;
+    let every_second = [1_u64, 0, 1, 0];
+    // SAFETY: the call only reads the `itimerval`.
+    unsafe {
+        must("watch for spinning", sys::SETITIMER, [ITIMER_VIRTUAL, every_second.as_ptr() as u64])
+    }
 }
 
 fn end_with_parent() {
-    must("tie a guest to its parent", sys::PRCTL, [1, SIGKILL]);
+    // SAFETY: the call touches no memory.
+    unsafe { must("tie a guest to its parent", sys::PRCTL, [PR_SET_PDEATHSIG.into(), SIGKILL]) }
 }
 
 /// Makes all traps and faults of other code enter the kernel, and the process end with the thread
@@ -275,24 +298,29 @@ fn end_with_parent() {
 pub fn take_control() {
     end_with_parent();
     host::raise_file_limit();
-    must("name a process", sys::PRCTL, [15, c"detsim-guest".as_ptr() as u64]);
     let stack = [&raw mut SIGNAL_STACK as u64, 0, STACK_BYTES as u64];
-    must("handle signals", sys::SIGALTSTACK, [stack.as_ptr() as u64]);
     let handler = on_signal as *const ();
     let restorer = return_from_signal as *const ();
     // The handler must be reentrant: its own `load_or_zero` can fault.
     let action =
         [handler as u64, SA_SIGINFO | SA_ONSTACK | SA_RESTORER | SA_NODEFER, restorer as u64, 0];
-    for signal in [SIGSYS, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGVTALRM] {
-        must("handle signals", sys::RT_SIGACTION, [signal, action.as_ptr() as u64, 0, 8]);
+    // SAFETY: these calls only read what their arguments point to, and the handler runs on a stack
+    // of its own.
+    unsafe {
+        must("name a process", sys::PRCTL, [PR_SET_NAME.into(), c"detsim-guest".as_ptr() as u64]);
+        must("handle signals", sys::SIGALTSTACK, [stack.as_ptr() as u64]);
+        // 8 is the size of a signal set, and 2 is SIG_SETMASK.
+        for signal in [SIGSYS, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGVTALRM] {
+            must("handle signals", sys::RT_SIGACTION, [signal, action.as_ptr() as u64, 0, 8]);
+        }
+        must("handle signals", sys::RT_SIGPROCMASK, [2, [baton::WAKE_UP].as_ptr() as u64, 0, 8]);
     }
-    must("handle signals", sys::RT_SIGPROCMASK, [2, [baton::WAKE_UP].as_ptr() as u64, 0, 8]);
     watch_for_spinning();
-    // Lets a debugger attach that the parent has started. It fails where Yama does not forbid that.
-    const PR_SET_PTRACER: u64 = 0x5961_6d61;
+    // Lets a debugger attach if the parent has started it. The call fails on a host without Yama,
+    // which needs no such permission.
     // SAFETY: neither call touches memory.
     let _ = unsafe {
         host::call(sys::GETPPID, [])
-            .and_then(|parent| host::call(sys::PRCTL, [PR_SET_PTRACER, parent]))
+            .and_then(|parent| host::call(sys::PRCTL, [PR_SET_PTRACER.into(), parent]))
     };
 }

@@ -6,6 +6,9 @@ use core::arch::asm;
 use crate::abi::{EINTR, Errno, sys};
 use crate::layout::{HEAP, KERNEL};
 
+/// `MREMAP_MAYMOVE | MREMAP_FIXED`.
+pub const MAYMOVE_AND_FIXED: u64 = 3;
+
 /// Makes a system call.
 ///
 /// # Safety
@@ -36,12 +39,12 @@ pub fn process_id() -> u64 {
 
 /// Allows as many open files as possible: each library and each mapped file takes one.
 pub fn raise_file_limit() {
-    let files = 7;
+    const RLIMIT_NOFILE: u64 = 7;
     let mut limit = [0_u64; 2];
     // SAFETY: the first call writes the limit, and the second reads one.
     let _ = unsafe {
-        call(sys::GETRLIMIT, [files, limit.as_mut_ptr() as u64])
-            .and_then(|_| call(sys::SETRLIMIT, [files, [limit[1]; 2].as_ptr() as u64]))
+        call(sys::GETRLIMIT, [RLIMIT_NOFILE, limit.as_mut_ptr() as u64])
+            .and_then(|_| call(sys::SETRLIMIT, [RLIMIT_NOFILE, [limit[1]; 2].as_ptr() as u64]))
     };
 }
 
@@ -180,7 +183,6 @@ pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result
 
 /// Moves a mapping of the program, in place of whatever is at `to`.
 pub fn move_memory((from, length): (u64, u64), (to, new_length): (u64, u64)) -> Result<u64, Errno> {
-    const MAYMOVE_AND_FIXED: u64 = 3;
     if !is_for_program(from, length) || !is_for_program(to, new_length) {
         return Err(crate::abi::ENOMEM);
     }

@@ -55,7 +55,6 @@ pub fn create_heap() {
 
 /// Moves the heap into memory that forks share. Returns whether the machine allows that.
 pub fn share_heap() -> bool {
-    const MAYMOVE_AND_FIXED: u64 = 3;
     let copy = HEAP.end - SHARED_BYTES;
     let used = header().used.load(Relaxed) - HEAP.start;
     if used > SHARED_BYTES || !map(copy, SHARED_BYTES, MAP_SHARED) {
@@ -69,7 +68,7 @@ pub fn share_heap() -> bool {
         core::arch::asm!("rep movsb; mov rdi, r9; mov rsi, rdx; syscall",
             inout("rax") sys::MREMAP => result, inout("rdi") copy => _,
             inout("rsi") HEAP.start => _, inout("rcx") used => _, in("rdx") SHARED_BYTES,
-            in("r10") MAYMOVE_AND_FIXED, in("r8") HEAP.start, in("r9") copy, out("r11") _);
+            in("r10") host::MAYMOVE_AND_FIXED, in("r8") HEAP.start, in("r9") copy, out("r11") _);
     }
     result == HEAP.start
 }

@@ -25,6 +25,14 @@ pub fn write<T: Plain>(address: u64, value: T) {
     unsafe { (address as *mut T).write_unaligned(value) }
 }
 
+/// Writes the values as an array that starts at the address.
+pub fn write_array<T: Plain>(mut address: u64, values: &[T]) {
+    for value in values {
+        write(address, *value);
+        address += size_of::<T>() as u64;
+    }
+}
+
 /// Writes unless the address is null.
 pub fn write_optional<T: Plain>(address: u64, value: T) {
     if address != 0 {

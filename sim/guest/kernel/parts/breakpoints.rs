@@ -44,7 +44,9 @@ impl Breakpoints {
     /// Replaces the sites of stalls.
     pub fn stall_at(&mut self, addresses: &[u64]) {
         assert!(addresses.is_sorted_by(|a, b| a < b));
-        self.stalls.iter().for_each(|(address, original)| user::write(*address, *original));
+        for (address, original) in &self.stalls {
+            user::write(*address, *original);
+        }
         self.stalls = addresses.iter().copied().map(set).collect();
         self.resting.clear();
         self.counts.clear();
@@ -53,7 +55,9 @@ impl Breakpoints {
     /// Gives the program its own code back.
     pub fn remove_all(&mut self) {
         self.stall_at(&[]);
-        self.coverage.drain(..).for_each(|(address, original)| user::write(address, original));
+        for (address, original) in self.coverage.drain(..) {
+            user::write(address, original);
+        }
     }
 
     /// Removes the breakpoint at an address, if there is one.

@@ -69,7 +69,7 @@ impl Cores {
         let calls = (CALLS_MAX - GATE.calls_left.swap(CALLS_MAX, Relaxed)).cast_unsigned();
         let work = calls * self.costs.per_thousand_calls / 1_000
             + u64::from(is_system_call) * self.costs.per_system_call
-            + core::mem::take(&mut scheduler.current().owed);
+            + core::mem::take(&mut scheduler.current().uncharged_ns);
         self.computed += work;
         *core = (*core).max(scheduler.now()) + work;
         scheduler.delay_to_at_least(*core);

@@ -181,8 +181,13 @@ impl Pipe {
         self.ends.iter().any(|end| end.writes)
     }
 
-    fn notify(&self, pollers: &mut Pollers, scheduler: &mut Scheduler, is_meant: fn(&End) -> bool) {
-        for end in self.ends.iter().filter(|end| is_meant(end)) {
+    fn notify(
+        &self,
+        pollers: &mut Pollers,
+        scheduler: &mut Scheduler,
+        is_affected: fn(&End) -> bool,
+    ) {
+        for end in self.ends.iter().filter(|end| is_affected(end)) {
             pollers.changed(scheduler, end.id, self.readiness(end.id));
         }
     }

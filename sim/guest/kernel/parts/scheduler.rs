@@ -25,8 +25,9 @@ pub const FIRST_ID: u32 = 100;
 /// A thread is preempted after at most this many entries.
 const SLICE_MAX: u64 = 80;
 
-/// A thread runs this long after it is woken: the least, and the spread.
-const WAKE_UP_NS: (u64, u64) = (2_000, 28_000);
+/// A thread that is woken runs after `WAKE_UP_MIN_NS`, plus a random part of `WAKE_UP_SPREAD_NS`.
+const WAKE_UP_MIN_NS: u64 = 2_000;
+const WAKE_UP_SPREAD_NS: u64 = 28_000;
 
 /// Linux's default timer slack.
 const SLACK_NS: u64 = 50_000;
@@ -89,7 +90,7 @@ pub struct Thread {
     pub call: Option<Pending>,
     channel: Channel,
     /// The nanoseconds of computing for which it has yet to be charged.
-    pub owed: u64,
+    pub uncharged_ns: u64,
     /// The thread can run from this virtual time on, or from the monotonic time `deadline`.
     ready: u64,
     deadline: u64,
@@ -218,10 +219,8 @@ impl Scheduler {
     /// Ends a thread's call, if it is in one. Returns the description that the call has held.
     pub fn end_call(&mut self, index: usize) -> Option<DescriptionId> {
         let thread = &mut self.threads[index];
-        let held = thread.call.as_ref().and_then(|call| call.held);
-        thread.call = None;
         thread.channel = Channel::None;
-        held
+        thread.call.take()?.held
     }
 
     /// Afterwards there is no current thread.
@@ -360,9 +359,9 @@ impl Scheduler {
     }
 
     /// Wakes the first thread that is meant, and in a wait that signals interrupt.
-    pub fn interrupt(&mut self, is_meant: impl Fn(&Thread) -> bool) {
+    pub fn interrupt(&mut self, is_wanted: impl Fn(&Thread) -> bool) {
         let sleeper = self.threads.iter().position(|thread| {
-            is_meant(thread)
+            is_wanted(thread)
                 && !matches!(thread.channel, Channel::None | Channel::Answer | Channel::Vfork)
         });
         if let Some(index) = sleeper {
@@ -379,7 +378,7 @@ impl Scheduler {
     /// Lets a waiting thread try its call again soon.
     fn resume(&mut self, index: usize) -> &mut Pending {
         let thread = &mut self.threads[index];
-        thread.ready = self.clock.now() + WAKE_UP_NS.0 + self.random.below(WAKE_UP_NS.1);
+        thread.ready = self.clock.now() + WAKE_UP_MIN_NS + self.random.below(WAKE_UP_SPREAD_NS);
         thread.channel = Channel::None;
         thread.call.as_mut().expect("a thread waits in a call")
     }

@@ -183,7 +183,7 @@ impl ThreadSignals {
         self.mask & bit(number) != 0
     }
 
-    pub fn takes_any_of(&self, set: u64) -> bool {
+    pub fn accepts_any_of(&self, set: u64) -> bool {
         (!self.mask | self.awaited) & set != 0
     }
 

@@ -46,7 +46,7 @@ impl Stalls {
 
     /// Perhaps stalls the current thread before its system call or clock read.
     pub fn at_call(&mut self, scheduler: &mut Scheduler, world: &mut World) {
-        if self.settings.sites_one_in == 0 || !self.is_struck() {
+        if self.settings.sites_one_in == 0 || !self.draw_stall() {
             return;
         }
         // Not the innermost address, which depends on whether the call is patched.
@@ -61,7 +61,7 @@ impl Stalls {
     pub fn at_function(&mut self, scheduler: &mut Scheduler, world: &mut World) {
         let registers = scheduler.current().frame.general;
         let function = patch::hooked_function(registers[RIP]);
-        if self.settings.functions.binary_search(&function).is_ok() && self.is_struck() {
+        if self.settings.functions.binary_search(&function).is_ok() && self.draw_stall() {
             // The function has no stack frame yet.
             let innermost = [function + 1, user::read(registers[RSP])];
             self.stall(
@@ -81,11 +81,12 @@ impl Stalls {
     ) {
         let registers = scheduler.current().frame.general;
         let stack = [registers[RIP] + 1].into_iter().chain(backtrace(&registers).skip(1));
-        let span = if self.is_struck() { self.stall(scheduler, world, stack.collect()) } else { 0 };
+        let span =
+            if self.draw_stall() { self.stall(scheduler, world, stack.collect()) } else { 0 };
         breakpoints.rest(registers[RIP], scheduler.now(), span);
     }
 
-    fn is_struck(&mut self) -> bool {
+    fn draw_stall(&mut self) -> bool {
         self.random.below(self.settings.one_in.into()) == 0
     }
 

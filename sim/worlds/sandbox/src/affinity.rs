@@ -21,9 +21,11 @@ pub fn share_with(_: rustix::process::Pid) {}
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use std::sync::{Mutex, PoisonError};
+    use std::sync::Mutex;
 
     use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+
+    use crate::lock;
 
     /// The processors of this process's worlds, each once for each world.
     static TAKEN: Mutex<Vec<usize>> = Mutex::new(Vec::new());
@@ -47,7 +49,7 @@ mod linux {
         pub fn current_thread() -> Option<Pinned> {
             let allowed = sched_getaffinity(None).ok()?;
             let current = sched_getcpu();
-            let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut taken = lock(&TAKEN);
             let load = |processor: &usize| {
                 (taken.iter().filter(|other| *other == processor).count(), *processor != current)
             };
@@ -63,7 +65,7 @@ mod linux {
 
     impl Drop for Pinned {
         fn drop(&mut self) {
-            let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut taken = lock(&TAKEN);
             let own = taken.iter().position(|it| *it == self.processor).expect("it was taken");
             taken.swap_remove(own);
             // This fails only if none of them is allowed any more, and then Linux has chosen.

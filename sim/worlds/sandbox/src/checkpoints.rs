@@ -8,12 +8,13 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use detsim_guest::protocol::{Batch, Call, Event};
 
 use crate::child::{Child, Unavailable, calls};
+use crate::lock;
 
 /// A guest that catches up leaves a checkpoint after this many turns. A checkpoint is estimated to
 /// cost as much CPU time as a hundred turns of a busy etcd.
@@ -61,15 +62,12 @@ impl Answers {
 
     fn insert(&mut self, state: State, answer: Arc<[u8]>) {
         if self.young_bytes > GENERATION_BYTES {
-            (self.old, self.young_bytes) = (std::mem::take(&mut self.young), 0);
+            self.old = std::mem::take(&mut self.young);
+            self.young_bytes = 0;
         }
         self.young_bytes += answer.len() + OVERHEAD_BYTES;
         self.young.insert(state, answer);
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Checkpoints {
@@ -82,7 +80,7 @@ impl Checkpoints {
     /// Forks the latest checkpoint among these turns. Also returns how many of them it has had.
     fn fork(&self, turns: &[Turn]) -> Option<(Child, usize)> {
         let mut processes = lock(&self.processes);
-        let indices = BTreeMap::from_iter(processes.iter().map(|it| it.0).zip(0..));
+        let indices = BTreeMap::from_iter(processes.iter().map(|(state, _)| *state).zip(0..));
         let found = |(at, turn): (usize, &Turn)| Some((at + 1, *indices.get(&turn.state)?));
         let (done, index) = turns.iter().enumerate().rev().find_map(found)?;
         processes[index..].rotate_left(1);
@@ -189,7 +187,8 @@ fn catch_up(checkpoints: &Checkpoints, turns: &[Turn]) -> Result<Child, Unavaila
             ));
         }
         let done = index + 1;
-        if done - saved >= if done == turns.len() { LAST_INTERVAL } else { INTERVAL } {
+        let interval = if done == turns.len() { LAST_INTERVAL } else { INTERVAL };
+        if done - saved >= interval {
             checkpoints.add(turn.state, &mut process);
             saved = done;
         }

@@ -101,7 +101,7 @@ pub fn probe() -> Result<Cpu, Unavailable> {
         {
             return Ok(Cpu { name: name.to_owned(), untrapped });
         }
-        Err(Unavailable(match calls(output.stdout.get(4..).unwrap_or_default()).next() {
+        Err(Unavailable(match calls(output.stdout.get(HEAD..).unwrap_or_default()).next() {
             Some((_, Call::Unsupported { what, .. })) => what,
             _ => format!("run its guest kernel ({})", output.status),
         }))
@@ -238,7 +238,11 @@ fn end(id: Pid) -> ExitStatus {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        self.others.iter().for_each(|id| _ = end(*id));
-        self.status.get_or_insert_with(|| end(self.id));
+        for id in &self.others {
+            end(*id);
+        }
+        if self.status.is_none() {
+            end(self.id);
+        }
     }
 }

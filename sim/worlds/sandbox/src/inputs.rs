@@ -7,13 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use detsim_client::app;
 use detsim_guest::abi::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
 use detsim_servers::sha256;
 use detsim_world::{Program, WorldError};
 use serde::{Deserialize, Serialize};
+
+use crate::lock;
 
 /// The variable that names a directory in which guests find the system's directories, instead of
 /// `/`.
@@ -59,20 +61,16 @@ impl Inputs {
 
     /// The inputs that were found so far.
     pub fn used(&self) -> BTreeMap<String, Input> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Input>> {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.used).clone()
     }
 
     fn find(&self, name: &str, on_machine: impl FnOnce() -> Option<Input>) -> Option<Input> {
-        if let Some(known) = self.lock().get(name) {
+        if let Some(known) = lock(&self.used).get(name) {
             return Some(known.clone());
         }
         let input =
             self.only.as_ref().map_or_else(on_machine, |(all, _)| all.get(name).cloned())?;
-        Some(self.lock().entry(name.to_owned()).or_insert(input).clone())
+        Some(lock(&self.used).entry(name.to_owned()).or_insert(input).clone())
     }
 
     /// An input, if it exists. A symbolic link is not followed.
@@ -111,7 +109,8 @@ impl Inputs {
             return known.map(|sum| (directory.join(&sum), sum));
         }
         let sum = known.or_else(|| std::fs::File::open(real(name)).and_then(sha256).ok())?;
-        Some((real(name), self.lock().get_mut(name)?.sha256.insert(sum).clone()))
+        lock(&self.used).get_mut(name)?.sha256 = Some(sum.clone());
+        Some((real(name), sum))
     }
 
     /// Fails if an application's program or one of its files is missing on this machine.

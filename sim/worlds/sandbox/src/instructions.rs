@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use detsim_guest::protocol::INTERCEPTED;
 use detsim_kernel::disk::digest;
@@ -20,7 +20,7 @@ use memchr::memmem;
 use object::read::elf::ProgramHeader;
 use object::{File, Object, ObjectKind, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
 
-use crate::symbols;
+use crate::{cached, symbols};
 
 /// How far a function's code may go on after its recorded end. glibc's `clone3` ends its unwind
 /// entry before its system call.
@@ -48,15 +48,6 @@ pub struct Image {
     pub is_go: bool,
     /// The addresses of its `POLLS`.
     pub polls: Vec<u64>,
-}
-
-/// Remembers what was found, for all runs of this process.
-pub fn cached<K: Ord, V: Clone>(
-    known: &Mutex<LiteMap<K, V>>,
-    key: K,
-    find: impl FnOnce() -> V,
-) -> V {
-    known.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_insert_with(find).clone()
 }
 
 /// `in_image` for a file of the real machine, which is read once.
@@ -95,7 +86,9 @@ pub fn in_library_file(path: &Path, patched: u32) -> Vec<u64> {
     let read = || {
         let mut magic = [0; 4];
         std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut magic)).ok()?;
-        (patched != 0 && magic == *b"\x7fELF").then_some(())?;
+        if patched == 0 || magic != *b"\x7fELF" {
+            return None;
+        }
         Some(in_library(&std::fs::read(path).ok()?, patched))
     };
     cached(&KNOWN, (path.to_owned(), patched), || read().unwrap_or_default())

@@ -17,7 +17,10 @@ mod process;
 mod symbols;
 mod world;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use detsim_world::WorldError;
+use litemap::LiteMap;
 
 pub use self::apps::WithApps;
 pub use self::checkpoints::Checkpoints;
@@ -30,6 +33,16 @@ pub use self::world::{CAPABILITIES, SandboxWorld};
 
 /// The world's name in records and messages.
 pub const NAME: &str = "sandbox";
+
+/// Locks a mutex even if it is poisoned, so that a panic in one run does not fail the others.
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the value for a key from a cache that all runs share. Calls `find` the first time.
+fn cached<K: Ord, V: Clone>(cache: &Mutex<LiteMap<K, V>>, key: K, find: impl FnOnce() -> V) -> V {
+    lock(cache).entry(key).or_insert_with(find).clone()
+}
 
 /// The error of a run that needs what the sandbox lacks. `what` follows "cannot".
 fn cannot(what: String) -> WorldError {

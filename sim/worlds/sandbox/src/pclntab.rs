@@ -50,8 +50,9 @@ impl<'a> Table<'a> {
             Some((section.address() + at as u64, &section.data().ok()?[at..]))
         };
         // A C linker may merge the table into another section, and put its own code before Go's.
-        let own = file.sections().find(|it| it.name().is_ok_and(|it| it.ends_with(".gopclntab")));
-        let own = own.and_then(|it| Some((it.address(), it.data().ok()?)));
+        let is_table = |name: &str| name.ends_with(".gopclntab");
+        let section = file.sections().find(|section| section.name().is_ok_and(is_table));
+        let own = section.and_then(|it| Some((it.address(), it.data().ok()?)));
         let (address, bytes) = own.or_else(|| find(".data.rel.ro", HEADER))?;
         let text = find(".go.module", address.to_le_bytes())
             .and_then(|(_, module)| module.get(TEXT_OFFSET..)?.first_chunk().copied())

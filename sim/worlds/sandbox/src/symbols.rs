@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use detsim_guest::protocol::LOAD_BIAS;
 use litemap::LiteMap;
 use object::{Object, ObjectKind, ObjectSection, ObjectSymbol, SymbolKind};
 
+use crate::cached;
 use crate::pclntab::Table;
 
 /// A program's functions.
@@ -30,10 +31,7 @@ impl Symbols {
     pub fn of(program: &Path) -> Arc<Symbols> {
         static KNOWN: Mutex<LiteMap<PathBuf, Arc<Symbols>>> = Mutex::new(LiteMap::new());
         let read = || Symbols::read(&std::fs::read(program).ok()?);
-        let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(
-            known.entry(program.to_owned()).or_insert_with(|| Arc::new(read().unwrap_or_default())),
-        )
+        cached(&KNOWN, program.to_owned(), || Arc::new(read().unwrap_or_default()))
     }
 
     fn read(bytes: &[u8]) -> Option<Symbols> {
@@ -44,7 +42,9 @@ impl Symbols {
             code.filter_map(|it| Some((it.address(), it.name().ok()?.to_owned()))).collect()
         });
         let bias = if file.kind() == ObjectKind::Dynamic { LOAD_BIAS } else { 0 };
-        functions.iter_mut().for_each(|(address, _)| *address += bias);
+        for (address, _) in &mut functions {
+            *address += bias;
+        }
         functions.sort_unstable();
         // This section has no pointers.
         let numbers = file.section_by_name(".noptrdata").map(|it| it.index());
@@ -96,8 +96,9 @@ pub fn of_go(file: &object::File<'_>) -> Option<Vec<(u64, String)>> {
 pub fn place(program: &Path, stack: &[u64]) -> String {
     let symbols = Symbols::of(program);
     let functions: Vec<&str> = symbols.names(stack).take(4).collect();
-    match functions.is_empty() {
-        true => String::new(),
-        false => format!(" (in {})", functions.join(", called by ")),
+    if functions.is_empty() {
+        String::new()
+    } else {
+        format!(" (in {})", functions.join(", called by "))
     }
 }

@@ -193,7 +193,7 @@ impl FileCalls<'_> {
         match given {
             Some(offset) if (offset as i64) < 0 => Err(EINVAL.into()),
             Some(offset) => Ok(offset),
-            None if *file.mover.get_or_insert(thread) == thread => Ok(file.offset),
+            None if *file.offset_locker.get_or_insert(thread) == thread => Ok(file.offset),
             None => self.scheduler.block(Channel::Description(id)),
         }
     }

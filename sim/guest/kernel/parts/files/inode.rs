@@ -37,10 +37,14 @@ pub(super) struct Inode {
 impl Inode {
     pub fn set_length(&mut self, length: u64) {
         let before = core::mem::replace(&mut self.status.length, length);
-        if before != length {
-            self.page_cache.iter().for_each(|cache| cache.set_length(length));
+        if before != length
+            && let Some(cache) = &self.page_cache
+        {
+            cache.set_length(length);
         }
-        if let Some(stores) = self.stores.as_mut().filter(|_| length < before) {
+        if length < before
+            && let Some(stores) = &mut self.stores
+        {
             stores.retain(|offset, _| *offset < length);
             self.forget_hashes(length, length);
         }
@@ -101,20 +105,26 @@ impl Inode {
 
     /// The pages that have changed since the last call.
     fn take_changed_pages(&mut self) -> Vec<Call> {
-        let Some((stores, cache)) = self.stores.as_mut().zip(self.page_cache.as_ref()) else {
+        let (Some(stores), Some(cache)) = (&mut self.stores, &self.page_cache) else {
             return Vec::new();
         };
-        let changed = |offset: u64| {
+        let mut changed = Vec::new();
+        // Holes are skipped: no program has stored anything there.
+        let pages = core::iter::successors(cache.next_data(0), |page| cache.next_data(page + PAGE));
+        for offset in pages.take_while(|page| *page < self.status.length) {
             let mut page = [0; PAGE as usize];
             let count = cache.read_at(offset, &mut page);
             let hash =
                 page.as_chunks().0.iter().fold(0, |all, word| mix(all, u64::from_le_bytes(*word)));
-            (hash != *stores.get(&offset).unwrap_or(&0)).then(|| {
+            if hash != *stores.get(&offset).unwrap_or(&0) {
                 stores.insert(offset, hash);
-                Call::WriteBack { inode: *self.number, offset, bytes: page[..count].to_vec() }
-            })
-        };
-        let pages = core::iter::successors(cache.next_data(0), |page| cache.next_data(page + PAGE));
-        pages.take_while(|page| *page < self.status.length).filter_map(changed).collect()
+                changed.push(Call::WriteBack {
+                    inode: *self.number,
+                    offset,
+                    bytes: page[..count].to_vec(),
+                });
+            }
+        }
+        changed
     }
 }

@@ -35,7 +35,7 @@ pub struct OpenFile {
     path: String,
     pub offset: u64,
     /// The thread that is about to move the offset.
-    mover: Option<u32>,
+    offset_locker: Option<u32>,
 }
 
 #[derive(Default)]
@@ -77,7 +77,7 @@ impl Files {
             inode.set_length(0);
         }
         let inode = inode.number.clone();
-        self.open.insert(id, OpenFile { handle, inode, path, offset: 0, mover: None });
+        self.open.insert(id, OpenFile { handle, inode, path, offset: 0, offset_locker: None });
     }
 
     pub fn open_in_memory(
@@ -114,9 +114,9 @@ impl Files {
     /// Lets other threads move a description's offset, if the thread with this ID has locked that.
     pub fn unlock_offset(&mut self, scheduler: &mut Scheduler, id: DescriptionId, thread: u32) {
         if let Some(file) = self.open.get_mut(id)
-            && file.mover == Some(thread)
+            && file.offset_locker == Some(thread)
         {
-            file.mover = None;
+            file.offset_locker = None;
             scheduler.wake(Channel::Description(id), u64::MAX);
         }
     }

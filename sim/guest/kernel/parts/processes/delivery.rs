@@ -57,7 +57,7 @@ impl SignalCalls<'_> {
             let pending = self.processes[process].signals.pending.as_set();
             let blocked = signals.mask() & !before & pending;
             self.scheduler.interrupt(|thread| {
-                thread.process == process && thread.signals.takes_any_of(blocked)
+                thread.process == process && thread.signals.accepts_any_of(blocked)
             });
         }
         user::write_optional(old, before);
@@ -170,7 +170,7 @@ impl SignalCalls<'_> {
             None => self.processes[process].signals.pending.add(signal),
         }
         self.scheduler
-            .interrupt(|thread| is_receiver(thread) && thread.signals.takes_any_of(bit(number)));
+            .interrupt(|thread| is_receiver(thread) && thread.signals.accepts_any_of(bit(number)));
         self.notify_signalfds();
         Ok(())
     }
@@ -198,7 +198,7 @@ impl SignalCalls<'_> {
 impl SignalCalls<'_> {
     pub fn exit_group(&mut self, code: u64) -> Outcome {
         self.end_process(self.processes.current, Change::Exited(code & 0xff))?;
-        Err(Stop::Blocked)
+        Err(Stop::ThreadEnded)
     }
 
     /// Has a process end before any thread goes on.
@@ -206,8 +206,9 @@ impl SignalCalls<'_> {
         match (process, end) {
             (0, Change::Exited(code)) => return Err(Exit { code: code as i32, signal: 0 }),
             (0, Change::Killed(signal)) => return Err(Exit { code: 0, signal: signal as u32 }),
-            _ => _ = self.processes[process].end.get_or_insert(end),
+            _ => {}
         }
+        self.processes[process].end.get_or_insert(end);
         self.processes.has_dying = true;
         self.scheduler.preempt();
         Ok(())

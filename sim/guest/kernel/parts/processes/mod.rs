@@ -327,8 +327,11 @@ impl Processes {
                 continue;
             };
             let found = (child.signal(change), change.status());
-            if options & WNOWAIT == 0 && child.change.take().is_some() && child.is_zombie {
-                self.all.remove(index);
+            if options & WNOWAIT == 0 {
+                child.change = None;
+                if child.is_zombie {
+                    self.all.remove(index);
+                }
             }
             return Ok(Some(found));
         }

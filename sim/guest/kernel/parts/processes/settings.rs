@@ -78,16 +78,15 @@ impl Process {
             // Linux has 41 capabilities.
             PR_CAPBSET_READ if value <= 40 => Ok(1),
             PR_GET_AUXV => {
-                (0..room / 8)
-                    .zip(auxiliary)
-                    .for_each(|(at, word)| user::write(value + 8 * at, *word));
+                user::write_array(value, &auxiliary[..auxiliary.len().min(room as usize / 8)]);
                 Ok(8 * auxiliary.len() as u64)
             }
             // Many kernels are built without the last two.
             PR_CAPBSET_READ | PR_SET_VMA | PR_SET_PTRACER => Err(EINVAL.into()),
             _ => match REMEMBERED.iter().find(|(set, get, _)| [*set, *get].contains(&operation)) {
                 Some((set, ..)) if *set == operation => {
-                    done(_ = settings.remembered.insert(*set, value))
+                    settings.remembered.insert(*set, value);
+                    Ok(0)
                 }
                 Some((set, _, default)) => Ok(*settings.remembered.get(set).unwrap_or(default)),
                 None => refuse(format!("serve `prctl` with {}", name(operation)), EINVAL),

@@ -17,8 +17,9 @@ struct Interface {
     prefix: u8,
     flags: u32,
     mtu: u32,
-    /// The interface's hardware type and hardware address.
-    hardware: (u16, [u8; 6]),
+    /// An `ARPHRD_*` value: 1 for Ethernet, and 772 for the loopback.
+    hardware_type: u16,
+    mac_address: [u8; 6],
 }
 
 fn words<const N: usize>(words: [u32; N]) -> Vec<u8> {
@@ -39,10 +40,10 @@ fn loopback_6() -> Vec<u8> {
 impl Interface {
     /// An `ifinfomsg` with IFLA_ADDRESS, IFLA_IFNAME and IFLA_MTU.
     fn link(&self) -> Vec<u8> {
-        let head = words([u32::from(self.hardware.0) << 16, self.index, self.flags, 0]);
+        let head = words([u32::from(self.hardware_type) << 16, self.index, self.flags, 0]);
         [
             head,
-            attribute(1, &self.hardware.1),
+            attribute(1, &self.mac_address),
             attribute(3, self.name),
             attribute(4, &words([self.mtu])),
         ]
@@ -79,7 +80,7 @@ impl Interface {
 /// The interfaces of the host with this address.
 fn interfaces(ip: u32) -> [Interface; 2] {
     let [a, b, c, d] = ip.to_be_bytes();
-    let hardware = (1, [2, 0, a, b, c, d]);
+    // The flags are IFF_UP and IFF_RUNNING, with IFF_LOOPBACK or IFF_BROADCAST.
     [
         Interface {
             index: 1,
@@ -88,9 +89,19 @@ fn interfaces(ip: u32) -> [Interface; 2] {
             prefix: 8,
             flags: 0x49,
             mtu: 65_536,
-            hardware: (772, [0; 6]),
+            hardware_type: 772,
+            mac_address: [0; 6],
         },
-        Interface { index: 2, name: b"eth0\0", ip, prefix: 16, flags: 0x43, mtu: 1_500, hardware },
+        Interface {
+            index: 2,
+            name: b"eth0\0",
+            ip,
+            prefix: 16,
+            flags: 0x43,
+            mtu: 1_500,
+            hardware_type: 1,
+            mac_address: [2, 0, a, b, c, d],
+        },
     ]
 }
 
@@ -152,11 +163,11 @@ pub fn ioctl(host_ip: u32, request: u32, at: u64) -> Outcome {
         }
         return done(user::write(at, (count * IFREQ_BYTES) as u32));
     }
-    let is_meant = |interface: &&Interface| match request {
+    let is_requested = |interface: &&Interface| match request {
         SIOCGIFNAME => interface.index == user::read::<u32>(at + 16),
         _ => user::bytes(at, 16).starts_with(interface.name),
     };
-    let interface = all.iter().find(is_meant).ok_or(ENODEV)?;
+    let interface = all.iter().find(is_requested).ok_or(ENODEV)?;
     let value = match request {
         SIOCGIFNAME | SIOCGIFINDEX => words([interface.index]),
         SIOCGIFFLAGS => words([interface.flags]),
@@ -164,7 +175,9 @@ pub fn ioctl(host_ip: u32, request: u32, at: u64) -> Outcome {
         SIOCGIFADDR => encoded(interface.ip),
         SIOCGIFNETMASK => encoded(!(u32::MAX >> interface.prefix)),
         SIOCGIFBRDADDR => encoded(interface.ip | u32::MAX >> interface.prefix),
-        SIOCGIFHWADDR => [&interface.hardware.0.to_le_bytes()[..], &interface.hardware.1].concat(),
+        SIOCGIFHWADDR => {
+            [&interface.hardware_type.to_le_bytes()[..], &interface.mac_address].concat()
+        }
         _ => return refuse(format!("serve `ioctl` with {}", name(request)), EINVAL),
     };
     done(answer(at, interface, &value))

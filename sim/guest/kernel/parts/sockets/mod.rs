@@ -40,6 +40,8 @@ const SCM_RIGHTS: u32 = 1;
 
 /// How much a socket takes from another of this guest, or in datagrams.
 const BUFFER_BYTES: usize = 256 << 10;
+/// Each message takes this much of that buffer besides its bytes, so empty ones cannot pile up.
+const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Default)]
 pub struct Sockets {
@@ -181,7 +183,7 @@ impl Socket {
 
     /// Each message also takes room for itself, so that empty ones cannot pile up.
     fn room(&self) -> usize {
-        BUFFER_BYTES.saturating_sub(self.input.len() + 256 * self.messages.len())
+        BUFFER_BYTES.saturating_sub(self.input.len() + MESSAGE_OVERHEAD_BYTES * self.messages.len())
     }
 }
 

@@ -44,7 +44,7 @@ impl ReceiveHeader {
     }
 
     /// Takes the descriptions out of a message for whose descriptors there is no room.
-    pub fn cut_rights(&mut self, message: &mut Message) -> Vec<DescriptionId> {
+    pub fn truncate_rights(&mut self, message: &mut Message) -> Vec<DescriptionId> {
         let fitting = self.control_room.saturating_sub(16) as usize / 4;
         if message.rights.len() <= fitting {
             return Vec::new();
@@ -82,7 +82,9 @@ impl SocketCalls<'_> {
             let mut message =
                 socket.messages.front().filter(|next| next.span.start <= socket.read).cloned();
             if flags & MSG_PEEK == 0 {
-                socket.messages.pop_front_if(|_| message.is_some());
+                if message.is_some() {
+                    socket.messages.pop_front();
+                }
                 self.consume(id, if is_stream { count as usize } else { length });
             } else if let Some(message) = &mut message {
                 message.rights.clear();
@@ -113,7 +115,7 @@ impl SocketCalls<'_> {
     /// Drops bytes that were read, and lets their sender go on.
     fn consume(&mut self, id: DescriptionId, count: usize) {
         let socket = self.socket_mut(id);
-        let was_full = socket.room() <= 256;
+        let was_full = socket.room() <= super::MESSAGE_OVERHEAD_BYTES;
         socket.input.drain(..count);
         socket.read += count as u64;
         match socket.peer {
@@ -148,7 +150,7 @@ impl SocketCalls<'_> {
     ) {
         let ReceiveHeader { address, name, buffers, control, control_room: room, flags } = *header;
         self.write_sender(id, message, name, address + 8);
-        let is_cut = self.socket(id).kind != SOCK_STREAM
+        let is_truncated = self.socket(id).kind != SOCK_STREAM
             && message.span.end - message.span.start > buffers.length();
         let (kind, words) = match message.destination {
             Some(ip) if room >= 28 && self.socket(id).options.wants_packet_info() => (
@@ -158,10 +160,12 @@ impl SocketCalls<'_> {
             _ => ([SOL_SOCKET, SCM_RIGHTS], descriptors),
         };
         let used = if words.is_empty() { 0 } else { 16 + 4 * words.len() as u64 };
-        let all = [used as u32, 0].into_iter().chain(kind).chain(words);
-        (0..used / 4).zip(all).for_each(|(at, word)| user::write(control + 4 * at, word));
+        if used > 0 {
+            // A `cmsghdr` is a length of 64 bits, a level and a type. The data follows.
+            user::write_array(control, &[&[used as u32, 0][..], &kind, &words].concat());
+        }
         user::write(address + 40, room.min(used.next_multiple_of(8)));
-        let flags = if is_cut { flags | MSG_TRUNC } else { flags };
+        let flags = if is_truncated { flags | MSG_TRUNC } else { flags };
         user::write(address + 48, flags as u32);
     }
 }

@@ -73,7 +73,7 @@ impl SocketCalls<'_> {
         id: DescriptionId,
         from: Buffers,
         flags: u64,
-        with: Option<Message>,
+        message: Option<Message>,
     ) -> Outcome {
         if flags & (MSG_OOB | MSG_FASTOPEN) != 0 {
             return refuse("send with MSG_OOB or MSG_FASTOPEN", EOPNOTSUPP);
@@ -82,8 +82,8 @@ impl SocketCalls<'_> {
         let outcome = match socket.error.take() {
             Some(errno) => Err(errno.into()),
             None if socket.is_shut => Err(EPIPE.into()),
-            None if socket.kind == SOCK_STREAM => self.send_stream(id, from, flags, with),
-            None => return self.send_datagram(id, from, flags, with.unwrap_or_default()),
+            None if socket.kind == SOCK_STREAM => self.send_stream(id, from, flags, message),
+            None => return self.send_datagram(id, from, flags, message.unwrap_or_default()),
         };
         // Go's runtime would only discard the signal.
         let is_silent =
@@ -99,7 +99,7 @@ impl SocketCalls<'_> {
         id: DescriptionId,
         from: Buffers,
         flags: u64,
-        with: Option<Message>,
+        message: Option<Message>,
     ) -> Outcome {
         let total = from.length();
         let sent = self.scheduler.call().progress;
@@ -116,7 +116,7 @@ impl SocketCalls<'_> {
                 self.deliver(
                     other,
                     from.gather(sent, room),
-                    with.filter(|message| !message.rights.is_empty()),
+                    message.filter(|message| !message.rights.is_empty()),
                 );
                 room
             }
@@ -192,12 +192,12 @@ impl SocketCalls<'_> {
     /// Returns whether a socket was there to take a UDP datagram, or to drop it for lack of room.
     pub fn deliver_datagram(&mut self, from: Address, to: Address, bytes: Vec<u8>) -> bool {
         let name = Name::Ip(from);
-        let takes = |socket: &Socket| {
+        let is_receiver = |socket: &Socket| {
             socket.kind == SOCK_DGRAM
                 && socket.covers(to)
                 && (!socket.is_connected || socket.remote == name)
         };
-        let found = self.sockets.all.select(takes).pop();
+        let found = self.sockets.all.select(is_receiver).pop();
         if let Some(id) = found.filter(|id| self.socket(*id).room() > 0) {
             self.deliver(
                 id,

@@ -33,11 +33,13 @@ impl GeneratedCode {
         let overlaps = |range: &mut Range<u64>| {
             start < range.end && range.start < start.saturating_add(length)
         };
-        self.watched.extract_if(.., overlaps).for_each(|range| protect(&range, PROT_RWX));
+        for range in self.watched.extract_if(.., overlaps) {
+            protect(&range, PROT_RWX);
+        }
     }
 
     /// Mends a page fault of the instruction `at`. Returns false unless the watch has caused it.
-    pub fn mend_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
+    pub fn resolve_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
         let watched = self.watched.iter().find(|range| range.contains(&address)).cloned();
         let Some(watched @ Range { start, end }) = watched else { return false };
         protect(&watched, PROT_RW);

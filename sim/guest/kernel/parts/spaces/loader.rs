@@ -107,9 +107,7 @@ fn write_vdso(clock_gettime: u64) {
     let hash = 0x300;
     let versions = 0x400;
     let names = 0x500;
-    let put = |offset: u64, words: &[u64]| {
-        (0..).zip(words).for_each(|(at, word)| user::write(STUBS.start + offset + 8 * at, *word));
-    };
+    let put = |offset: u64, words: &[u64]| user::write_array(STUBS.start + offset, words);
     // A shared object for x86-64, with two readable segments.
     let sizes = 64 << 32 | HEADER_BYTES << 48;
     put(0, &[0x0001_0102_464c_457f, 0, 3 | 62 << 16 | 1 << 32, 0, 64, 0, sizes, 2]);
@@ -142,9 +140,13 @@ impl Space {
         };
         let program = load(&real_path, PROGRAM);
         let linker = program.is_dynamic.then(|| load(&linker, INTERPRETER));
-        executable.sites.iter().for_each(|at| patch::instruction(*at, PROT_RWX));
+        for site in executable.sites {
+            patch::instruction(site, PROT_RWX);
+        }
         write_vdso(self.patches.clock_function());
-        executable.hooks.iter().for_each(|at| _ = self.patches.function(*at));
+        for function in executable.hooks {
+            self.patches.function(function);
+        }
         self.is_go = executable.is_go;
         process.executable = path;
         let replaced = process.arguments.len().min(prefix.len()).min(1);
@@ -206,7 +208,7 @@ impl Space {
         self.auxiliary = [more, &auxiliary].concat().concat();
         words.extend(&self.auxiliary);
         let pointer = (top - 8 * words.len() as u64) / 16 * 16;
-        (0..).zip(words).for_each(|(at, word)| user::write(pointer + 8 * at, word));
+        user::write_array(pointer, &words);
         pointer
     }
 }

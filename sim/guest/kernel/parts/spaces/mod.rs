@@ -122,8 +122,8 @@ impl Space {
     }
 
     /// Mends a page fault of the instruction `at`. Returns false unless this kernel has caused it.
-    pub fn mend_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
-        self.generated.mend_fault(world, at, address)
+    pub fn resolve_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
+        self.generated.resolve_fault(world, at, address)
     }
 
     /// Unmaps everything.

@@ -75,9 +75,9 @@ pub fn copy(from: &Disk, to: &Disk, at: &str) -> io::Result<()> {
         put(to, at, &content)?;
     } else {
         to.create_dir_all(at)?;
-        from.names(at)
-            .iter()
-            .try_for_each(|name| copy(from, to, &path(&format!("{at}/{name}"))))?;
+        for name in from.names(at) {
+            copy(from, to, &path(&format!("{at}/{name}")))?;
+        }
         to.sync_dir(at)?;
     }
     let attributes = from.with_attributes(from.metadata(at)?.inode, |it| it.clone());

@@ -27,7 +27,8 @@ use crate::symbols;
 use crate::{Checkpoints, Inputs, probe};
 
 /// The device to which a guest's SDK writes, and the number of its stream.
-const SDK_DEVICE: (&str, u32) = ("/dev/claims", 3);
+const SDK_DEVICE: &str = "/dev/claims";
+const SDK_STREAM: u32 = 3;
 
 /// A larger file is data, in which placeholders are not looked for.
 const CONFIGURATION_BYTES_MAX: u64 = 1 << 20;
@@ -112,7 +113,7 @@ impl<W: OnKernel> WithApps<W> {
         files.extend(program.files.iter().filter_map(|name| self.filled_in(name, program)));
         let Program { arguments, environment, .. } =
             program.with_certificates(&format!("/{CERTIFICATES}"));
-        let own = (app::SDK_OUTPUT.to_owned(), SDK_DEVICE.0.to_owned());
+        let own = (app::SDK_OUTPUT.to_owned(), SDK_DEVICE.to_owned());
         let environment = environment.into_iter().chain([own]);
         Ok(Command {
             program: program.name.clone().into(),
@@ -169,19 +170,23 @@ impl<W: OnKernel> WithApps<W> {
         let mut reports = Vec::new();
         let kernel = &mut self.inner.testbed_mut().kernel;
         process.expect("only processes have events").handle(kernel, event, &mut reports);
-        reports.into_iter().for_each(|report| self.report(host, report));
+        for report in reports {
+            self.report(host, report);
+        }
     }
 
     fn report(&mut self, host: MemberIndex, report: Report) {
         let now = self.inner.now();
         let events = match report {
             Report::Printed(stream, bytes) => {
-                let streams = [(1, Stream::Out), (SDK_DEVICE.1, Stream::Sdk)];
-                let stream =
-                    streams.iter().find(|it| it.0 == stream).map_or(Stream::Error, |it| it.1);
+                let stream = match stream {
+                    1 => Stream::Out,
+                    SDK_STREAM => Stream::Sdk,
+                    _ => Stream::Error,
+                };
                 self.app(host).output.write(stream, &bytes, (now, now))
             }
-            Report::Traffic(socket, traffic) => self.overhear((host, socket), traffic),
+            Report::Traffic(socket, traffic) => self.decode_traffic((host, socket), traffic),
             Report::Refused(what) => {
                 self.app(host).was_refused = true;
                 vec![AppEvent::Refused(what)]
@@ -207,7 +212,7 @@ impl<W: OnKernel> WithApps<W> {
         self.tell(host, events);
     }
 
-    fn overhear(&mut self, name: (MemberIndex, u32), traffic: Traffic) -> Vec<AppEvent> {
+    fn decode_traffic(&mut self, name: (MemberIndex, u32), traffic: Traffic) -> Vec<AppEvent> {
         let mut events = match traffic {
             Traffic::Connected(HostId(peer)) => {
                 let member = MemberIndex(peer - 1);
@@ -257,9 +262,9 @@ impl<W: OnKernel> WithApps<W> {
         self.between_apps.retain(|(owner, _), _| *owner != host);
         let app = self.app(host);
         events.extend(app.output.end_process((now, now), std::mem::take(&mut app.has_succeeded)));
-        events.extend(
-            app.on.map(|_| AppEvent::Executed(std::mem::take(&mut process.script.commands))),
-        );
+        if app.on.is_some() {
+            events.push(AppEvent::Executed(std::mem::take(&mut process.script.commands)));
+        }
         if std::mem::take(&mut app.was_refused) {
             events.push(AppEvent::LastWords(app.output.last_words()));
         }

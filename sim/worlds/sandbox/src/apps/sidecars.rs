@@ -75,7 +75,8 @@ impl<W: OnKernel> WithApps<W> {
         command.files.extend(files);
         command.hostname = Some(hostname);
         let userland = command.userland.get_or_insert_default();
-        (userland.tools, userland.is_sidecar) = (tools, true);
+        userland.tools = tools;
+        userland.is_sidecar = true;
     }
 
     pub(super) fn listen_for_commands(&mut self, app: MemberIndex) {
@@ -133,24 +134,27 @@ impl<W: OnKernel> WithApps<W> {
     /// Drops the other processes of a host, if the crash point of one has cut its power.
     pub(super) fn reap_powerless(&mut self, crashed: MemberIndex) {
         let member = self.apps.get(&crashed).and_then(|it| it.on).unwrap_or(crashed);
-        let sidecars = self.apps.iter().filter(|(_, it)| it.on == Some(member));
-        let mut ended: Vec<_> =
-            sidecars.filter(|it| it.1.process.is_some()).map(|it| *it.0).collect();
+        let sidecars =
+            self.apps.iter().filter(|(_, app)| app.on == Some(member) && app.process.is_some());
+        let mut ended: Vec<_> = sidecars.map(|(host, _)| *host).collect();
         if member != crashed
             && (self.inner.status(member).running || self.inner.guest(member).is_some())
         {
             ended.push(member);
         }
         ended.retain(|it| !self.testbed().kernel.has_process(host_of(*it)));
-        ended.into_iter().for_each(|it| self.killed(it, killed("power loss")));
+        for host in ended {
+            self.killed(host, killed("power loss"));
+        }
     }
 
     /// Shows the running sidecars of a member its files as they are now.
     pub(super) fn update_files(&mut self, member: MemberIndex) {
         let sidecars = self.apps.values_mut().filter(|it| it.on == Some(member));
         for process in sidecars.filter_map(|it| it.process.as_mut()) {
-            let files = self.inner.installation(member).files;
-            files.into_iter().for_each(|(path, content)| process.put_file(path, content));
+            for (path, content) in self.inner.installation(member).files {
+                process.put_file(path, content);
+            }
         }
     }
 

@@ -61,8 +61,11 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
         }
         if let Fault::PowerLoss(hosts) = fault {
             // Applications end before members, whatever the order of the hosts.
-            let apps = self.hosts().into_iter().filter(|host| hosts.contains(host));
-            apps.for_each(|host| self.killed(host, killed("power loss")));
+            for host in self.hosts() {
+                if hosts.contains(&host) {
+                    self.killed(host, killed("power loss"));
+                }
+            }
         }
         self.inner.before_fault(fault)?;
         if let Fault::Install(End::Member(member), _) = fault {
@@ -140,8 +143,10 @@ impl<W: OnKernel> Hosts for WithApps<W> {
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        let of_member = || self.inner.check_flags(launch);
-        launch.program.as_ref().map_or_else(of_member, |it| self.check_program(it))
+        match &launch.program {
+            Some(program) => self.check_program(program),
+            None => self.inner.check_flags(launch),
+        }
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
@@ -187,7 +192,9 @@ impl<W: OnKernel> Hosts for WithApps<W> {
     }
 
     fn free_members(&mut self) {
-        self.hosts().into_iter().for_each(|host| self.reap(host));
+        for host in self.hosts() {
+            self.reap(host);
+        }
         self.inner.free_members();
     }
 

@@ -7,9 +7,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::Code;
+use crate::lock;
 
 /// A function that so many runs have entered is not rare, and is no longer watched.
 const ENTRIES_MAX: u32 = 5;
@@ -31,11 +32,15 @@ impl Coverage {
     /// No coverage of a program yet. The runs that execute each of the `counted` lines are counted.
     pub fn new(program: &Path, counted: &[usize]) -> Coverage {
         let code = Code::of(program);
-        let functions = code.lines.chunk_by(|one, other| one.function == other.function);
-        let mut enough = Vec::from_iter(
-            functions.flat_map(|it| 0..it.len()).map(|it| if it == 0 { ENTRIES_MAX } else { 1 }),
-        );
-        counted.iter().for_each(|line| enough[*line] = u32::MAX);
+        let mut enough = Vec::new();
+        for lines in code.lines.chunk_by(|one, other| one.function == other.function) {
+            // The first line stands for the function's entry.
+            enough.push(ENTRIES_MAX);
+            enough.extend(vec![1; lines.len() - 1]);
+        }
+        for line in counted {
+            enough[*line] = u32::MAX;
+        }
         let open = Mutex::new(code.blocks.clone());
         let runs = code.lines.iter().map(|_| AtomicU32::new(0)).collect();
         Coverage { code, program: program.to_owned(), enough, open, runs }
@@ -62,9 +67,9 @@ impl RunCoverage {
 
     /// The counted lines that it has executed, ascending.
     pub fn lines(&self) -> Vec<usize> {
-        let is_meant =
+        let is_counted_and_hit =
             |line: &usize| self.all.enough[*line] == u32::MAX && self.is_hit[*line].load(Relaxed);
-        (0..self.is_hit.len()).filter(is_meant).collect()
+        (0..self.is_hit.len()).filter(is_counted_and_hit).collect()
     }
 
     pub(crate) fn is_of(&self, program: &Path) -> bool {
@@ -73,10 +78,10 @@ impl RunCoverage {
 
     /// Where a new process needs breakpoints, ascending.
     pub(crate) fn breakpoints(&self) -> Vec<u64> {
-        let mut open = self.all.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.all.open);
         open.retain(|(_, line)| self.all.runs(*line) < self.all.enough[*line]);
         let open = open.iter().filter(|(_, line)| !self.is_hit[*line].load(Relaxed));
-        let mut addresses = Vec::from_iter(open.map(|it| it.0));
+        let mut addresses = Vec::from_iter(open.map(|(address, _)| *address));
         addresses.dedup();
         addresses
     }

@@ -13,7 +13,7 @@ use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register}
 use litemap::LiteMap;
 use object::{Object, ObjectSection};
 
-use crate::instructions::cached;
+use crate::cached;
 use crate::pclntab::{self, Spans, Table};
 use crate::symbols::{Symbols, is_etcds, short};
 
@@ -139,56 +139,65 @@ impl Code {
         let mut block = None;
         let mut is_step = true;
         let mut is_unlocked = false;
-        let mut skip = None;
+        let mut last_branch_target = None;
         for instruction in
             body.iter().filter(|instruction| instruction.mnemonic() != Mnemonic::Int3)
         {
-            let begins =
-                block.filter(|_| !targets.contains(&instruction.ip())).unwrap_or(instruction.ip());
-            if let Some((file, number)) = source(instruction.ip()) {
+            let ip = instruction.ip();
+            let block_start = block.filter(|_| !targets.contains(&ip)).unwrap_or(ip);
+            if let Some((file, number)) = source(ip) {
                 let line = lines.entry((number, file)).or_insert_with(|| {
                     let function = self.functions.len();
                     let file = Arc::clone(file);
                     self.lines.push(Line { function, file, number });
                     self.lines.len() - 1
                 });
-                self.blocks.push((begins, *line));
+                self.blocks.push((block_start, *line));
                 last_line = Some(*line);
             }
-            line_at.extend(last_line.map(|line| (instruction.ip(), line)));
-            function.steps.extend(is_step.then_some(instruction.ip()));
-            function.unlocks.extend(is_unlocked.then_some(instruction.ip()));
-            is_step = instruction.mnemonic() == Mnemonic::Call;
-            let ends = is_step || matches!(instruction.mnemonic(), Mnemonic::Jmp | Mnemonic::Ret);
-            block = (!ends && target(instruction).is_none()).then_some(begins);
-            let callee = target(instruction)
-                .filter(|_| is_step)
-                .and_then(|address| symbols.name(address + 1));
+            line_at.extend(last_line.map(|line| (ip, line)));
+            if is_step {
+                function.steps.push(ip);
+            }
+            if is_unlocked {
+                function.unlocks.push(ip);
+            }
+            // The rest sets up the state for the next instruction.
+            let is_call = instruction.mnemonic() == Mnemonic::Call;
+            let is_unconditional =
+                is_call || matches!(instruction.mnemonic(), Mnemonic::Jmp | Mnemonic::Ret);
+            let destination = target(instruction);
+            block = (!is_unconditional && destination.is_none()).then_some(block_start);
+            let callee =
+                destination.filter(|_| is_call).and_then(|address| symbols.name(address + 1));
             let callee = callee.unwrap_or_default();
-            // An inlined `Unlock` skips this call unless somebody waits.
+            // An inlined `Unlock` jumps over this call unless a goroutine waits, so the target of that jump
+            // also follows an unlock.
             let is_slow_path = callee.ends_with("nlockSlow");
-            function.unlocks.extend(skip.filter(|_| is_slow_path));
+            if is_slow_path {
+                function.unlocks.extend(last_branch_target);
+            }
             is_unlocked = is_slow_path || callee.ends_with("Unlock");
-            skip = target(instruction).filter(|_| !ends).or(skip);
-            // Allocations and log fields are most of all calls, and touch nothing that is shared.
-            is_step &= !callee.starts_with("go.uber.org/")
-                && (!callee.starts_with("runtime.")
-                    || ["chan", "select", "map", "newproc"]
-                        .iter()
-                        .any(|part| callee.contains(part)));
+            if !is_unconditional {
+                last_branch_target = destination.or(last_branch_target);
+            }
+            is_step = is_call && may_touch_shared_state(callee);
             hash(instruction, callee, &mut hasher);
         }
         self.outcomes.extend(outcomes(body, &line_at));
         let sites = BTreeSet::from_iter(function.steps.iter().chain(&function.unlocks));
         self.sites.extend(line_at.into_iter().filter(|(at, _)| sites.contains(at)));
         function.fingerprint = hasher.finish();
-        self.functions.extend((!lines.is_empty()).then_some(function));
+        if !lines.is_empty() {
+            self.functions.push(function);
+        }
     }
 
     /// Some lines, and the first line of each branch that their conditions can take. Ascending.
     pub fn with_outcomes(&self, lines: &[usize]) -> Vec<usize> {
         let given = BTreeSet::from_iter(lines.iter().copied());
-        let guarded = self.outcomes.iter().filter(|it| given.contains(&it.0)).map(|it| it.1);
+        let branches = self.outcomes.iter().filter(|(condition, _)| given.contains(condition));
+        let guarded = branches.map(|(_, branch)| *branch);
         (&given | &guarded.collect()).into_iter().collect()
     }
 
@@ -196,8 +205,10 @@ impl Code {
     pub(crate) fn site_near(&self, address: u64, function: &str) -> Option<&Line> {
         let next = self.sites.partition_point(|it| it.0 < address);
         let around = self.sites[next.saturating_sub(1)..].iter().take(2);
-        let own = around.filter(|it| self.functions[self.lines[it.1].function].name == function);
-        own.min_by_key(|it| it.0.abs_diff(address)).map(|it| &self.lines[it.1])
+        let own =
+            around.filter(|(_, line)| self.functions[self.lines[*line].function].name == function);
+        let (_, line) = own.min_by_key(|(site, _)| site.abs_diff(address))?;
+        Some(&self.lines[*line])
     }
 
     /// The addresses at which threads can stall on a line: `kvstore.go:212`, with or without
@@ -206,10 +217,11 @@ impl Code {
         let (file, number) = place.rsplit_once(':').unwrap_or_default();
         let end = format!("/{file}");
         let number = number.parse();
-        let is_meant = |line: &Line| {
+        let is_that_line = |line: &Line| {
             Ok(line.number) == number && (line.file.ends_with(&end) || *line.file == *file)
         };
-        self.sites.iter().filter(|it| is_meant(&self.lines[it.1])).map(|it| it.0).collect()
+        let sites = self.sites.iter().filter(|(_, line)| is_that_line(&self.lines[*line]));
+        sites.map(|(address, _)| *address).collect()
     }
 
     fn lines_at(&self, address: u64) -> impl Iterator<Item = usize> {
@@ -218,6 +230,17 @@ impl Code {
     }
 }
 
+/// Whether a stall after a call of this function is worth trying. Most calls allocate memory or
+/// build log fields, and touch nothing that goroutines share.
+fn may_touch_shared_state(callee: &str) -> bool {
+    if callee.starts_with("runtime.") {
+        ["chan", "select", "map", "newproc"].iter().any(|part| callee.contains(part))
+    } else {
+        !callee.starts_with("go.uber.org/")
+    }
+}
+
+/// The target of a direct jump or call.
 fn target(it: &Instruction) -> Option<u64> {
     (it.op0_kind() == OpKind::NearBranch64).then(|| it.near_branch64())
 }

@@ -119,12 +119,18 @@ impl Command {
         let mut tree =
             Tree::new(kernel.disk(host).mount(), self.userland.clone(), self.inputs.clone());
         let cpus = self.cpus.unwrap_or(CPUS);
-        let of_host = self.userland.iter().flat_map(|_| layout::files(&hostname, ip, cpus));
-        for (path, text) in dns::FILES.map(|it| (it.0, it.1.to_owned())).into_iter().chain(of_host)
-        {
+
+        for (path, text) in dns::FILES {
             tree.put(path.to_owned(), text.into());
         }
-        self.files.iter().for_each(|(path, content)| tree.put(path.clone(), content.clone()));
+        if self.userland.is_some() {
+            for (path, text) in layout::files(&hostname, ip, cpus) {
+                tree.put(path.to_owned(), text.into());
+            }
+        }
+        for (path, content) in self.files.clone() {
+            tree.put(path, content);
+        }
         let patched = self.instructions_to_patch()?;
         let path = self.program.display().to_string();
         let mut files = Files::new(tree, self.synced_renames.clone(), patched);
@@ -170,7 +176,9 @@ impl Command {
     pub fn exit(status: Result<i32, u32>, reason: impl FnOnce() -> String) -> Exit {
         match status {
             Ok(code) => Exit { code, reason: reason() },
-            Err(it) => Exit { code: 128 + it as i32, reason: format!("ended by signal {it}") },
+            Err(signal) => {
+                Exit { code: 128 + signal as i32, reason: format!("ended by signal {signal}") }
+            }
         }
     }
 }
@@ -247,16 +255,17 @@ impl Process {
         let (files, booted) = command.for_guest(kernel, host)?;
         let program = PathBuf::from(&booted.executable.real_path);
         let may_have_fewer_cpus = !booted.is_minimal && booted.cpus > 1;
-        let boot = protocol::Event::Boot { program: booted };
         let ready = kernel.now() + command.delay;
-        let compute =
-            command.processor.clone().map(|processor| protocol::Event::Compute { processor });
-        let Command { checkpoints, is_tapped, coverage, .. } = command;
-        let cover =
-            coverage.as_ref().map(|it| protocol::Event::Cover { addresses: it.breakpoints() });
+        let Command { checkpoints, is_tapped, coverage, processor, .. } = command;
         let mut guest = Guest::start(checkpoints)?;
         guest.post(&protocol::Event::Seed { seed });
-        [Some(boot), compute, cover].iter().flatten().for_each(|event| guest.post(event));
+        guest.post(&protocol::Event::Boot { program: booted });
+        if let Some(processor) = processor {
+            guest.post(&protocol::Event::Compute { processor });
+        }
+        if let Some(coverage) = &coverage {
+            guest.post(&protocol::Event::Cover { addresses: coverage.breakpoints() });
+        }
         kernel.spawn(host);
         let mut process = Process {
             program,
@@ -312,7 +321,8 @@ impl Process {
     /// Tells the guest something in a turn as soon as it can have one.
     pub fn notify(&mut self, kernel: &mut Kernel, event: &protocol::Event) {
         self.guest.post(event);
-        (self.ready, self.has_news) = (kernel.now(), true);
+        self.ready = kernel.now();
+        self.has_news = true;
         self.arm(kernel);
     }
 

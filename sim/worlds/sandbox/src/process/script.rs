@@ -25,7 +25,9 @@ impl Script {
     pub fn follow(&mut self, call: &Call) {
         match call {
             Call::Cloned { parent, child } => {
-                self.threads.extend(self.threads.get(parent).map(|command| (*child, *command)));
+                if let Some(&command) = self.threads.get(parent) {
+                    self.threads.insert(*child, command);
+                }
             }
             Call::Executed { process, arguments } => {
                 self.threads.insert(*process, self.commands.len());
@@ -41,7 +43,8 @@ impl Script {
             Call::Ended { process, has_failed } => {
                 if let Some(output) = self.running.remove(process).filter(|_| *has_failed) {
                     let command = &mut self.commands[self.threads[process]];
-                    (command.has_failed, command.error) = (true, error_in(&output));
+                    command.has_failed = true;
+                    command.error = error_in(&output);
                 }
             }
             _ => {}

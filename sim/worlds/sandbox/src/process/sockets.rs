@@ -138,7 +138,9 @@ impl Process {
             self.notify(kernel, &protocol::Event::Writable { socket });
             Socket::Resolver(Vec::new())
         } else {
-            self.sockets.dialed.iter_mut().for_each(|dialed| _ = dialed.insert(socket, false));
+            if let Some(dialed) = &mut self.sockets.dialed {
+                dialed.insert(socket, false);
+            }
             Socket::Connection(kernel.connect(self.host, self.on_network(standard(to)), socket))
         };
         self.sockets.open.insert(socket, opened);
@@ -171,7 +173,9 @@ impl Process {
 
     pub(super) fn close(&mut self, kernel: &mut Kernel, socket: u32, reports: &mut Vec<Report>) {
         reports.extend(self.sockets.tap(socket, || Traffic::Closed));
-        self.sockets.dialed.iter_mut().for_each(|dialed| _ = dialed.remove(&socket));
+        if let Some(dialed) = &mut self.sockets.dialed {
+            dialed.remove(&socket);
+        }
         match self.sockets.open.remove(&socket).expect("a guest closes a socket once") {
             Socket::Listener(_) | Socket::Udp => kernel.stop_listening(self.host, socket),
             Socket::Connection(id) => kernel.close(id),
@@ -223,9 +227,10 @@ impl Process {
                 protocol::Event::Closed { socket, errno }
             }
             Event::Task(Task::Datagram(datagram)) => {
-                let [from, to] = [datagram.0, datagram.1]
-                    .map(|it| Address { ip: it.ip().to_bits(), port: it.port() });
-                protocol::Event::Datagram { from, to, bytes: datagram.2 }
+                let (from, to, bytes) = *datagram;
+                let [from, to] =
+                    [from, to].map(|it| Address { ip: it.ip().to_bits(), port: it.port() });
+                protocol::Event::Datagram { from, to, bytes }
             }
             other => unreachable!("{other:?} is not of a socket"),
         };

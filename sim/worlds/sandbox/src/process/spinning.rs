@@ -23,7 +23,7 @@ impl Code<'_> {
         let (start, end) = fields.next()?.split_once('-')?;
         fields.next().filter(|permissions| permissions.contains('x'))?;
         let offset = number(fields.next()?)?;
-        let file = fields.nth(2).map(|it| Path::new(it.trim_start())).filter(|it| it.is_file());
+        let file = fields.nth(2).map(|name| Path::new(name.trim_start())).filter(|it| it.is_file());
         Some(Code { addresses: number(start)?..number(end)?, offset, file })
     }
 

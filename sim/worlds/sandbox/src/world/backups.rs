@@ -27,7 +27,9 @@ fn path(name: &str) -> String {
 impl Backups for SandboxWorld {
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
         let mut restore = restore.clone();
-        restore.flags.iter_mut().for_each(|(_, value)| *value = self.testbed.with_scheme(value));
+        for (_, value) in &mut restore.flags {
+            *value = self.testbed.with_scheme(value);
+        }
         let arguments =
             tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
         let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
@@ -56,20 +58,20 @@ impl Backups for SandboxWorld {
 
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let command = self.tool(tool::status_arguments(Path::new(&path(name))), Some(name))?;
-        let mut aside = SandboxWorld::empty(
+        let mut tool_world = SandboxWorld::empty(
             &self.servers,
             detsim_kernel::Settings::new(0),
             self.testbed.link.clone(),
             0,
         );
-        aside.inputs = self.inputs.clone();
-        let member = aside.add_member(&MemberName("snapshot status".to_owned()))?;
-        aside.spawn(member, command, false, None)?;
-        let ended = aside.advance(Time::ZERO.after(STATUS_LIMIT));
-        self.cpu_time += aside.guest_cpu_time();
+        tool_world.inputs = self.inputs.clone();
+        let member = tool_world.add_member(&MemberName("snapshot status".to_owned()))?;
+        tool_world.spawn(member, command, false, None)?;
+        let ended = tool_world.advance(Time::ZERO.after(STATUS_LIMIT));
+        self.cpu_time += tool_world.guest_cpu_time();
         match ended {
             WorldEvent::Restored { result: Err(exit), .. } => Ok(Err(exit)),
-            WorldEvent::Restored { .. } => tool::parse_status(&aside.members[member].output)
+            WorldEvent::Restored { .. } => tool::parse_status(&tool_world.members[member].output)
                 .map(Ok)
                 .map_err(|it| it.in_world(NAME)),
             WorldEvent::Failed(error) => Err(error),

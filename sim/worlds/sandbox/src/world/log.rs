@@ -39,7 +39,9 @@ impl HostLog {
 
     /// A server or a tool has ended, perhaps within a line.
     pub fn end_process(&mut self, at: Time) {
-        self.split(b"\n").into_iter().for_each(|line| self.lines.write(at, line));
+        for line in self.split(b"\n") {
+            self.lines.write(at, line);
+        }
     }
 
     /// The log for a run's record.

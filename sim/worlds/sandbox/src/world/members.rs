@@ -120,7 +120,9 @@ impl Hosts for SandboxWorld {
         let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
         let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
         for flags in [&mut flags, &mut settled.flags] {
-            flags.iter_mut().for_each(|(_, value)| *value = self.testbed.with_scheme(value));
+            for (_, value) in flags.iter_mut() {
+                *value = self.testbed.with_scheme(value);
+            }
             add_defaults(flags, defaults.clone());
         }
         let flag = |name: &str| settled.flag(name).unwrap_or_default();
@@ -128,9 +130,11 @@ impl Hosts for SandboxWorld {
         let path = |name: &str| resolve(self.testbed.kernel.disk(host_of(member)), name);
         let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
         let wal = Some(path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
-        let dirs = (wal.unwrap_or_else(|| inside("wal")), inside("snap"));
+        let wal = wal.unwrap_or_else(|| inside("wal"));
+        let snap = inside("snap");
         let host = &mut self.testbed.hosts[member];
-        (host.dirs, host.exit) = (dirs, None);
+        host.dirs = (wal, snap);
+        host.exit = None;
         if !self.members[member].servers.contains(&server.version) {
             self.members[member].servers.push(server.version.clone());
         }
@@ -195,7 +199,9 @@ impl Hosts for SandboxWorld {
     }
 
     fn free_members(&mut self) {
-        self.testbed.names.indices().for_each(|member| _ = self.reap(member));
+        for member in self.testbed.names.indices() {
+            self.reap(member);
+        }
     }
 
     fn evidence(&mut self) -> Evidence {
@@ -206,8 +212,11 @@ impl Hosts for SandboxWorld {
             ..Evidence::default()
         };
         for Member { log, servers, .. } in self.members.iter_mut().map(std::mem::take) {
-            let new = servers.iter().filter(|it| !evidence.servers.contains(it));
-            evidence.servers.extend(new.cloned().collect::<Vec<_>>());
+            for server in &servers {
+                if !evidence.servers.contains(server) {
+                    evidence.servers.push(server.clone());
+                }
+            }
             evidence.logs.push(log.into_record(servers));
         }
         evidence
@@ -228,7 +237,7 @@ impl SandboxWorld {
         // This one releases a goroutine's status, for which another thread may spin without a call.
         // So no thread must be made to wait at its entry.
         let is_counted =
-            |function: &&(u64, String)| is_go && function.1 != "runtime.casfrom_Gscanstatus";
+            |(_, name): &&(u64, String)| is_go && name != "runtime.casfrom_Gscanstatus";
         let nanos = |time: Duration| time.as_nanos() as u64;
         Some(Processor {
             cores: self.members[member].cores.unwrap_or(CORES),
@@ -300,17 +309,20 @@ impl SandboxWorld {
         }
         let is_for_monitor = matches!(event, Event::Task(Task::Probe))
             || socket_of(&event).is_some_and(|socket| *kernel.token(socket) >= FIRST_TOKEN);
-        if let Some(monitor) = running.monitor.as_mut().filter(|_| is_for_monitor) {
+        if is_for_monitor && let Some(monitor) = &mut running.monitor {
             if monitor.handle(kernel, event, &self.testbed.clients.credentials) {
                 let Seen { cluster, leader, applied, .. } = monitor.seen;
                 let at = Time(kernel.now().0);
                 self.observer.answered(StatusSample { at, cluster, member, leader, applied });
             }
-            return host.identity = monitor.seen.identity.or(host.identity);
+            host.identity = monitor.seen.identity.or(host.identity);
+            return;
         }
         let mut reports = Vec::new();
         running.process.handle(kernel, event, &mut reports);
-        reports.into_iter().for_each(|report| self.report(member, report));
+        for report in reports {
+            self.report(member, report);
+        }
     }
 
     fn report(&mut self, member: MemberIndex, report: Report) {
@@ -319,7 +331,9 @@ impl SandboxWorld {
         match (report, &mut running.monitor) {
             (Report::Printed(1, bytes), None) => host.output.extend(bytes),
             (Report::Printed(_, bytes), _) => {
-                host.log.split(&bytes).into_iter().for_each(|line| self.logged(member, line));
+                for line in host.log.split(&bytes) {
+                    self.logged(member, line);
+                }
             }
             (Report::Synced, Some(monitor)) => {
                 monitor.changed(&mut self.testbed.kernel);
@@ -377,18 +391,16 @@ impl SandboxWorld {
         self.testbed.kernel.kill(host_of(member));
         let is_tool = self.reap(member);
         let printed = self.members[member].log.last_output();
-        let exit = Command::exit(status, || match is_tool {
-            true => tool::exit_reason(printed.as_bytes()),
-            false => log::exit_reason(&printed),
+        let exit = Command::exit(status, || {
+            if is_tool { tool::exit_reason(printed.as_bytes()) } else { log::exit_reason(&printed) }
         });
-        self.testbed.happened.push_back(if is_tool {
+        let event = if is_tool {
             WorldEvent::Restored { member, result: if exit.code == 0 { Ok(()) } else { Err(exit) } }
         } else {
-            WorldEvent::Exited {
-                member,
-                exit: self.testbed.hosts[member].exit.insert(exit).clone(),
-            }
-        });
+            self.testbed.hosts[member].exit = Some(exit.clone());
+            WorldEvent::Exited { member, exit }
+        };
+        self.testbed.happened.push_back(event);
     }
 
     /// Ends a guest's real process, if there is one. Returns whether that was a tool.
@@ -397,17 +409,18 @@ impl SandboxWorld {
         self.read_wal(member);
         let now = self.now();
         self.observer.ended(now, member);
-        let mut running = self.members[member].running.take();
-        running.iter_mut().for_each(|it| it.process.write_back(&self.testbed.kernel));
-        self.members[member].log.end_process(now);
-        self.cpu_time += running.as_ref().map_or(Duration::ZERO, |it| it.process.cpu_time());
-        running.is_some_and(|it| it.monitor.is_none())
+        let host = &mut self.members[member];
+        host.log.end_process(now);
+        let Some(mut running) = host.running.take() else { return false };
+        running.process.write_back(&self.testbed.kernel);
+        self.cpu_time += running.process.cpu_time();
+        running.monitor.is_none()
     }
 
     /// Adds a guest's memory to the trace, if that is asked for.
     pub(super) fn trace_memory(&mut self, member: MemberIndex) {
-        if let Some(running) =
-            self.members[member].running.as_mut().filter(|_| self.testbed.hashes_memory)
+        if self.testbed.hashes_memory
+            && let Some(running) = &mut self.members[member].running
         {
             let hash = running.process.memory_hash();
             self.testbed.fact(("memory", member, hash));

@@ -255,8 +255,8 @@ impl OnKernel for SandboxWorld {
             files: files.clone(),
             tools: tools
                 .into_iter()
-                .filter(|it| it.1.is_file())
-                .map(|it| (it.0.into(), it.1))
+                .filter(|(_, path)| path.is_file())
+                .map(|(name, path)| (name.into(), path))
                 .collect(),
         }
     }

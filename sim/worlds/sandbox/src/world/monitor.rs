@@ -91,12 +91,9 @@ impl Monitor {
 
     /// Notes a role that the server has logged.
     pub fn logged(&mut self, state: &RaftState) {
-        self.seen = Seen {
-            identity: Some(state.identity),
-            leader: state.leader,
-            term: state.term,
-            ..self.seen
-        };
+        self.seen.identity = Some(state.identity);
+        self.seen.leader = state.leader;
+        self.seen.term = state.term;
         self.awaited = self.awaited.and(Some(false));
     }
 
@@ -124,14 +121,15 @@ impl Monitor {
         let is_timer = matches!(event, Event::Task(_));
         self.has_timer &= !is_timer;
         self.connections.handle(kernel, &mut self.client, event);
-        let mut has_told = false;
+        let mut has_status = false;
         while let Some(ClientEvent::Completed(_, outcome)) = self.client.events.pop_front() {
             self.answered(&outcome);
-            has_told |= matches!(outcome, Outcome::Ok(_));
+            has_status |= matches!(outcome, Outcome::Ok(_));
         }
         self.is_due &= !self.seen.is_removed;
         if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
-            (self.calls, self.awaited) = (self.calls + 1, Some(true));
+            self.calls += 1;
+            self.awaited = Some(true);
             let op = OpId(self.calls);
             self.client.credentials =
                 if self.uses_token { credentials.clone() } else { Credentials::None };
@@ -141,7 +139,7 @@ impl Monitor {
         if self.is_stale() {
             self.arm(kernel);
         }
-        has_told
+        has_status
     }
 
     fn answered(&mut self, outcome: &Outcome) {
@@ -154,16 +152,20 @@ impl Monitor {
             let is_refused =
                 matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
             self.is_due |= !(is_refused && self.has_failed);
-            (self.has_failed, self.uses_token) = (is_refused && !self.has_failed, !self.uses_token);
+            self.has_failed = is_refused && !self.has_failed;
+            self.uses_token = !self.uses_token;
             return;
         };
         self.has_failed = false;
         let seen = &mut self.seen;
-        (seen.is_ready, seen.identity) = (true, Some(header.member_id));
+        seen.is_ready = true;
+        seen.identity = Some(header.member_id);
         seen.cluster = header.cluster_id;
-        (seen.applied, seen.revision) = (seen.applied.max(*raft_applied_index), header.revision);
+        seen.applied = seen.applied.max(*raft_applied_index);
+        seen.revision = header.revision;
         if is_latest {
-            (seen.leader, seen.term) = (*leader, header.raft_term);
+            seen.leader = *leader;
+            seen.term = header.raft_term;
         }
     }
 }

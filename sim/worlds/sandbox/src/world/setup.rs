@@ -48,8 +48,8 @@ impl SandboxWorld {
         let End::Member(member) = end else {
             let own = &mut self.certificates;
             match item {
-                Installed::Certificate { certificate: it, .. } => {
-                    own.identity = Some(pem(it, began_s))
+                Installed::Certificate { certificate, .. } => {
+                    own.identity = Some(pem(certificate, began_s))
                 }
                 Installed::Trust { authorities, .. } => own.trusted = bundle(authorities),
                 other => unreachable!("clients have no {other:?}"),
@@ -58,7 +58,10 @@ impl SandboxWorld {
             let own = self.monitor_certificates();
             let monitors =
                 self.members.iter_mut().filter_map(|it| it.running.as_mut()?.monitor.as_mut());
-            return monitors.for_each(|monitor| monitor.use_certificates(own.clone()));
+            for monitor in monitors {
+                monitor.use_certificates(own.clone());
+            }
+            return;
         };
         match item {
             Installed::Hostname(name) => self.members[member].hostname = Some(name.clone()),
@@ -94,7 +97,9 @@ impl SandboxWorld {
     fn put(&mut self, member: MemberIndex, at: &str, text: String) {
         let host = &mut self.members[member];
         host.files.insert(path(at), text.clone().into());
-        host.running.iter_mut().for_each(|it| it.process.put_file(path(at), text.clone().into()));
+        if let Some(running) = &mut host.running {
+            running.process.put_file(path(at), text.into());
+        }
     }
 
     /// The first address at which a member listens for clients. It is one of its loopback only if

@@ -49,12 +49,14 @@ pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError>
 
 fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
     let symbols = Symbols::of(program);
-    let found = |end: &str, addresses: Vec<u64>| match addresses.is_empty() {
-        true => Err(cannot(format!(
-            "stall in `{end}`: the server has no such Go function, or has inlined it; check the \
-             name, or name a caller"
-        ))),
-        false => Ok(addresses),
+    let require_any = |end: &str, addresses: Vec<u64>| {
+        if addresses.is_empty() {
+            return Err(cannot(format!(
+                "stall in `{end}`: the server has no such Go function, or has inlined it; check \
+                 the name, or name a caller"
+            )));
+        }
+        Ok(addresses)
     };
     let stalls = Stalls {
         one_in: stall.one_in,
@@ -72,9 +74,10 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
             let is_chosen = |name: &str| is_etcds(name) && is_sampled(short(name), one_in, salt);
             Stalls { functions: functions(&is_chosen), ..stalls }
         }
-        StallSites::Named(ref end) => {
-            Stalls { functions: found(end, functions(&|name| name.ends_with(end)))?, ..stalls }
-        }
+        StallSites::Named(ref end) => Stalls {
+            functions: require_any(end, functions(&|name| name.ends_with(end)))?,
+            ..stalls
+        },
         StallSites::Lines { one_in, salt } => {
             Stalls { instructions: sample(program, |it| &it.steps, one_in, salt), ..stalls }
         }
@@ -103,7 +106,7 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
                 let hint = format!("for a package or a type, write `within={dotted}`");
                 return Err(cannot(format!("stall in `{end}`, which is not a function: {hint}")));
             }
-            Stalls { instructions: found(end, all.into_iter().copied().collect())?, ..stalls }
+            Stalls { instructions: require_any(end, all.into_iter().copied().collect())?, ..stalls }
         }
     })
 }
@@ -166,9 +169,10 @@ impl SandboxWorld {
     /// Crashes a member whose thread still stalls, unless its crash point was replaced meanwhile.
     pub(super) fn crash_at_stall(&mut self, member: MemberIndex) {
         if let Some(CrashPoint { count: 0, power, .. }) = self.testbed.hosts[member].crash_point {
-            match power {
-                true => self.testbed.kernel.power_off(host_of(member)),
-                false => self.testbed.kernel.kill(host_of(member)),
+            if power {
+                self.testbed.kernel.power_off(host_of(member));
+            } else {
+                self.testbed.kernel.kill(host_of(member));
             }
             self.handle(member, detsim_hosts::Event::Crashed);
         }

@@ -27,10 +27,14 @@ impl Files {
     /// Shows an application its own files, and prepares its program as a shell would find that.
     pub fn application(&mut self, name: &str, arguments: &[String]) -> Result<Executable, Failure> {
         let named = self.tree.userland.as_ref().map(|it| it.named.clone()).unwrap_or_default();
-        let own = Some(name).filter(|it| it.contains('/'));
-        named.iter().map(String::as_str).chain(own).for_each(|it| self.tree.show(it));
-        // A class path has colons.
-        arguments.iter().flat_map(|it| it.split(':')).for_each(|it| self.tree.show_script(it));
+        let own = name.contains('/').then_some(name);
+        for file in named.iter().map(String::as_str).chain(own) {
+            self.tree.show(file);
+        }
+        // A Java class path names several files, separated by colons.
+        for word in arguments.iter().flat_map(|argument| argument.split(':')) {
+            self.tree.show_script(word);
+        }
         let path = format!("/{}", lexical(if own.is_some() { WORK } else { COMMANDS }, name));
         self.executable(&path, own.unwrap_or(&path), 0)
     }
@@ -42,8 +46,10 @@ impl Files {
         depth: usize,
     ) -> Result<Executable, Failure> {
         let (canonical, node) = self.tree.find(path, true)?;
-        self.tree
-            .require(Some(&node.status).filter(|it| it.kind() == S_IFREG).ok_or(EACCES)?, X_OK)?;
+        if node.status.kind() != S_IFREG {
+            return Err(EACCES.into());
+        }
+        self.tree.require(&node.status, X_OK)?;
         let mut executable = Executable { path: format!("/{canonical}"), ..Executable::default() };
         self.tree.runs_python |= split(&canonical).1.starts_with("python");
         let mut head = Vec::new();
@@ -98,7 +104,9 @@ impl Files {
         if executable.prefix.is_empty() {
             executable.prefix.push(name.to_owned());
         }
-        executable.prefix.extend((!argument.is_empty()).then(|| argument.trim_start().to_owned()));
+        if !argument.is_empty() {
+            executable.prefix.push(argument.trim_start().to_owned());
+        }
         Ok(executable)
     }
 

@@ -97,7 +97,7 @@ impl Files {
                 Err(Failure::Errno(ENOENT)),
                 Open { path, .. } | Stat { path, .. } | Execute { path, .. },
             ) => {
-                if self.tree.miss(path, matches!(operation, Execute { .. })) {
+                if self.tree.handle_missing(path, matches!(operation, Execute { .. })) {
                     return self.answer(operation);
                 }
                 ENOENT
@@ -154,7 +154,9 @@ impl Process {
         reports: &mut Vec<Report>,
     ) {
         let Begun { thread, reply, is_sync } = self.files.lanes[lane].take().expect("it was begun");
-        reports.extend(is_sync.then_some(Report::Synced));
+        if is_sync {
+            reports.push(Report::Synced);
+        }
         self.notify(kernel, &protocol::Event::Answer { thread, reply });
         self.begin_operations(kernel);
     }

@@ -15,33 +15,38 @@ fn found(path: &str, Node { status, target, .. }: Node) -> Reply {
 impl Files {
     /// Whether an operation concerns no file on the disk, and so takes no time.
     pub(super) fn is_immediate(&mut self, operation: &FileOperation) -> bool {
-        use FileOperation as It;
+        use FileOperation as Operation;
         match operation {
-            It::Open { path, .. } | It::Stat { path, .. } | It::List { path } => {
+            Operation::Open { path, .. }
+            | Operation::Stat { path, .. }
+            | Operation::List { path } => {
                 self.tree.find(path, true).is_ok_and(|(_, node)| node.status.is_read_only)
             }
-            It::Read { handle, .. }
-            | It::Load { handle }
-            | It::LoadFrom { handle, .. }
-            | It::Sync { handle } => {
+            Operation::Read { handle, .. }
+            | Operation::Load { handle }
+            | Operation::LoadFrom { handle, .. }
+            | Operation::Sync { handle } => {
                 matches!(self.open.get(handle), Some(Open::Fixed(_)))
             }
             other => {
-                matches!(other, It::Execute { .. } | It::StatOpen { .. } | It::Lock { .. })
+                matches!(
+                    other,
+                    Operation::Execute { .. } | Operation::StatOpen { .. } | Operation::Lock { .. }
+                )
             }
         }
     }
 
     pub(super) fn perform(&mut self, operation: &FileOperation) -> Result<Reply, Failure> {
-        use FileOperation as It;
+        use FileOperation as Operation;
         let mut reply = Reply::default();
         match *operation {
-            It::Open { ref path, flags, mode } => return self.open(path, flags, mode),
-            It::Stat { ref path, follows } => {
+            Operation::Open { ref path, flags, mode } => return self.open(path, flags, mode),
+            Operation::Stat { ref path, follows } => {
                 return self.tree.find(path, follows).map(|(path, node)| found(&path, node));
             }
-            It::StatOpen { handle } => reply.status = Some(self.status(handle)?),
-            It::List { ref path } => {
+            Operation::StatOpen { handle } => reply.status = Some(self.status(handle)?),
+            Operation::List { ref path } => {
                 let (path, node) = self.tree.find(path, true)?;
                 if let Source::Disk = node.source {
                     self.tree.disk.list(&path)?;
@@ -50,53 +55,57 @@ impl Files {
                 }
                 reply.entries = self.tree.list(&path);
             }
-            It::Make { ref path, mode, ref target } => {
+            Operation::Make { ref path, mode, ref target } => {
                 let path = self.vacancy(path, mode & S_IFMT == S_IFDIR)?;
                 self.make(&path, mode, target)?;
                 reply.status = self.tree.node(&path).map(|it| it.status);
             }
-            It::Link { ref from, ref to, follows } => self.hard_link(from, to, follows)?,
-            It::Remove { ref path, is_directory } => self.remove(path, is_directory)?,
-            It::Rename { ref from, ref to, replaces } => return self.rename(from, to, replaces),
-            It::Change { ref path, follows, change } => {
+            Operation::Link { ref from, ref to, follows } => self.hard_link(from, to, follows)?,
+            Operation::Remove { ref path, is_directory } => self.remove(path, is_directory)?,
+            Operation::Rename { ref from, ref to, replaces } => {
+                return self.rename(from, to, replaces);
+            }
+            Operation::Change { ref path, follows, change } => {
                 let (path, node) = self.tree.find(path, follows)?;
                 let inode = self.changeable(&path, &node)?;
                 self.change(Status { inode, ..node.status }, change)?;
             }
-            It::ChangeOpen { handle, change } => {
+            Operation::ChangeOpen { handle, change } => {
                 self.status(handle).and_then(|it| self.change(it, change))?
             }
-            It::Truncate { ref path, length } => {
+            Operation::Truncate { ref path, length } => {
                 reply = self.open(path, O_WRONLY, 0)?;
-                let result = self.perform(&It::SetLength { handle: reply.handle, length });
+                let result = self.perform(&Operation::SetLength { handle: reply.handle, length });
                 self.release(reply.handle);
                 result?;
             }
-            It::SyncDirectory { ref path } => match self.tree.find(path, true)? {
-                (path, _) if self.tree.disk.metadata(&path).is_ok() => {
-                    self.tree.disk.sync_dir(&path)?
+            Operation::SyncDirectory { ref path } => {
+                let (path, _) = self.tree.find(path, true)?;
+                if self.tree.disk.metadata(&path).is_ok() {
+                    self.tree.disk.sync_dir(&path)?;
                 }
-                _ => {}
-            },
-            It::Lock { handle, is_exclusive } => self.lock(handle, is_exclusive)?,
-            It::SyncAll {} => self.tree.disk.sync_all()?,
-            It::Execute { ref path, ref name } => {
+            }
+            Operation::Lock { handle, is_exclusive } => self.lock(handle, is_exclusive)?,
+            Operation::SyncAll {} => self.tree.disk.sync_all()?,
+            Operation::Execute { ref path, ref name } => {
                 reply.executable = Some(self.executable(path, name, 0)?)
             }
-            It::Read { handle, offset, count } => {
+            Operation::Read { handle, offset, count } => {
                 reply.bytes = self.read(handle, offset, Some(count))?
             }
-            It::Load { handle } => {
+            Operation::Load { handle } => {
                 reply.bytes = self.read(handle, 0, None)?;
                 reply.sites = instructions::in_library(&reply.bytes, self.patched);
             }
-            It::LoadFrom { handle, offset } => reply.bytes = self.read(handle, offset, None)?,
-            It::Write { handle, offset, ref bytes, syncs } => {
+            Operation::LoadFrom { handle, offset } => {
+                reply.bytes = self.read(handle, offset, None)?
+            }
+            Operation::Write { handle, offset, ref bytes, syncs } => {
                 reply.end = self.write(handle, offset, bytes, syncs)?
             }
-            It::SetLength { handle, length } => self.modify(handle)?.set_len(length)?,
-            It::Sync { .. } if self.is_immediate(operation) => {}
-            It::Sync { handle } => self.file(handle)?.sync_data()?,
+            Operation::SetLength { handle, length } => self.modify(handle)?.set_len(length)?,
+            Operation::Sync { .. } if self.is_immediate(operation) => {}
+            Operation::Sync { handle } => self.file(handle)?.sync_data()?,
         }
         Ok(reply)
     }
@@ -180,7 +189,7 @@ impl Files {
             None if has_slash => return Err(EISDIR.into()),
             None => {
                 if flags & (O_TRUNC | O_EXCL) == 0 {
-                    self.tree.miss(&path, false);
+                    self.tree.handle_missing(&path, false);
                 }
                 self.make(&path, S_IFREG | mode, "")?.expect("it is no directory")
             }
@@ -231,14 +240,14 @@ impl Files {
     /// The inode that a node has on the disk.
     fn changeable(&mut self, path: &str, node: &Node) -> Result<u64, Failure> {
         if node.status.is_read_only {
-            return Err(self.read_only(path));
+            return Err(self.refuse_change(path));
         } else if let Source::Implied = node.source {
             self.tree.disk.provide_dir(path);
         }
         Ok(self.tree.disk.metadata(path)?.inode)
     }
 
-    fn read_only(&mut self, path: &str) -> Failure {
+    fn refuse_change(&mut self, path: &str) -> Failure {
         // Python does without its caches.
         if !path.contains("__pycache__") {
             self.tree.refusals.push(format!("change /{path}, which is not on the simulated disk"));
@@ -253,7 +262,7 @@ impl Files {
         if directory.status.is_read_only
             || self.tree.node(path).is_some_and(|it| !matches!(it.source, Source::Disk))
         {
-            return Err(self.read_only(path));
+            return Err(self.refuse_change(path));
         }
         self.tree.require(&directory.status, W_OK)?;
         let inode = self.changeable(parent, &directory)?;
@@ -315,12 +324,12 @@ impl Files {
         let Place { path, node, .. } = self.entry(path)?;
         node.ok_or(ENOENT)?;
         self.prepare_entry(&path)?;
-        match is_directory {
-            false => Ok(self.tree.disk.remove(&path)?),
-            true if self.tree.disk.names(&path).is_empty() => {
-                Ok(self.tree.disk.remove_dir_all(&path)?)
-            }
-            true => Err(ENOTEMPTY.into()),
+        if !is_directory {
+            Ok(self.tree.disk.remove(&path)?)
+        } else if self.tree.disk.names(&path).is_empty() {
+            Ok(self.tree.disk.remove_dir_all(&path)?)
+        } else {
+            Err(ENOTEMPTY.into())
         }
     }
 
@@ -332,8 +341,10 @@ impl Files {
             Some(_) if !replaces => return Err(EEXIST.into()),
             Some(it) if it.status.inode == moved.inode => return Ok(Reply::default()),
             _ if given.ends_with('/') && moved.kind() != S_IFDIR => return Err(ENOTDIR.into()),
-            _ => [&from.path, &to.path].into_iter().try_for_each(|it| self.prepare_entry(it))?,
+            _ => {}
         }
+        self.prepare_entry(&from.path)?;
+        self.prepare_entry(&to.path)?;
         self.tree.disk.rename(&from.path, &to.path)?;
         if self.synced_renames.iter().any(|ending| from.path.ends_with(ending)) {
             self.tree.disk.sync_dir(split(&to.path).0)?;

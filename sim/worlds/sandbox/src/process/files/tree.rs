@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use detsim_guest::abi::*;
 use detsim_guest::protocol::{Entry, Status};
-use detsim_kernel::disk::{Disk, Metadata, digest};
+use detsim_kernel::disk::{Attributes, Disk, Metadata, digest};
 
 use super::Failure;
 use super::layout::{self, COMMANDS, Userland, WORK};
@@ -107,8 +107,12 @@ impl Tree {
             Some(_) => (layout::SYSTEM, layout::SKELETON),
             None => Default::default(),
         };
-        skeleton.iter().for_each(|path| tree.imply(path));
-        system.iter().chain(layout::LIBRARIES).for_each(|it| tree.mount(it, &format!("/{it}")));
+        for path in skeleton {
+            tree.imply(path);
+        }
+        for path in system.iter().chain(layout::LIBRARIES) {
+            tree.mount(path, &format!("/{path}"));
+        }
         tree
     }
 
@@ -179,8 +183,11 @@ impl Tree {
             return self.mount_with_installation(&path, name);
         }
         // The results of earlier runs must not change later ones.
-        let entries = self.inputs.list(name).into_iter().filter(|it| it != "detsim-out");
-        entries.for_each(|entry| self.show(&format!("{name}/{entry}")));
+        for entry in self.inputs.list(name) {
+            if entry != "detsim-out" {
+                self.show(&format!("{name}/{entry}"));
+            }
+        }
     }
 
     /// Shows an argument if it is a script, along with the packages that Node would find for it.
@@ -188,7 +195,9 @@ impl Tree {
         if is_code(argument) {
             self.show(argument);
             for path in ancestors(argument).filter(|_| argument.ends_with("js")) {
-                NODE.iter().for_each(|it| self.show(&beside(path, it)));
+                for name in NODE {
+                    self.show(&beside(path, name));
+                }
             }
         }
     }
@@ -220,7 +229,7 @@ impl Tree {
 
     /// The guest has not found a file. If the machine has it, that is a refusal, unless the file
     /// holds code and is shown now. Returns whether it is.
-    pub fn miss(&mut self, path: &str, is_executed: bool) -> bool {
+    pub fn handle_missing(&mut self, path: &str, is_executed: bool) -> bool {
         let path = lexical("", path);
         let is_optional =
             layout::OPTIONAL.iter().any(|it| path.starts_with(it)) || path.contains("__pycache__");
@@ -234,9 +243,10 @@ impl Tree {
             self.show(&name);
             return self.input_at(&path).is_some();
         }
-        self.refusals.push(match name.starts_with("/sys/") {
-            true => format!("provide {name}"),
-            false => format!("show {} unless `files=` names it", name.trim_start_matches("./")),
+        self.refusals.push(if name.starts_with("/sys/") {
+            format!("provide {name}")
+        } else {
+            format!("show {} unless `files=` names it", name.trim_start_matches("./"))
         });
         false
     }
@@ -262,14 +272,13 @@ impl Tree {
 /// Finding files.
 impl Tree {
     pub fn node_on_disk(&self, Metadata { inode, len }: Metadata) -> Node {
-        let it = self.disk.with_attributes(inode, |it| it.clone());
-        // etcd warns about a data directory that others may read.
-        let mode = it.mode.unwrap_or(if len.is_some() { S_IFREG | 0o600 } else { S_IFDIR | 0o700 });
-        let (owner, group) = it.owner.unwrap_or((layout::USER, layout::USER));
+        let Attributes { mode, owner, accessed, modified, target } =
+            self.disk.with_attributes(inode, |it| it.clone());
+        // The defaults are private, because etcd warns about a data directory that others may read.
+        let mode = mode.unwrap_or(if len.is_some() { S_IFREG | 0o600 } else { S_IFDIR | 0o700 });
+        let (owner, group) = owner.unwrap_or((layout::USER, layout::USER));
         let links = len.map_or(1, |_| self.disk.links(inode) as u32);
-        let length = len.unwrap_or(0) + it.target.len() as u64;
-        let accessed = it.accessed;
-        let modified = it.modified;
+        let length = len.unwrap_or(0) + target.len() as u64;
         let status = Status {
             inode,
             mode,
@@ -281,7 +290,7 @@ impl Tree {
             modified,
             is_read_only: false,
         };
-        Node { source: Source::Disk, status, target: it.target }
+        Node { source: Source::Disk, status, target }
     }
 
     fn node_beside_disk(&self, path: &str, source: Source, input: Input) -> Node {
@@ -309,22 +318,24 @@ impl Tree {
             let mode = S_IFREG | if bytes.starts_with(b"#!") { 0o700 } else { 0o600 };
             let input = Input { mode, length: bytes.len() as u64, ..Input::default() };
             return beside_disk(Source::Fixed(bytes.clone()), input);
-        } else if let (COMMANDS, name) = split(path)
-            && let Some(userland) = &self.userland
-        {
-            let link = self.inputs.command(name, userland.tools.get(name))?;
-            return beside_disk(Source::Machine(link.target.clone()), link);
-        } else if let (directory, name) = split(path)
-            && let Some(userland) = &self.userland
-            && layout::SYSTEM_COMMANDS.contains(&directory)
-            && userland
-                .tools
-                .get(name)
-                .is_none_or(|it| !it.starts_with("/usr") && !it.starts_with("/bin"))
-            && (userland.tools.contains_key(name) || self.fixed.contains_key(&join(COMMANDS, name)))
-        {
-            return self.node(&join(COMMANDS, name));
-        } else if let Some(name) = self.input_at(path)
+        }
+        if let Some(Userland { tools, .. }) = &self.userland {
+            let (directory, name) = split(path);
+            if directory == COMMANDS {
+                let link = self.inputs.command(name, tools.get(name))?;
+                return beside_disk(Source::Machine(link.target.clone()), link);
+            }
+            // The commands that detsim provides also appear in directories such as `/usr/bin`. A tool that is
+            // installed there does not, because its link would point to itself.
+            let is_provided = match tools.get(name) {
+                Some(real) => !real.starts_with("/usr") && !real.starts_with("/bin"),
+                None => self.fixed.contains_key(&join(COMMANDS, name)),
+            };
+            if is_provided && layout::SYSTEM_COMMANDS.contains(&directory) {
+                return self.node(&join(COMMANDS, name));
+            }
+        }
+        if let Some(name) = self.input_at(path)
             && let Some(input) = self.inputs.look_up(&name)
         {
             return beside_disk(Source::Machine(name), input);
@@ -355,7 +366,9 @@ impl Tree {
         let parts = |path: &str| Vec::from_iter(path.rsplit('/').map(str::to_owned));
         let mut rest = parts(path);
         let mut links = 0;
-        let mut place = Place { path: String::new(), node: self.node(""), has_slash: false };
+        let root =
+            |tree: &Tree| Place { path: String::new(), node: tree.node(""), has_slash: false };
+        let mut place = root(self);
         while let Some(name) = rest.pop() {
             match &place.node {
                 Some(it) if it.status.kind() != S_IFDIR => return Err(ENOTDIR.into()),
@@ -374,8 +387,7 @@ impl Tree {
                         self.mount_with_installation(&target, &beside(input, &link.target));
                     }
                     if link.target.starts_with('/') {
-                        place =
-                            Place { path: String::new(), node: self.node(""), has_slash: false };
+                        place = root(self);
                     }
                     rest.extend(parts(&link.target));
                 }
@@ -399,12 +411,16 @@ impl Tree {
     pub fn list(&self, path: &str) -> Vec<Entry> {
         let mut names = BTreeSet::from_iter(self.disk.names(path));
         names.extend(self.input_at(path).iter().flat_map(|it| self.inputs.list(it)));
-        let known =
-            self.fixed.keys().chain(self.mounts.keys()).chain(&self.implied).map(|it| split(it));
-        names.extend(
-            known.filter(|it| it.0 == path && self.userland.is_some()).map(|it| it.1.to_owned()),
-        );
-        names.extend(self.userland.iter().flat_map(|_| [".", ".."]).map(str::to_owned));
+        // A server's listing has only what is on the disk, or inside a mount.
+        if self.userland.is_some() {
+            for known in self.fixed.keys().chain(self.mounts.keys()).chain(&self.implied) {
+                let (directory, name) = split(known);
+                if directory == path {
+                    names.insert(name.to_owned());
+                }
+            }
+            names.extend([".", ".."].map(str::to_owned));
+        }
         let entry = |name: String| {
             let Status { inode, mode, .. } = self.node(&lexical(path, &name))?.status;
             Some(Entry { name, inode, mode })

@@ -16,7 +16,7 @@ use detsim_record::{
 use self::raft_log::RaftLog;
 
 /// With these flags a WAL is no witness: the first rewrites it, the second never syncs it.
-const WITHOUT_WITNESS: [&str; 2] = ["force-new-cluster", "unsafe-no-fsync"];
+const UNRELIABLE_WAL_FLAGS: [&str; 2] = ["force-new-cluster", "unsafe-no-fsync"];
 
 #[derive(Debug, Default)]
 struct Host {
@@ -32,8 +32,8 @@ pub struct Observer {
     hosts: Vec<Host>,
     /// By generation and cluster ID.
     logs: BTreeMap<(usize, u64), RaftLog>,
-    /// The generations in which a server had a flag of `WITHOUT_WITNESS`.
-    unwitnessed: BTreeSet<usize>,
+    /// The generations in which a server had a flag of `UNRELIABLE_WAL_FLAGS`.
+    unreliable: BTreeSet<usize>,
     /// The cluster ID of each process, by member and restart count.
     clusters: BTreeMap<(MemberIndex, u32), u64>,
     ready: Vec<Ready>,
@@ -54,10 +54,13 @@ impl Observer {
     /// A server starts with these flags.
     pub fn started(&mut self, member: MemberIndex, incarnation: u32, flags: &[(String, String)]) {
         let host = member.entry_in(&mut self.hosts);
-        (host.server, host.is_ready) = (Some((incarnation, WalReader::default())), false);
-        if flags.iter().any(|(name, value)| WITHOUT_WITNESS.contains(&&**name) && value != "false")
+        host.server = Some((incarnation, WalReader::default()));
+        host.is_ready = false;
+        if flags
+            .iter()
+            .any(|(name, value)| UNRELIABLE_WAL_FLAGS.contains(&&**name) && value != "false")
         {
-            self.unwitnessed.insert(host.generation);
+            self.unreliable.insert(host.generation);
         }
     }
 
@@ -115,7 +118,10 @@ impl Observer {
             Some(RaftState { cluster: *cluster.filter(|id| **id != 0)?, ..*state })
         };
         let raft = roles.iter().filter_map(with_cluster).collect();
-        let logs = self.logs.into_iter().filter(|((it, _), _)| !self.unwitnessed.contains(it));
+        let logs = self
+            .logs
+            .into_iter()
+            .filter(|((generation, _), _)| !self.unreliable.contains(generation));
         let chains = logs.filter_map(|((generation, id), log)| log.into_chain(generation, id));
         Internals {
             committed: chains.flatten().collect(),

@@ -29,6 +29,9 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     }
     let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
     let mut checks = if has_begun { reports(&run, own) } else { Vec::new() };
+
+    // Set aside what does not count: the findings that an accepted bug of etcd explains, and the
+    // failures that a refusal of the sandbox may have caused.
     let data = Data::default();
     let excuse = Excuse::of(&run);
     let counts =
@@ -45,6 +48,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
 
+    // Separate the findings that the scenario expects or only warns of, and decide the verdict.
     observed.extend(run.checks.iter().flat_map(|report| report.findings.iter().cloned()));
     (run.expected, run.findings) =
         observed.into_iter().partition(|it| is_expected_or_allowed(&run.policy, it));
@@ -55,9 +59,12 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     (run.verdict, run.reason) = verdict_before_findings(&run, excuse);
     diagnosis::rank(&mut run);
 
+    // Label the remaining findings. They fail the run, so none of these labels counts as accepted.
     let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &data, it));
     let labels: Vec<Label> = labels.map(|it| Label { is_accepted: false, ..it }).collect();
     run.labels.splice(..0, labels);
+
+    // Collect the remarks. Those on what was left untested matter only if the run passes.
     (run.is_vacuous, run.remarks) = Default::default();
     if run.verdict.is_green() {
         let vacuity = vacuity(&run);
@@ -81,7 +88,9 @@ fn take_consequences(run: &mut RunRecord) {
     let RunRecord { policy, history, internals, expected, findings, .. } = run;
     let owners = check::Owners::of(history, Some(internals));
     // A restored cluster inherits the damage of its source, but an independent one does not.
-    let cluster = |finding: &Finding| finding.members.first().map(|host| owners.store(*host, 0));
+    let cluster = |finding: &Finding| {
+        finding.members.first().map(|host| owners.store_of_generation(*host, 0))
+    };
     let causes =
         expected.iter().filter(|finding| policy.expected.iter().any(|name| finding.is_named(name)));
     let causes = Vec::from_iter(causes.filter_map(|cause| {
@@ -166,11 +175,15 @@ fn take_accepted<'a>(
             let is_accepted = !labels.is_empty()
                 && labels.iter().all(|it| it.is_accepted)
                 && !is_expected_or_allowed(&run.policy, finding);
-            for label in labels.into_iter().filter(|_| is_accepted) {
-                let alike = kept.iter().filter(|it| it.defect == label.defect).count();
-                kept.extend((alike < ACCEPTED_KEPT_MAX).then_some(label));
+            if !is_accepted {
+                return true;
             }
-            !is_accepted
+            for label in labels {
+                if kept.iter().filter(|it| it.defect == label.defect).count() < ACCEPTED_KEPT_MAX {
+                    kept.push(label);
+                }
+            }
+            false
         });
     }
     kept
@@ -217,6 +230,7 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
 /// The verdict unless a finding makes it worse, and the reason if that is skipped or undecided.
 fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
     if !run.findings.is_empty() {
+        // `diagnosis::rank` raises this to the verdict of the worst finding.
         return (Verdict::Undecided, String::new());
     }
     if let Some(excuse) = excuse {

@@ -80,6 +80,8 @@ pub(crate) fn unabridged(
     let subjects = Vec::from_iter(
         stores.iter().zip(&passes).map(|(store, pass)| Subject::of(store, pass, selection)),
     );
+
+    // Run each checker on every store and merge its reports, unless it looks at all stores at once.
     let selected = Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
     let mut reports = BTreeMap::new();
     for checker in selected {
@@ -107,9 +109,13 @@ pub(crate) fn unabridged(
             }
         }
         let mut waived = Report::new(Checker::Raft);
-        exemption.rules().for_each(|rule| waived.exempt(rule, exemption.since(since)));
+        for rule in exemption.rules() {
+            waived.exempt(rule, exemption.since(since));
+        }
         reports.entry(Checker::Raft).and_modify(|report| report.append(waived.finish()));
     }
+
+    // Undecoded calls make the run undecided. One report is enough to say so.
     let affected = reports.iter_mut().find(|(checker, _)| needs_all_writes(**checker));
     if let Some((undecoded, (checker, report))) = Undecoded::of(history, internals).zip(affected) {
         report.append(unknown(*checker, Unknown::UndecodedCalls, &undecoded.what));
@@ -128,7 +134,8 @@ fn across_stores(
     let history = &*run.history;
     let internals = run.internals.as_deref();
     let timelines = || Vec::from_iter(subjects.iter().map(Subject::complete_timeline));
-    let has_pages = || history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }));
+    let has_http_calls =
+        || history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }));
     // After `--force-new-cluster`, the recorded roles of the members do not belong to one log.
     let is_forced = stores[0].calls.internals.is_none();
     match checker {
@@ -141,7 +148,7 @@ fn across_stores(
             });
             Some(of_programs.fold(apps::check(history, internals, &timelines), merge))
         }
-        Checker::Monitoring if history.external.is_none() && has_pages() => {
+        Checker::Monitoring if history.external.is_none() && has_http_calls() => {
             Some(monitoring::check(history, internals.filter(|_| !is_forced)))
         }
         Checker::Process => Some(liveness::exits::check(history, &subjects[0].selection.withheld)),
@@ -196,7 +203,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    fn pass(&self) -> &'a linearizability::Outcome {
+    /// The result of the linearizability check, which runs on first use.
+    fn linearized(&self) -> &'a linearizability::Outcome {
         let View { history, internals } = self.store.effects();
         self.pass
             .get_or_init(|| linearizability::check(history, internals.as_deref(), SEARCH_STEPS))
@@ -207,14 +215,15 @@ impl<'a> Subject<'a> {
         let is_complete = self.store.effects().history.ended == self.store.calls.history.ended;
         let is_known =
             is_complete && self.store.unknown.is_none() && self.health.history.external.is_none();
-        is_known.then(|| self.pass().timeline.as_ref())?
+        is_known.then(|| self.linearized().timeline.as_ref())?
     }
 
     /// The verified raft log. `None` if there is no log, or if responses about keys contradict it.
     fn progress(&self) -> Option<&Progress<'a>> {
         let View { history, internals } = self.store.effects();
         let verified = || {
-            let timeline = self.pass().timeline.as_ref().filter(|it| it.basis == Basis::Witness)?;
+            let timeline =
+                self.linearized().timeline.as_ref().filter(|it| it.basis == Basis::Witness)?;
             Some(Progress::of(
                 history,
                 internals.as_deref()?,
@@ -258,6 +267,8 @@ impl<'a> Subject<'a> {
     }
 
     fn check(&self, checker: Checker) -> CheckReport {
+        // Checkers of timing and of raft read what really happened in this store: `calls` and
+        // `members`. Checkers that use the model read the effects: `history` and `internals`.
         let calls = &*self.store.calls.history;
         let members = self.store.calls.internals.as_deref();
         let history = &*self.store.effects().history;
@@ -268,17 +279,18 @@ impl<'a> Subject<'a> {
             .filter(|_| needs_all_writes(checker))
             .unwrap_or(&self.health);
         let is_exact = |internals: &&Internals| !internals.is_inferred;
-        let timeline = || self.pass().timeline.as_ref();
+        let timeline = || self.linearized().timeline.as_ref();
         let floors = || self.floors.get_or_init(|| Floors::of(calls));
         match checker {
-            Checker::Linearizability => self.pass().report.clone(),
+            Checker::Linearizability => self.linearized().report.clone(),
             Checker::Log => {
-                let report = log::check(self.progress(), self.pass().without_log.as_deref());
+                let report = log::check(self.progress(), self.linearized().without_log.as_deref());
                 // The linearizability check compares the responses about keys with the log. If it
                 // is not selected itself, `log` reports its findings.
-                match self.selection.holds(Checker::Linearizability) {
-                    true => report,
-                    false => merge(report, self.pass().report.clone()),
+                if self.selection.holds(Checker::Linearizability) {
+                    report
+                } else {
+                    merge(report, self.linearized().report.clone())
                 }
             }
             Checker::Watch => watch::check(history, internals, timeline(), health),

@@ -38,6 +38,7 @@ impl Evidence {
                 members.push(operation.member);
             }
         }
+        // An operation that never completed counts from its invocation.
         let end = |operation: &&Operation| match operation.completed {
             Time::NEVER => operation.invoked,
             completed => completed,
@@ -112,11 +113,26 @@ impl Report {
         self.report.findings.push(finding);
     }
 
+    /// Records a finding that cites these operations, at the time when the last of them ended.
+    pub fn find_in(&mut self, rule: Rule, operations: &[&Operation], explanation: String) {
+        self.find(rule, Evidence::of(operations), explanation);
+    }
+
+    /// Records a finding that cites one operation, but has its own time, such as that of a watch's
+    /// response or of a log entry.
+    pub fn find_timed(&mut self, rule: Rule, operation: &Operation, at: Time, explanation: String) {
+        self.find(rule, Evidence { at, ..Evidence::of(&[operation]) }, explanation);
+    }
+
+    /// Records a finding about the cluster at a time, which cites no operation and no member.
+    pub fn find_at(&mut self, rule: Rule, at: Time, explanation: String) {
+        self.find(rule, Evidence { at, ..Evidence::default() }, explanation);
+    }
+
     /// Records a finding about one operation. `fact` continues a sentence that begins with the
     /// operation.
     pub fn blame(&mut self, rule: Rule, operation: &Operation, fact: String) {
-        let explanation = format!("{operation} {fact}");
-        self.find(rule, Evidence::of(&[operation]), explanation);
+        self.find_in(rule, &[operation], format!("{operation} {fact}"));
     }
 
     /// Records a finding about a member's state at a time. `fact` continues a sentence that begins

@@ -44,13 +44,15 @@ pub(crate) struct Data {
 fn regressions(history: &History) -> Vec<Regression> {
     let requests = history.operations.iter().filter(|it| it.call.is_linearizable());
     let returned = requests.clone().filter_map(|it| Some((it.revision()?, it)));
-    let highest = HighestRevisions::of(returned.collect());
+    let highest = HighestRevisions::of(returned);
     let mut found = Vec::new();
     for later in requests {
-        let Some(met) = revision_before(later) else { continue };
-        if let Some((revision, earlier)) = highest.before(later).filter(|it| met < it.0) {
+        let Some(served_at) = revision_before(later) else { continue };
+        if let Some((revision, earlier)) =
+            highest.before(later).filter(|(highest, _)| served_at < *highest)
+        {
             let (ahead, behind, at) = (earlier.member, later.member, later.completed);
-            found.push(Regression { ahead, behind, at, by: (revision - met) as usize });
+            found.push(Regression { ahead, behind, at, by: (revision - served_at) as usize });
         }
     }
     found
@@ -70,27 +72,28 @@ fn shares_a_key(call: &Call, write: &Call) -> bool {
 }
 
 impl<'a> Case<'a> {
+    /// The first regression that completed after the time `at`.
     fn regression_after(&self, at: Time) -> Option<&Regression> {
-        let all = self.data.regressions.get_or_init(|| regressions(&self.run.history));
+        let all = self.data.regressions.get_or_init(|| regressions(self.history));
         all.iter().find(|it| it.at > at)
     }
 
     /// The writes that a member may have been applying or saving at a time.
     fn writes_at(&self, at: Time) -> Vec<&'a Operation> {
-        let all = self.run.history.operations.iter().filter(|it| is_in_progress(it, at));
+        let all = self.history.operations.iter().filter(|it| is_in_progress(it, at));
         all.filter(|it| it.call.is_mutation() && !had_no_effect(it)).collect()
     }
 
     /// Whether a write was acknowledged, and the log is known to lack it.
     fn is_missing_from_the_log(&self, write: &Operation) -> bool {
-        let log = &self.run.internals.committed;
+        let log = &self.internals.committed;
         write.reply().is_some() && !log.is_empty() && !log.iter().any(|it| it.op == Some(write.id))
     }
 
     /// Whether the finding cites a read that lacks a put from before the time `before`, to a key
     /// that none of the `writes` touches.
     fn lacks_older_data(&self, before: Time, writes: &[&Operation]) -> bool {
-        let all = Writes::of(&self.run.history, |_| true);
+        let all = Writes::of(self.history, |_| true);
         self.cited().flat_map(|read| all.missed_by(read)).any(|(missed, put)| {
             let mut spans = writes.iter().flat_map(|it| written(&it.call));
             missed.completed < before && put.lease == 0 && !spans.any(|span| span.holds(&put.key))
@@ -128,8 +131,10 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether the only member of a cluster crashed after it had acknowledged writes that were not
+    /// in its WAL yet.
     pub fn lone_member_lost_unsaved_writes(&self) -> bool {
-        let has_log = !self.run.internals.committed.is_empty();
+        let has_log = !self.internals.committed.is_empty();
         self.crashes().filter(|(member, at)| self.was_alone(*member, *at)).any(|(_, at)| {
             let mut writes = self.writes_at(at);
             writes.retain(|it| !has_log || self.is_missing_from_the_log(it));
@@ -137,8 +142,10 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether the member may have been the only one in its cluster: each other running member may
+    /// have been removed.
     fn was_alone(&self, member: MemberIndex, at: Time) -> bool {
-        let history = &self.run.history;
+        let history = self.history;
         let peers = MemberIndex::below(history.members.len())
             .filter(|it| *it != member && history.process_at(*it, at).is_some());
         let removals = self.earlier().filter(|it| matches!(it.call, Call::MemberRemove { .. }));
@@ -174,7 +181,7 @@ impl<'a> Case<'a> {
     /// Their revisions are then ahead.
     pub fn refused_transaction_was_applied(&self) -> bool {
         use Refusal::{Compacted, FutureRevision};
-        let history = &self.run.history;
+        let history = self.history;
         let refused = history.operations.iter().filter(|txn| {
             matches!(completion(txn), Completion::Refused(Compacted | FutureRevision))
                 && txn.call.is_mutation()

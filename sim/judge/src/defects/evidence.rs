@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, Command, Committed, Downtime, ExitCause, Facts, FaultKind, Finding, KeyValue,
-    LastingFault, Leadership, MemberIndex, MembershipChange, NewData, Operation, RaftRole,
-    RunRecord, Time, Watch, WatchMessage, Watched,
+    Body, Call, Command, Committed, Downtime, ExitCause, Facts, FaultKind, Finding, History,
+    Internals, KeyValue, LastingFault, Leadership, MemberIndex, MembershipChange, NewData,
+    Operation, RaftRole, RunRecord, Time, Watch, WatchMessage, Watched,
 };
 use detsim_spec::outcomes::{had_no_effect, is_one_cluster};
 use detsim_spec::requests::{puts, revision_before};
@@ -26,6 +26,9 @@ const FIRST_CHUNK_KEYS: usize = 10;
 /// A finding that is being compared with one known bug.
 pub(super) struct Case<'a> {
     pub run: &'a RunRecord,
+    /// The history and the internals of `run`.
+    pub history: &'a History,
+    pub internals: &'a Internals,
     pub finding: &'a Finding,
     pub defect: &'a Defect,
     pub data: &'a Data,
@@ -39,41 +42,38 @@ pub(super) fn is_in_progress(operation: &Operation, at: Time) -> bool {
 impl<'a> Case<'a> {
     /// The operations that the finding cites.
     pub fn cited(&self) -> impl Iterator<Item = &'a Operation> {
-        self.finding
-            .operations
-            .iter()
-            .filter_map(|it| self.run.history.operations.get(it.0 as usize))
+        self.finding.operations.iter().filter_map(|it| self.history.operations.get(it.0 as usize))
     }
 
     /// All operations that were invoked by the time of the finding.
     pub fn earlier(&self) -> impl Iterator<Item = &'a Operation> {
-        self.run.history.operations.iter().take_while(|it| it.invoked <= self.finding.at)
+        self.history.operations.iter().take_while(|it| it.invoked <= self.finding.at)
     }
 
     pub fn facts(&self) -> &'a Facts {
-        self.run.history.facts()
+        self.history.facts()
     }
 
     pub fn leaderships(&self) -> &'a [Leadership] {
-        self.data.leaderships.get_or_init(|| self.facts().leaderships(&self.run.internals.raft))
+        self.data.leaderships.get_or_init(|| self.facts().leaderships(&self.internals.raft))
     }
 
     /// Whether a member ran a release with the bug just before the time `at`.
     pub fn is_affected(&self, member: MemberIndex, at: Time) -> bool {
-        let process = self.run.history.process_at(member, at.before(Duration::from_nanos(1)));
+        let process = self.history.process_at(member, at.before(Duration::from_nanos(1)));
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
     }
 
     /// Whether faults destroyed the data of a quorum, which explains any loss without a bug.
     pub fn is_data_destroyed(&self, since: Time) -> bool {
-        self.run.history.has_lost_quorum_data(since, Time::NEVER)
+        self.history.has_lost_quorum_data(since, Time::NEVER)
     }
 
     /// Whether wrong data has an explanation other than a bug: the loss of a quorum's data, a
     /// second cluster, or a change to the disk of one of the finding's members between `since` and
     /// the finding.
     pub fn has_other_cause(&self, since: Time) -> bool {
-        let history = &self.run.history;
+        let history = self.history;
         let is_own = |member| self.finding.members.contains(member);
         let is_replaced = self.facts().processes.data_changes.iter().any(|change| {
             matches!(change.data, NewData::Wiped | NewData::Moved)
@@ -96,7 +96,7 @@ impl<'a> Case<'a> {
     pub fn crashes(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
         self.facts().processes.downtimes.iter().filter_map(|downtime| {
             let Downtime { host: member, from: at, .. } = *downtime;
-            let mut exits = self.run.history.exits.iter();
+            let mut exits = self.history.exits.iter();
             let is_crash = self.finding.members.contains(&member)
                 && at <= self.finding.at.after(IN_PROGRESS)
                 && self.is_affected(member, at)
@@ -108,8 +108,7 @@ impl<'a> Case<'a> {
 
     /// The compactions that may have happened by the time of the finding, with their revisions.
     fn compactions(&self) -> impl Iterator<Item = (Time, i64)> {
-        compactions(&self.run.history, Some(&self.run.internals))
-            .filter(|(at, _)| *at <= self.finding.at)
+        compactions(self.history, Some(self.internals)).filter(|(at, _)| *at <= self.finding.at)
     }
 
     /// The compactions, except those at a revision that is known to be a put.
@@ -128,14 +127,18 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// The times at which a member installed a leader's snapshot.
+    fn installs(&self, member: MemberIndex) -> impl Iterator<Item = Time> {
+        self.internals.installs.iter().filter(move |(host, _)| *host == member).map(|(_, at)| *at)
+    }
+
     /// Whether a member lost power after installing a snapshot. Only a run that reproduces this bug
     /// can match, because other runs work around it.
     pub fn lost_power_after_a_snapshot(&self) -> bool {
-        let installs = &self.run.internals.installs;
         self.run.policy.reproduces(self.defect.name)
             && self.crashes().any(|(member, at)| {
                 self.facts().processes.power_losses.contains(&(at, member))
-                    && installs.iter().any(|it| it.0 == member && it.1 <= at)
+                    && self.installs(member).any(|installed| installed <= at)
             })
     }
 
@@ -143,11 +146,13 @@ impl<'a> Case<'a> {
     /// of a member that had the entry. That voter must have restarted with a longer, overwritten
     /// tail in its WAL.
     pub fn revived_entries_decided_an_election(&self) -> bool {
-        let syncs = &self.run.internals.syncs;
+        let syncs = &self.internals.syncs;
         self.leaderships().iter().filter(|leader| leader.from <= self.finding.at).any(|leader| {
             let earlier = || syncs.iter().take_while(|sync| sync.at <= leader.from);
             let own = earlier().filter(|sync| sync.member == leader.member).last();
             earlier().filter(|sync| sync.vote == (leader.term, leader.identity)).any(|voter| {
+                // `last` is the term and the index of a WAL's last entry. `tail` is an earlier
+                // state of the voter's WAL that reached a higher index.
                 let tails = earlier().filter(|it| it.member == voter.member);
                 let tail = tails.filter(|it| it.last.1 > voter.last.1).last();
                 let mut starts = self.facts().processes.starts(voter.member);
@@ -170,7 +175,7 @@ impl<'a> Case<'a> {
             }
             _ => false,
         };
-        let log = self.run.internals.committed.iter();
+        let log = self.internals.committed.iter();
         let mut changes =
             log.filter(|it| it.term == leader.term && it.at <= at).filter(changes_voters);
         let Some(first) = changes.nth_back(1) else { return false };
@@ -204,7 +209,7 @@ impl<'a> Case<'a> {
     /// during the fault.
     pub fn was_replaced(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let until = fault.felt_until.min(self.finding.at);
-        if self.run.internals.raft.is_empty() {
+        if self.internals.raft.is_empty() {
             let term_by = |at: Time| {
                 let others = self.earlier().filter(|it| it.member != member && it.completed <= at);
                 others.filter_map(|it| Some(it.reply()?.header.raft_term)).max()
@@ -216,6 +221,8 @@ impl<'a> Case<'a> {
         old.is_some_and(|old| begun().any(|new| new.member != member && new.term > old.term))
     }
 
+    /// Whether a fault delayed a leader until it was replaced, during or just before the cited
+    /// operations.
     pub fn leader_was_replaced_before_the_read(&self) -> bool {
         let first = self.cited().map(|it| it.invoked).min();
         first.is_some_and(|first| self.was_leader_replaced(first.before(IN_PROGRESS)))
@@ -224,17 +231,17 @@ impl<'a> Case<'a> {
     /// Whether a cited read began before or just after its member, by then the only voter, took
     /// over from another leader.
     pub fn last_voter_took_over_at_the_read(&self) -> bool {
-        let RunRecord { history, internals, .. } = self.run;
-        let voters = self.data.voters.get_or_init(|| voters(history, internals));
+        let voters = self.data.voters.get_or_init(|| voters(self.history, self.internals));
         let mut reads = self.cited().filter(|it| matches!(it.call, Call::Range(_) | Call::Txn(_)));
         reads.any(|read| {
             let begun = self.leaderships().partition_point(|led| led.from <= read.completed);
             let [.., old, new] = self.leaderships()[..begun] else { return false };
-            let known = voters.iter().rfind(|it| it.0 <= read.completed && !it.1.is_empty());
+            let known =
+                voters.iter().rfind(|(since, ids)| *since <= read.completed && !ids.is_empty());
             new.member == read.member
                 && old.member != read.member
                 && read.invoked <= new.from.after(IN_PROGRESS)
-                && known.is_some_and(|it| it.1 == [new.identity])
+                && known.is_some_and(|(_, ids)| *ids == [new.identity])
                 && self.is_affected(read.member, read.completed)
                 && self.lacks_only_what_followed_a_removal(read, old.identity)
                 && !self.has_other_cause(new.from)
@@ -258,13 +265,15 @@ impl<'a> Case<'a> {
     pub fn streamed_at_a_negative_revision(&self) -> bool {
         let is_written = |kv: &KeyValue| {
             let mut all = self.earlier().flat_map(|it| puts(&it.call));
-            kv.mod_revision <= self.run.history.imported
+            kv.mod_revision <= self.history.imported
                 || all.any(|it| it.key == kv.key && (kv.value.is_empty() || it.value == kv.value))
         };
         self.cited().filter(|it| self.is_affected(it.member, it.completed)).any(|read| {
             let (Call::Range(range), Some(Body::Range(reply))) = (&read.call, read.body()) else {
                 return false;
             };
+            // A write can land between two chunks if it overlaps the read. For a serializable read,
+            // so can an earlier write that the member had not applied yet.
             let may_interfere = |operation: &Operation| {
                 operation.call.is_mutation()
                     && !read.precedes(operation)
@@ -286,13 +295,16 @@ impl<'a> Case<'a> {
             || self.facts().processes.forced().next().is_some()
     }
 
+    /// Whether a cited `Lock` call kept its place in the queue although its key was created anew.
     pub fn lock_was_won_with_a_newer_key(&self) -> bool {
         let mut own = self.cited().filter(|it| self.is_affected(it.member, it.completed));
-        own.any(|it| won_with_a_newer_key(&self.run.history, &self.run.internals, it))
+        own.any(|it| won_with_a_newer_key(self.history, self.internals, it))
     }
 
+    /// Whether the finding is about an exit whose message contains `reason`, and which has this
+    /// `cause` if one is given.
     pub fn exited_with(&self, cause: Option<ExitCause>, reason: &str) -> bool {
-        self.run.history.own_exits().any(|exit| {
+        self.history.own_exits().any(|exit| {
             (exit.at, &[exit.member][..]) == (self.finding.at, &self.finding.members[..])
                 && self.is_affected(exit.member, exit.at)
                 && cause.is_none_or(|cause| exit.causes.contains(&cause))
@@ -304,7 +316,7 @@ impl<'a> Case<'a> {
     /// same place.
     pub fn has_trace(&self) -> bool {
         let Finding { at, members, .. } = self.finding;
-        let mut exits = self.run.history.own_exits().filter(|it| members.contains(&it.member));
+        let mut exits = self.history.own_exits().filter(|it| members.contains(&it.member));
         let mut hangs = self.run.execution.deviations.iter().filter(|it| it.at == *at);
         members.iter().all(|member| self.is_affected(*member, *at))
             && (exits.any(|it| it.at == *at && self.defect.has_trace(&it.reason, &it.stacks))
@@ -316,11 +328,12 @@ impl<'a> Case<'a> {
     /// missing.
     pub fn database_was_ahead_of_its_snapshot(&self) -> bool {
         let Finding { at, members, .. } = self.finding;
-        let mut exits = self.run.history.own_exits().filter(|it| it.at == *at);
-        let mut roles = self.run.internals.raft.iter().filter(|it| members.contains(&it.member));
+        let mut exits = self.history.own_exits().filter(|it| it.at == *at);
+        let mut roles = self.internals.raft.iter().filter(|it| members.contains(&it.member));
         self.has_trace()
             && roles.rfind(|it| it.at <= *at).is_some_and(|it| it.role == RaftRole::Leader)
             && exits.any(|exit| {
+                // The assertion's message has the database's index first, and then the snapshot's.
                 let words = exit.reason.split(|character: char| !character.is_ascii_digit());
                 let mut numbers = words.filter_map(|it| it.parse::<u64>().ok());
                 numbers.next().zip(numbers.next()).is_some_and(|(own, sent)| own > sent)
@@ -339,7 +352,7 @@ impl<'a> Case<'a> {
     /// The responses that the finding's watch had received by the time of the finding.
     fn received(&self) -> impl Iterator<Item = &'a Watched> {
         let op = self.watch().map(|(operation, _)| operation.id);
-        let all = self.run.history.watched.iter().take_while(|it| it.at <= self.finding.at);
+        let all = self.history.watched.iter().take_while(|it| it.at <= self.finding.at);
         all.filter(move |it| Some(it.op) == op)
     }
 
@@ -354,13 +367,14 @@ impl<'a> Case<'a> {
         let shares = |other: &Watch| watch.stream != 0 && other.stream == watch.stream;
         let mut beside = self.earlier().filter(|it| it.member == operation.member);
         test(watch)
-            || beside.any(|it| matches!(&it.call, Call::Watch(it) if shares(it) && test(it)))
+            || beside
+                .any(|it| matches!(&it.call, Call::Watch(other) if shares(other) && test(other)))
     }
 
     /// Whether a watch on the same stream requests progress. An application's watch counts, because
     /// its progress requests are not recorded.
     pub fn stream_requests_progress(&self) -> bool {
-        let is_of_app = |(it, _): (&Operation, _)| self.run.history.app_of(it.client).is_some();
+        let is_of_app = |(it, _): (&Operation, _)| self.history.app_of(it.client).is_some();
         self.stream_has(|watch| watch.request_progress_ms > 0)
             || self.watch().is_some_and(is_of_app)
     }
@@ -373,7 +387,7 @@ impl<'a> Case<'a> {
         self.facts().faults.lasting.iter().any(
             |LastingFault { fault, from, felt_until, .. }| {
                 let is_hit = fault.members.contains(&operation.member)
-                    || fault.links.iter().any(|link| link.0 == end || link.1 == end);
+                    || fault.links.iter().any(|&(one, other)| one == end || other == end);
                 is_hit && *from <= self.finding.at && since <= *felt_until
             },
         )
@@ -384,12 +398,11 @@ impl<'a> Case<'a> {
     /// must have let the member fall behind.
     pub fn watch_saw_a_snapshot(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
-        if !self.run.internals.is_inferred {
+        if !self.internals.is_inferred {
             return self.was_watch_disturbed(operation.invoked);
         }
         let open = operation.invoked..=self.finding.at.after(IN_PROGRESS);
-        let mut installs = self.run.internals.installs.iter();
-        installs.any(|(member, at)| *member == operation.member && open.contains(at))
+        self.installs(operation.member).any(|at| open.contains(&at))
     }
 
     /// The revisions of the watch's events, in the order in which they came.
@@ -405,12 +418,13 @@ impl<'a> Case<'a> {
             self.earlier().filter(|it| it.member == own.member && own.invoked <= it.completed);
         let watches = beside.filter(|it| matches!(it.call, Call::Watch(_))).count();
         let mut late = self.received().skip_while(|it| !it.message.canceled);
-        watches >= self.run.history.settings.watchers_per_sync as usize
+        watches >= self.history.settings.watchers_per_sync as usize
             && late.next().is_some_and(|first| first.message.compact_revision > 0)
             && late.all(|it| it.message.canceled && it.message.events.is_empty())
             && self.has_message(|it| it.message.compact_revision > 0)
     }
 
+    /// Whether the watch has received two events for the same key and revision.
     pub fn watch_repeats_an_event(&self) -> bool {
         let mut seen = std::collections::BTreeSet::new();
         let mut events = self.received().flat_map(|it| it.message.events.iter());
@@ -437,6 +451,8 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// Whether the watch may have fallen behind, because of a slow reader or a fault, and a
+    /// compaction then passed its start revision.
     pub fn starved_watch_was_compacted(&self) -> bool {
         let Some(((operation, _), start)) = self.watch().zip(self.start()) else { return false };
         (self.stream_has(|watch| watch.drain_bytes_per_s > 0)
@@ -460,9 +476,10 @@ impl<'a> Case<'a> {
     pub fn snapshot_cancelled_the_watch(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         let recently = self.finding.at.before(IN_PROGRESS);
-        let mut installs = self.run.internals.installs.iter().filter(|it| it.0 == operation.member);
-        let is_prompt = !self.run.internals.is_inferred
-            || installs.any(|it| (recently..=self.finding.at.after(IN_PROGRESS)).contains(&it.1))
+        let around = recently..=self.finding.at.after(IN_PROGRESS);
+        // The cancellation may arrive late only if the client reads slowly, or a fault delayed it.
+        let is_prompt = !self.internals.is_inferred
+            || self.installs(operation.member).any(|at| around.contains(&at))
             || self.stream_has(|watch| watch.drain_bytes_per_s > 0)
             || self.was_watch_disturbed(recently);
         is_prompt
@@ -487,8 +504,9 @@ impl<'a> Case<'a> {
         let has_previous =
             |response: &&Watched| response.message.events.iter().any(|it| it.prev_kv.is_some());
         let first = self.received().find(has_previous).map_or(Time::NEVER, |it| it.at);
+        // A request that was sent after the confirmation ran at `newest` or later, so writes above
+        // that revision must have previous values.
         let later = self
-            .run
             .history
             .operations
             .iter()

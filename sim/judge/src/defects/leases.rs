@@ -28,7 +28,27 @@ pub enum Race {
     Expiry,
 }
 
-/// The lease that an operation has granted or renewed, with its TTL in seconds.
+/// What the grant and the keep-alives so far imply for one lease.
+struct LeaseState {
+    /// The TTL in the last successful response.
+    ttl: Duration,
+    /// When the last grant or keep-alive completed, whether or not it was acknowledged.
+    renewed: Time,
+    /// The earliest time at which the lease can expire on the leader. This is one TTL after the
+    /// last acknowledged request was invoked, unless a checkpoint has shortened that.
+    earliest_expiry: Time,
+    /// Whether a checkpoint has made `earliest_expiry` earlier than the response promised.
+    is_shortened: bool,
+}
+
+/// A log entry that saves the remaining TTL of a lease.
+struct Checkpoint {
+    at: Time,
+    /// The saved TTL. A keep-alive clears the previous checkpoint by saving 0.
+    ttl_s: i64,
+}
+
+/// The ID and the TTL in seconds of the lease that an operation has granted or renewed.
 fn promise(operation: &Operation) -> Option<(i64, i64)> {
     match operation.reply()?.body {
         Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s: ttl_s @ 1.. } => {
@@ -38,10 +58,17 @@ fn promise(operation: &Operation) -> Option<(i64, i64)> {
     }
 }
 
-/// The remaining TTL that an entry saves for a lease, in seconds. A keep-alive clears it with 0.
-fn saved_ttl(entry: &Committed, id: i64) -> Option<i64> {
+/// The TTL in seconds with which an operation has granted or renewed the lease `id`.
+fn promised_ttl(operation: &Operation, id: i64) -> Option<i64> {
+    let (lease, ttl_s) = promise(operation)?;
+    (lease == id).then_some(ttl_s)
+}
+
+/// The checkpoint that a log entry saves for the lease `id`.
+fn checkpoint(entry: &Committed, id: i64) -> Option<Checkpoint> {
     let Command::LeaseCheckpoints(all) = &entry.command else { return None };
-    all.iter().find(|it| it.0 == id).map(|it| it.1)
+    let &(_, ttl_s) = all.iter().find(|(lease, _)| *lease == id)?;
+    Some(Checkpoint { at: entry.at, ttl_s })
 }
 
 fn seconds(ttl_s: i64) -> Duration {
@@ -56,40 +83,49 @@ impl<'a> Case<'a> {
         else {
             return false;
         };
-        let log = &self.run.internals.committed;
+        let log = &self.internals.committed;
         let expiry = log
             .iter()
             .rfind(|it| it.command == Command::LeaseExpired { id } && it.at <= self.finding.at);
-        let (earliest, latest) = match expiry {
+        // The lease was revoked between these two times. Only a log shows the exact time.
+        let (revoked_from, revoked_by) = match expiry {
             Some(entry) => (entry.at, entry.at),
             None if log.is_empty() => (last.invoked, self.finding.at),
             None => return false,
         };
-        let renewals =
-            Vec::from_iter(self.earlier().filter(|it| promise(it).is_some_and(|it| it.0 == id)));
-        let is_by = |member: MemberIndex, fault: &LastingFault| {
+        // A finding is no earlier than the operations that it cites, so this list includes `last`
+        // and is not empty.
+        let renewals = Vec::from_iter(self.earlier().filter(|it| promised_ttl(it, id).is_some()));
+        let first = renewals[0];
+        let has_revoked = |member: MemberIndex, fault: &LastingFault| {
+            // The member resumed when the fault was over, or when it stepped down if that was
+            // later.
             let led =
                 self.leaderships().iter().find(|it| it.member == member && fault.from < it.until);
-            let woke = fault
-                .felt_until
-                .max(led.map(|it| it.until).filter(|it| *it != Time::NEVER).unwrap_or_default());
-            let known =
-                renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(&renewals[0]);
-            let expired = known.invoked.after(seconds(ttl_s));
+            let stepped_down = led.map(|it| it.until).filter(|it| *it != Time::NEVER);
+            let resumed = fault.felt_until.max(stepped_down.unwrap_or_default());
+            // The member has missed the renewals since the fault began, so its own deadline for the
+            // lease is too early.
+            let last_known =
+                renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(&first);
+            let own_deadline = last_known.invoked.after(seconds(ttl_s));
             self.can_mislead(member, fault)
-                && self.was_replaced(member, fault)
-                && expired <= latest.min(woke.after(IN_PROGRESS))
-                && earliest <= woke.after(request_timeout(&self.run.history.settings))
+&& self.was_replaced(member, fault)
+// That deadline had passed at the revocation, and also when the member resumed.
+&& own_deadline <= revoked_by.min(resumed.after(IN_PROGRESS))
+// The member's proposal cannot take longer than a request's timeout.
+&& revoked_from <= resumed.after(request_timeout(&self.history.settings))
         };
-        let mut faults = self.facts().faults.lasting.iter().filter(|it| it.from <= latest);
-        !self.is_data_destroyed(renewals[0].invoked)
-            && faults.any(|fault| fault.fault.members.iter().any(|it| is_by(*it, fault)))
+        let mut faults = self.facts().faults.lasting.iter().filter(|it| it.from <= revoked_by);
+        !self.is_data_destroyed(first.invoked)
+            && faults
+                .any(|lasting| lasting.fault.members.iter().any(|it| has_revoked(*it, lasting)))
     }
 
     /// Whether an empty entry was committed in the middle of a term, in place of a membership
     /// change. Applying such an entry renews all leases, even those that are already being revoked.
     fn renewed_all_leases(&self, during: std::ops::RangeInclusive<Time>) -> bool {
-        self.run.internals.committed.array_windows().any(|[before, entry]| {
+        self.internals.committed.array_windows().any(|[before, entry]| {
             entry.command == Command::TermStart
                 && entry.term == before.term
                 && during.contains(&entry.at)
@@ -101,77 +137,119 @@ impl<'a> Case<'a> {
     pub fn lost_race(&self) -> Option<Race> {
         let cited = self.cited().next()?;
         let (id, end) = self.shown_end(cited)?;
-        let timeout = request_timeout(&self.run.history.settings);
-        let (mut earliest, mut is_shortened) = (Time::NEVER, false);
-        let (mut renewed, mut ttl) = (Time::ZERO, Duration::ZERO);
+        let mut lease = LeaseState {
+            ttl: Duration::ZERO,
+            renewed: Time::ZERO,
+            earliest_expiry: Time::NEVER,
+            is_shortened: false,
+        };
         for renewal in self.earlier().filter(|it| it.completed <= cited.completed) {
-            let ttl_s = promise(renewal).filter(|it| it.0 == id).map(|it| it.1);
+            let ttl_s = promised_ttl(renewal, id);
             let may_renew = renewal.call == Call::LeaseKeepAlive { id }
                 && (ttl_s.is_some() || renewal.reply().is_none());
             if ttl_s.is_none() && !may_renew {
                 continue;
             }
-            let &Operation { invoked, completed, .. } = renewal;
-            let leaders = || self.leaderships().iter().filter(|it| it.from <= completed);
-            let leads = |member: &MemberIndex| {
-                leaders().any(|it| it.member == *member && invoked <= it.until)
-            };
-            let faults = |kind| {
-                self.facts()
-                    .faults
-                    .of_kind(kind)
-                    .filter(|it| it.from <= completed && invoked <= it.felt_until)
-            };
-            // If a member is slow to apply, a checkpoint from before the keep-alive may be applied
-            // during the keep-alive.
-            let lags = faults(FaultKind::Stall).chain(faults(FaultKind::Disk)).next().is_some();
-            let since = if lags { invoked.before(timeout) } else { invoked };
-            // A leader that is transferring its leadership drops the proposal that would clear the
-            // checkpoint, so even an old checkpoint stays in effect.
-            let hands_over = self
-                .facts()
-                .processes
-                .shutdowns
-                .iter()
-                .any(|stop| leads(&stop.host) && (stop.from..stop.to).contains(&completed))
-                || self.earlier().any(|transfer| {
-                    matches!(transfer.call, Call::MoveLeader { .. })
-                        && leads(&transfer.member)
-                        && !matches!(transfer.outcome, Some(Outcome::Fail(_)))
-                        && (invoked.before(timeout)..=completed).contains(&transfer.invoked)
-                });
-            let since = if hands_over { Time::ZERO } else { since };
-            let log = self.run.internals.committed.iter();
-            let log = log.filter(|it| (since..=completed).contains(&it.at));
-            let saved = Vec::from_iter(log.filter_map(|it| Some((it.at, saved_ttl(it, id)?))));
-            let has_waited = faults(FaultKind::Stall).any(|it| it.fault.members.iter().any(leads))
-                || saved.iter().any(|it| invoked <= it.0 && it.1 == 0)
-                || self.renewed_all_leases(earliest.before(ttl)..=completed);
-            // A new leader gives all leases their TTL plus an election timeout. A keep-alive that
-            // is sent later than that must be refused.
-            let extension = Duration::from_millis(self.run.history.settings.election_timeout_ms);
-            let elected = leaders().map(|led| led.from).filter(|from| renewed <= *from);
-            let last = elected.map(|from| from.after(extension)).fold(renewed, Time::max);
-            let was_alive = invoked <= last.after(ttl);
-            if has_waited
-                && may_renew
-                && was_alive
-                && earliest <= completed
-                && (earliest.max(invoked)..=completed.after(timeout)).contains(&end)
-            {
+            let checkpoints = self.racing_checkpoints(renewal, id);
+            if may_renew && self.was_overtaken_by_expiry(renewal, &lease, &checkpoints, end) {
                 return Some(Race::Expiry);
             }
-            renewed = renewed.max(completed);
+            lease.renewed = lease.renewed.max(renewal.completed);
             let Some(ttl_s) = ttl_s else { continue };
-            ttl = seconds(ttl_s);
-            let uncleared = saved.iter().rev().take_while(|it| it.1 > 0);
-            let promised = invoked.after(ttl);
-            earliest = uncleared
-                .map(|it| it.0.max(invoked).after(seconds(it.1)))
-                .fold(promised, Time::min);
-            is_shortened = earliest < promised;
+            lease.ttl = seconds(ttl_s);
+            // The race with a checkpoint: the leader applies the checkpoint during the keep-alive,
+            // and then restarts the lease with the saved TTL instead of the promised one.
+            let promised = renewal.invoked.after(lease.ttl);
+            let uncleared = checkpoints.iter().rev().take_while(|it| it.ttl_s > 0);
+            let deadlines = uncleared.map(|it| it.at.max(renewal.invoked).after(seconds(it.ttl_s)));
+            lease.earliest_expiry = deadlines.fold(promised, Time::min);
+            lease.is_shortened = lease.earliest_expiry < promised;
         }
-        (is_shortened && earliest <= end).then_some(Race::Checkpoint)
+        (lease.is_shortened && lease.earliest_expiry <= end).then_some(Race::Checkpoint)
+    }
+
+    /// The checkpoints of the lease `id` that the leader may have applied, or failed to clear,
+    /// while it served `renewal`.
+    fn racing_checkpoints(&self, renewal: &Operation, id: i64) -> Vec<Checkpoint> {
+        let &Operation { invoked, completed, .. } = renewal;
+        let recently = invoked.before(request_timeout(&self.history.settings));
+        let mut shutdowns = self.facts().processes.shutdowns.iter();
+        let is_transferring = shutdowns.any(|stop| {
+            self.led_during(stop.host, renewal) && (stop.from..stop.to).contains(&completed)
+        }) || self.earlier().any(|transfer| {
+            matches!(transfer.call, Call::MoveLeader { .. })
+                && self.led_during(transfer.member, renewal)
+                && !matches!(transfer.outcome, Some(Outcome::Fail(_)))
+                && (recently..=completed).contains(&transfer.invoked)
+        });
+        let since = if is_transferring {
+            // A leader that is transferring its leadership drops the proposal that would clear the
+            // checkpoint, so even an old checkpoint stays in effect.
+            Time::ZERO
+        } else if self
+            .faults_during(renewal)
+            .any(|it| matches!(it.fault.kind, FaultKind::Stall | FaultKind::Disk))
+        {
+            // If a member is slow to apply, a checkpoint from before the keep-alive may be applied
+            // during the keep-alive.
+            recently
+        } else {
+            invoked
+        };
+        let log = self.internals.committed.iter().filter(|it| (since..=completed).contains(&it.at));
+        log.filter_map(|it| checkpoint(it, id)).collect()
+    }
+
+    /// The race with the expiry: the leader finds the lease alive, the keep-alive is held up, the
+    /// lease expires, and the leader still acknowledges the keep-alive. `lease` is the state before
+    /// `renewal`, and `end` is when the lease ended according to the finding.
+    fn was_overtaken_by_expiry(
+        &self,
+        renewal: &Operation,
+        lease: &LeaseState,
+        checkpoints: &[Checkpoint],
+        end: Time,
+    ) -> bool {
+        let &Operation { invoked, completed, .. } = renewal;
+        let &LeaseState { ttl, renewed, earliest_expiry, .. } = lease;
+        let settings = &self.history.settings;
+        // The race needs a stalled leader, a wait for the entry that clears a checkpoint, or a
+        // renewal of all leases that revives this lease while it is being revoked.
+        let is_stalled = self.faults_during(renewal).any(|LastingFault { fault, .. }| {
+            fault.kind == FaultKind::Stall
+                && fault.members.iter().any(|it| self.led_during(*it, renewal))
+        });
+        let had_opportunity = is_stalled
+            || checkpoints.iter().any(|it| invoked <= it.at && it.ttl_s == 0)
+            || self.renewed_all_leases(earliest_expiry.before(ttl)..=completed);
+        // A new leader gives all leases their TTL plus an election timeout. A keep-alive that is
+        // sent later than that must be refused.
+        let extension = Duration::from_millis(settings.election_timeout_ms);
+        let elections =
+            self.leaderships().iter().filter(|led| (renewed..=completed).contains(&led.from));
+        let restarted = elections.map(|led| led.from.after(extension)).fold(renewed, Time::max);
+        let was_alive = invoked <= restarted.after(ttl);
+        // The lease can have expired before the response, and its revocation followed promptly.
+        let revocation = earliest_expiry.max(invoked)..=completed.after(request_timeout(settings));
+        had_opportunity && was_alive && earliest_expiry <= completed && revocation.contains(&end)
+    }
+
+    /// Whether the member was the leader at some time during the operation.
+    fn led_during(&self, member: MemberIndex, operation: &Operation) -> bool {
+        self.leaderships().iter().any(|led| {
+            led.member == member
+                && led.from <= operation.completed
+                && operation.invoked <= led.until
+        })
+    }
+
+    /// The lasting faults whose effects overlap the operation.
+    fn faults_during(&self, operation: &Operation) -> impl Iterator<Item = &'a LastingFault> {
+        self.facts()
+            .faults
+            .lasting
+            .iter()
+            .filter(|it| it.from <= operation.completed && operation.invoked <= it.felt_until)
     }
 
     /// The ID of the finding's lease, and the time by which the lease ends according to the wrong
@@ -182,12 +260,11 @@ impl<'a> Case<'a> {
             return Some((id, cited.completed.after(seconds(ttl_s + 1))));
         }
         let (id, _) = promise(cited)?;
-        let mut log =
-            self.run.internals.committed.iter().rev().filter(|it| it.at <= self.finding.at);
+        let mut log = self.internals.committed.iter().rev().filter(|it| it.at <= self.finding.at);
         let end = if self.finding.is_named(Rule::ExpiredEarly.name()) {
             log.find(|it| it.command == Command::LeaseExpired { id })?.at
         } else {
-            log.find_map(|it| Some(it.at.after(seconds(saved_ttl(it, id)?))))?
+            log.find_map(|it| Some(it.at.after(seconds(checkpoint(it, id)?.ttl_s))))?
         };
         Some((id, end))
     }
@@ -195,8 +272,7 @@ impl<'a> Case<'a> {
     /// Whether this fault can make the member revoke leases after it was deposed. That depends on
     /// the member's release.
     fn can_mislead(&self, member: MemberIndex, fault: &LastingFault) -> bool {
-        let Some(release) =
-            self.run.history.process_at(member, fault.from).and_then(|it| it.release)
+        let Some(release) = self.history.process_at(member, fault.from).and_then(|it| it.release)
         else {
             return false;
         };
@@ -215,26 +291,29 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Whether a member became the leader, or a leader restarted, after the cited grant or renewal,
-    /// and had served no linearizable request before it reported the lease as gone.
+    /// Whether a member became the leader, or a leader restarted, around or after the cited grant
+    /// or renewal, and may still have been applying its log when it reported the lease as gone.
     pub fn leader_had_just_begun(&self) -> bool {
         let (Some(renewal), Some(answer)) = (self.cited().next(), self.cited().last()) else {
             return false;
         };
-        let catch_up = catch_up(&self.run.history.settings);
+        let catch_up = catch_up(&self.history.settings);
         let is_fresh = |member: MemberIndex, began: Time| {
-            let mut own = self.earlier().filter(|it| it.member == member && began <= it.invoked);
-            let mut faults = self.facts().faults.lasting.iter();
+            let is_new = (renewal.invoked.before(catch_up)..=answer.completed).contains(&began);
+            // A leader catches up within `catch_up`, unless a fault begins in that time and delays
+            // it until shortly before the response.
             let recently = answer.invoked.before(catch_up);
-            (renewal.invoked.before(catch_up)..=answer.completed).contains(&began)
-                && (recently <= began
-                    || faults
-                        .any(|it| it.from <= began.after(catch_up) && recently <= it.felt_until))
-                && !own.any(|request| {
-                    request.call.is_linearizable()
-                        && request.reply().is_some()
-                        && request.precedes(answer)
-                })
+            let mut faults = self.facts().faults.lasting.iter();
+            let may_lag = recently <= began
+                || faults.any(|it| it.from <= began.after(catch_up) && recently <= it.felt_until);
+            // A linearizable response proves that the leader has caught up.
+            let mut own = self.earlier().filter(|it| it.member == member && began <= it.invoked);
+            let has_caught_up = own.any(|request| {
+                request.call.is_linearizable()
+                    && request.reply().is_some()
+                    && request.precedes(answer)
+            });
+            is_new && may_lag && !has_caught_up
         };
         // Without recorded roles, the rule has already required a change of term.
         self.leaderships().is_empty()
@@ -254,18 +333,21 @@ impl<'a> Case<'a> {
     /// unavailable than it has received. All received keep-alives count, because a client also
     /// cancels the stream after a response.
     pub fn renewal_was_cancelled(&self) -> bool {
-        let fits = |page: &Operation| {
-            let Some(Body::Metrics(metrics)) = page.body() else {
+        let fits = |scrape: &Operation| {
+            let Some(Body::Metrics(metrics)) = scrape.body() else {
                 return false;
             };
             let own = self.earlier().filter(|renewal| {
-                renewal.member == page.member && matches!(renewal.call, Call::LeaseKeepAlive { .. })
+                renewal.member == scrape.member
+                    && matches!(renewal.call, Call::LeaseKeepAlive { .. })
             });
-            metrics.sum(UNAVAILABLE_RENEWALS) <= Some(own.count() as i64)
+            // A missing gRPC series stands for 0, as it does in the checker `monitoring`.
+            metrics.sum(UNAVAILABLE_RENEWALS).unwrap_or(0) <= own.count() as i64
         };
         self.renewals().any(is_client_timeout) && self.cited().any(fits)
     }
 
+    /// Whether a cited keep-alive failed with the lessor's internal error `NOT_PRIMARY`.
     pub fn lessor_was_not_primary(&self) -> bool {
         self.renewals().any(|it| match it {
             Outcome::Fail(text) | Outcome::Unknown(text) => text.ends_with(NOT_PRIMARY),
@@ -273,6 +355,8 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether a cited response has the TTL that the lessor gives to leases while its member is not
+    /// the leader.
     pub fn ttl_is_endless(&self) -> bool {
         let mut bodies = self.cited().filter_map(|it| it.body());
         bodies.any(|it| matches!(it, Body::LeaseTimeToLive { ttl_s: TTL_MAX_S.., .. }))

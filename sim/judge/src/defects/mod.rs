@@ -23,7 +23,8 @@ use crate::check::Checker;
 /// Returns a label for each known bug whose evidence the finding has. `data` is a cache, and must
 /// be used for one run only.
 pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Label> {
-    let started = run.history.processes.iter().filter(|it| it.started <= finding.at);
+    let RunRecord { history, internals, .. } = run;
+    let started = history.processes.iter().filter(|it| it.started <= finding.at);
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
     let label = |defect: &Defect| {
         let release = *releases.iter().find(|it| defect.range_of(**it).is_some())?;
@@ -33,7 +34,7 @@ pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Lab
             Symptoms::Checkers(all) => all.iter().any(|checker| checker.name() == finding.checker),
             Symptoms::Anything => true,
         };
-        if !is_symptom || !has_evidence(&Case { run, finding, defect, data }) {
+        if !is_symptom || !has_evidence(&Case { run, history, internals, finding, defect, data }) {
             return None;
         }
         // A patched build may crash or hang in the same place because of its patch, so accepting

@@ -18,28 +18,33 @@ fn body(operation: &mut Operation) -> Option<(&Call, &mut Body)> {
     Some((&operation.call, &mut reply.body))
 }
 
+/// Marks the missing leases in the response to a `keys_only` range as unknown, so that the checkers
+/// do not compare them.
 fn forget_leases(range: &Range, reply: &mut RangeReply) {
-    reply
-        .kvs
-        .iter_mut()
-        .filter(|kv| range.keys_only && kv.lease == 0)
-        .for_each(|kv| kv.lease = UNRECORDED);
+    for kv in &mut reply.kvs {
+        if range.keys_only && kv.lease == 0 {
+            kv.lease = UNRECORDED;
+        }
+    }
 }
 
 impl Case<'_> {
+    /// Runs the checkers again on a repaired copy of the history.
     fn findings_in(&self, repaired: &History, checkers: &[Checker]) -> Vec<Finding> {
-        let internals = Some(&self.run.internals).filter(|it| !it.committed.is_empty());
+        let internals = Some(self.internals).filter(|it| !it.committed.is_empty());
         let reports = check::unabridged(repaired, internals, &Selection::of(checkers));
         reports.into_iter().flat_map(|report| report.findings).collect()
     }
 
+    /// Whether the finding disappears once the leases in responses to `keys_only` ranges are
+    /// ignored.
     pub fn only_lacks_leases_of_keys_only_ranges(&self) -> bool {
         let is_spoiled = |operation: &Operation| {
             ranges(&operation.call).any(|it| it.keys_only)
                 && self.is_affected(operation.member, operation.completed)
         };
         let remaining = || {
-            let mut history = self.run.history.clone();
+            let mut history = self.history.clone();
             for (call, body) in
                 history.operations.iter_mut().filter(|it| is_spoiled(it)).filter_map(body)
             {
@@ -67,14 +72,17 @@ impl Case<'_> {
         };
         self.earlier().filter(is_refused).any(|update| {
             let Call::MemberUpdate { id, peer_urls } = &update.call else { return false };
+            // The correct URLs are not known here, so try each list that the member has ever had.
             self.urls_of(*id).into_iter().any(|urls| {
-                let mut history = self.run.history.clone();
+                let mut history = self.history.clone();
                 if let Some((_, Body::Members { members, .. })) =
                     body(&mut history.operations[list.id.0 as usize])
                 {
-                    let spoiled =
-                        members.iter_mut().filter(|it| (it.id, &it.peer_urls) == (*id, peer_urls));
-                    spoiled.for_each(|it| it.peer_urls.clone_from(urls));
+                    for member in members {
+                        if member.id == *id && member.peer_urls == *peer_urls {
+                            member.peer_urls.clone_from(urls);
+                        }
+                    }
                 }
                 self.findings_in(&history, &[Checker::Membership])
                     .iter()
@@ -85,7 +93,7 @@ impl Case<'_> {
 
     /// The peer URLs that the log has ever proposed for a member.
     fn urls_of(&self, id: u64) -> BTreeSet<&Vec<String>> {
-        let urls = self.run.internals.committed.iter().filter_map(|entry| match &entry.command {
+        let urls = self.internals.committed.iter().filter_map(|entry| match &entry.command {
             Command::ConfChange { change: Some(MembershipChange::Add(it)), .. } => {
                 Some((it.id, &it.peer_urls))
             }
@@ -95,6 +103,6 @@ impl Case<'_> {
             } => Some((*member, peer_urls)),
             _ => None,
         });
-        urls.filter(|it| it.0 == id).map(|it| it.1).collect()
+        urls.filter_map(|(member, urls)| (member == id).then_some(urls)).collect()
     }
 }

@@ -20,30 +20,33 @@ impl Case<'_> {
     /// opened by a call whose token has been revoked or has expired. Calls must have been waiting
     /// on the member without a break since that call.
     pub fn waited_beside_an_invalid_token(&self) -> bool {
-        let history = &self.run.history;
+        let history = self.history;
         let is_refused = |operation: &&Operation| {
             is_waiter(operation) && error_of(operation).map(bare) == Some(INVALID_TOKEN)
         };
         let Some(refused) = self.cited().find(is_refused) else { return false };
-        let mut others = Vec::from_iter(
+        if !self.is_affected(refused.member, refused.completed) {
+            return false;
+        }
+        let mut waiters = Vec::from_iter(
             self.earlier().filter(|it| it.member == refused.member && is_waiter(it)),
         );
-        others.sort_by_key(|it| Reverse(it.completed));
+        waiters.sort_by_key(|it| Reverse(it.completed));
+        // Go back in time for as long as the calls overlap. Any of them may have opened the stream.
         let mut since = refused.invoked;
-        let mut unbroken = others.into_iter().take_while(|waiter| {
-            let overlaps = since < waiter.completed;
+        for waiter in waiters {
+            if waiter.completed <= since {
+                break;
+            }
             since = since.min(waiter.invoked);
-            overlaps
-        });
-        self.is_affected(refused.member, refused.completed)
-            && unbroken.any(|waiter| {
-                let borrowed = Operation {
-                    login: login_of(history, waiter).map(|it| it.id),
-                    ..refused.clone()
-                };
-                may_lack_token(history, &borrowed)
-                    || refused.completed.since(waiter.invoked).as_secs()
-                        >= history.settings.auth_token_ttl_s
-            })
+            // The refused call, as if it had been sent with the token of `waiter`.
+            let borrowed =
+                Operation { login: login_of(history, waiter).map(|it| it.id), ..refused.clone() };
+            let age_s = refused.completed.since(waiter.invoked).as_secs();
+            if may_lack_token(history, &borrowed) || age_s >= history.settings.auth_token_ttl_s {
+                return true;
+            }
+        }
+        false
     }
 }

@@ -11,6 +11,7 @@ use super::{Health, Scope, Window};
 /// The windows in which clients had too many bytes or requests in flight, or in which the
 /// scenario's `usual` links and disks, or detsim's own clients, were too slow.
 pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
+    // Each request weighs at least this much, so that one limit covers both bytes and requests.
     let least = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
     let work =
         health.history.operations.iter().filter(|it| health.bounds.response(&it.call).is_some());
@@ -19,6 +20,7 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     let hardware = health.history.hardware;
     let slow = match hardware.fits(health.bounds.election()) {
         Ok(()) => health.backlogs(),
+        // Hardware that is too slow for the election timeout excuses the whole run.
         Err(_) => &[(Time::ZERO, Time::NEVER)],
     };
     let busy = &health.history.harness_busy[..];
@@ -35,7 +37,8 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
 fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
     let Some(bytes_per_s) = health.history.hardware.bandwidth else { return Vec::new() };
     let History { operations, watched, members, .. } = health.history;
-    let takes = |bytes: usize| Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s.max(1));
+    let transfer_time =
+        |bytes: usize| Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s.max(1));
     let size = |kv: &KeyValue| kv.key.0.len() + kv.value.0.len();
     let requests = operations.iter().map(|request| {
         let read = match request.body() {
@@ -45,22 +48,24 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
         };
         (
             request.invoked,
-            takes(payloads(&request.call).iter().sum::<usize>() * members.len() + read),
+            transfer_time(payloads(&request.call).iter().sum::<usize>() * members.len() + read),
         )
     });
     let events = watched.iter().map(|response| {
-        let took = takes(response.message.events.iter().map(|it| size(&it.kv)).sum());
+        let took = transfer_time(response.message.events.iter().map(|it| size(&it.kv)).sum());
         (response.at.before(took), took)
     });
     let mut busy = Vec::from_iter(requests.chain(events).map(|(at, took)| (at, at.after(took))));
     busy.sort_unstable();
-    busy.dedup_by(|next, last| {
-        let waits = next.0 <= last.1;
-        if waits {
-            last.1 = last.1.after(next.1.since(next.0));
+    // A transfer that begins during a busy period queues behind it, and extends that period.
+    busy.dedup_by(|(from, until), (_, busy_until)| {
+        let is_queued = from <= busy_until;
+        if is_queued {
+            *busy_until = busy_until.after(until.since(*from));
         }
-        waits
+        is_queued
     });
+    // A shorter backlog cannot delay heartbeats enough to cause an election.
     busy.retain(|(from, until)| until.since(*from) >= health.bounds.election() / 2);
     busy
 }

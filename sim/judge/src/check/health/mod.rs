@@ -47,6 +47,7 @@ pub struct Health<'a> {
     /// For each member, when it had which working leader. The spans cover the whole run without
     /// gaps. Empty without internals.
     spans: Vec<Vec<Span>>,
+    /// The voters in each member's configuration, in time order. Empty without internals.
     configurations: Vec<service::Voters>,
     /// For each member, when it need not serve. Computed only if a request was late or failed.
     excuses: OnceCell<Vec<periods::Excuses>>,
@@ -54,7 +55,9 @@ pub struct Health<'a> {
     full_streams: OnceCell<Vec<Window>>,
     /// The cache of [`Health::backlogs`].
     backlogs: OnceCell<Vec<(Time, Time)>>,
+    /// See [`Health::acknowledged`].
     acknowledged: HighestRevisions<'a>,
+    /// The cache of [`Health::space`].
     space: OnceCell<SpaceEstimate>,
 }
 
@@ -152,6 +155,8 @@ impl<'a> Health<'a> {
                 {
                     return Some(Exemption::MembershipChange.since(invoked));
                 }
+                // The member had a working leader for the whole allowed time, so nothing excuses
+                // it.
                 Ok(_) if due < span.until.min(until) => return None,
                 Ok(_) => {}
             }
@@ -205,7 +210,7 @@ impl<'a> Health<'a> {
     pub(super) fn loaded(&self, member: MemberIndex, from: Time, to: Time) -> Option<Time> {
         let internals = self.internals?;
         let mut loads = internals.loads().chain(internals.installs.iter().copied());
-        loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|it| it.1)
+        loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|(_, at)| at)
     }
 
     /// The recovery periods in order. These are the periods without faults in which a quorum is
@@ -258,6 +263,7 @@ impl<'a> Health<'a> {
     /// Why the member has not had one working leader for all of `from..=to`; `None` if it has.
     pub(super) fn impairment(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         let mut spans = self.spans_from(member, from).iter().take_while(|span| span.since <= to);
+        // A span that ends in the interval means a fault, or else that the leader has changed.
         match spans.clone().next() {
             Some(span) if span.term.is_ok() && span.since <= from && to < span.until => None,
             _ => spans.find_map(|span| span.term.err()).or(Some(self.election(to))),
@@ -280,6 +286,8 @@ impl<'a> Health<'a> {
         if voters.first() != Some(&led.identity) {
             return Vec::new();
         }
+        // A voter follows without a fault from the later of two times: when it learned of this
+        // leader, and when the last fault on it or on its link to the leader ended.
         let since = |voter: u64| {
             let member = states()
                 .find(|it| it.identity == voter)
@@ -303,6 +311,7 @@ impl<'a> Health<'a> {
 
 /// The recovery periods in the middle of a run, and the one at its end if all faults were healed.
 fn recovery_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPeriod> {
+    // Without this exemption, every member that got a request must recover throughout the run.
     if withheld.contains(&Exemption::Unhealed) {
         let requested: BTreeSet<MemberIndex> =
             history.operations.iter().map(|it| it.member).collect();

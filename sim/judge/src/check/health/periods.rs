@@ -39,8 +39,10 @@ struct Excuse {
 
 /// One member's excuses. In each list, the beginnings and the ends ascend.
 pub(super) struct Excuses {
-    /// The excuses for faults: first those for `Needs::Member`, then those for `Needs::Quorum`.
-    faults: [Vec<Excuse>; 2],
+    /// The excuses for faults of the member itself and of its link to the clients.
+    own: Vec<Excuse>,
+    /// The excuses in `own`, and those for lacking a leader or a quorum.
+    faults: Vec<Excuse>,
     /// The excuses for overload. They only slow the member down, and apply only if a quorum is
     /// needed.
     overloads: Vec<Excuse>,
@@ -54,7 +56,8 @@ impl Health<'_> {
         needs: Needs,
         (from, to): (Time, Time),
     ) -> Option<Waiver> {
-        let first = |all| since(all, from).first().filter(|it| it.from <= to).map(|it| it.waiver);
+        let first =
+            |all| not_ended(all, from).first().filter(|it| it.from <= to).map(|it| it.waiver);
         self.excuses(member, needs).into_iter().find_map(first)
     }
 
@@ -71,7 +74,7 @@ impl Health<'_> {
         // A fault restarts the count, but overload only pauses it.
         let end = |from: Time| {
             let (mut end, mut counted) = (from.after(length), from);
-            for overload in since(overloads, from) {
+            for overload in not_ended(overloads, from) {
                 if end < overload.from {
                     break;
                 }
@@ -80,7 +83,7 @@ impl Health<'_> {
             }
             end
         };
-        for excuse in since(faults, from) {
+        for excuse in not_ended(faults, from) {
             if end(from) < excuse.from {
                 break;
             }
@@ -121,14 +124,19 @@ impl Health<'_> {
         let all = self.excuses.get_or_init(|| {
             let windows =
                 Vec::from_iter(self.windows.iter().filter(|it| !is_harmless(self, it)).copied());
-            let is_fewer = windows.len() < self.windows.len();
-            let spans =
-                self.internals.filter(|_| is_fewer).map(|it| service::spans(self, &windows, it));
-            let (spans, causes) = (spans.as_ref().unwrap_or(&self.spans), causes(self, windows));
+            // `self.spans` treats harmless faults as impairments, so recompute the spans if there
+            // are any.
+            let has_harmless = windows.len() < self.windows.len();
+            let spans = self
+                .internals
+                .filter(|_| has_harmless)
+                .map(|it| service::spans(self, &windows, it));
+            let spans = spans.as_ref().unwrap_or(&self.spans);
+            let causes = causes(self, windows);
             let served = Vec::from_iter(
                 self.history.members.indices().map(|it| Served::by(self.history, it)),
             );
-            let of = |own: &Served| {
+            let excuses_of = |own: &Served| {
                 let others = match spans.at(own.member) {
                     Some(spans) if self.knows_voters() && !self.leaderships.is_empty() => {
                         without_leader(self, spans, &causes, own)
@@ -137,18 +145,18 @@ impl Health<'_> {
                 };
                 Excuses::of(self, own, &causes, others)
             };
-            served.iter().map(of).collect()
+            served.iter().map(excuses_of).collect()
         });
-        let Some(Excuses { faults, overloads }) = all.at(member) else { return [&[], &[]] };
+        let Some(Excuses { own, faults, overloads }) = all.at(member) else { return [&[], &[]] };
         match needs {
-            Needs::Member => [&faults[0], &[]],
-            Needs::Quorum | Needs::Leader => [&faults[1], overloads],
+            Needs::Member => [own, &[]],
+            Needs::Quorum | Needs::Leader => [faults, overloads],
         }
     }
 }
 
 /// The excuses that have not ended before `from`.
-fn since(all: &[Excuse], from: Time) -> &[Excuse] {
+fn not_ended(all: &[Excuse], from: Time) -> &[Excuse] {
     &all[all.partition_point(|it| it.until < from)..]
 }
 
@@ -164,13 +172,14 @@ impl Excuses {
         let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
         let overloads = causes.iter().filter(|it| it.is_load()).map(excuse).collect();
 
-        let [own, all, overloads] =
+        // Drop each excuse that lies within an earlier one, so that the ends ascend too.
+        let [own, faults, overloads] =
             [own.clone(), [own, others].concat(), overloads].map(|mut all| {
                 all.sort_by_key(|it| it.from);
                 all.dedup_by(|next, last| next.until <= last.until);
                 all
             });
-        Excuses { faults: [own, all], overloads }
+        Excuses { own, faults, overloads }
     }
 }
 
@@ -184,8 +193,7 @@ struct Served {
 impl Served {
     fn by(history: &History, member: MemberIndex) -> Served {
         let own =
-            history.operations.iter().filter(|it| it.member == member && it.reply().is_some());
-        let own = own.filter(|it| it.call.is_linearizable());
+            history.sent_to(member).filter(|it| it.reply().is_some() && it.call.is_linearizable());
         let mut times = Vec::from_iter(own.map(|it| (it.invoked, it.completed)));
         times.sort_unstable();
         Served { member, times }
@@ -193,7 +201,8 @@ impl Served {
 
     /// When the member answered the first request that was sent at or after `at`.
     fn after(&self, at: Time) -> Time {
-        self.times.get(self.times.partition_point(|it| it.0 < at)).map_or(Time::NEVER, |it| it.1)
+        let first = self.times.partition_point(|(invoked, _)| *invoked < at);
+        self.times.get(first).map_or(Time::NEVER, |(_, completed)| *completed)
     }
 
     /// The excuse for a cause whose effects last from `from` until `until`. It extends beyond
@@ -236,26 +245,24 @@ fn can_depose(cause: &Window, from: Time, to: Time) -> bool {
 /// The part of a leaderless span in which a leader should long have been elected: nothing has
 /// happened for twice the recovery time, and only a minority of the voters is down.
 fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time, Time)> {
-    let ended = health.history.ended;
+    let end = span.until.min(health.history.ended);
     let changes = causes
         .iter()
         .flat_map(|it| [it.from, it.until])
         .chain(health.history.facts().disturbances());
     let mut changes = Vec::from_iter(
-        changes
-            .chain([span.since, span.until.min(ended)])
-            .filter(|at| (span.since..=span.until.min(ended)).contains(at)),
+        changes.chain([span.since, end]).filter(|at| (span.since..=end).contains(at)),
     );
     changes.sort_unstable();
-    changes.windows(2).find_map(|pair| {
-        let due = pair[0].after(recovery(health, pair[0]) * 2);
+    changes.array_windows().find_map(|&[change, next]| {
+        let due = change.after(recovery(health, change) * 2);
         let mut active = causes.iter().filter(|it| (it.from..=it.until).contains(&due));
         let voters = health.configurations.iter().map(|it| it.voters.len()).max()?;
-        (due < pair[1]
+        (due < next
             && active.clone().count() * 2 < voters
             && active.all(|it| it.exemption == Exemption::MemberDown)
             && keeps_its_quorum(health.history, causes))
-        .then_some((due, pair[1]))
+        .then_some((due, next))
     })
 }
 
@@ -288,6 +295,8 @@ fn without_leader(
     let cause_at =
         |at: Time| causes.iter().rfind(|it| can_depose(it, at.before(recovery(health, at)), at));
     let started = health.history.facts().processes.starts(served.member).next();
+    // `is_excused` says that the previous span was excused for lacking a working leader. A span
+    // that follows it directly continues that outage, and needs no cause of its own.
     let (mut all, mut is_excused) = (Vec::new(), false);
     for span in spans.iter().filter(|it| it.until > Time::ZERO) {
         let cause = cause_at(span.since).map(Window::waiver);
@@ -303,6 +312,7 @@ fn without_leader(
             }
             Err(waiver) => ((is_excused || cause.is_some()).then_some(waiver), span.until),
         };
+        // Leave out the part of a long leaderless span in which an election is overdue.
         let is_leaderless = span.term.is_err_and(|it| it.exemption == Exemption::NoLeader);
         let is_long = span.since.after(recovery(health, span.since)) < until;
         let parts =
@@ -313,6 +323,7 @@ fn without_leader(
         all.extend(parts.into_iter().filter_map(|part| Some(served.excuse(health, waiver?, part))));
         is_excused = waiver.is_some() && span.term.is_err();
     }
+    // A leadership transfer or a membership change may fail requests on every member.
     let requested = causes.iter().filter(|it| it.operation.is_some());
     all.extend(requested.map(|it| served.excuse(health, it.waiver(), (it.from, it.until))));
     // Peers write to the streams of a host that has lost power until those time out.
@@ -351,6 +362,7 @@ fn during_any_fault(
             Exemption::Starting => serves(Time::ZERO),
             // The change may have removed this member, or made it unreachable.
             Exemption::MembershipChange => served.after(cause.until).max(recovered(cause.until)),
+            // With an intact quorum, the excuse lasts between one and two recovery times.
             _ if must_recover => {
                 serves(cause.until).clamp(recovered(cause.until), recovered(recovered(cause.until)))
             }
@@ -365,6 +377,7 @@ fn during_any_fault(
         Excuse { from, until: due.fold(until, Time::min), waiver }
     };
     let mut all = Vec::from_iter(causes.iter().filter(|it| !it.is_load()).map(of_cause));
+    // A higher term in a response shows an election since the previous response.
     let (mut term, mut last) = (0, Time::ZERO);
     for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
         let Some(reply) = operation.reply() else { continue };
@@ -383,7 +396,7 @@ fn is_harmless(health: &Health<'_>, window: &Window) -> bool {
         health.history.facts().faults.of_kind(FaultKind::Clock).filter(|it| it.from == window.from);
     window.exemption == Exemption::BitRot
         || window.exemption == Exemption::ClockDrift
-            && drifts.all(|it| it.fault.rate_ppm.is_none_or(|it| it.abs() <= DRIFT_PPM_MAX))
+            && drifts.all(|it| it.fault.rate_ppm.is_none_or(|ppm| ppm.abs() <= DRIFT_PPM_MAX))
 }
 
 /// Everything that can make a correct member fail a request, in order. This adds disk errors, reset
@@ -404,6 +417,7 @@ fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
         let Some(request) = transfer.operation.map(|it| health.history.operation(it)) else {
             continue;
         };
+        // Raft aborts a transfer after an election timeout. The second timeout is a margin.
         let lingers =
             if request.reply().is_some() { Duration::ZERO } else { health.bounds.election() * 2 };
         transfer.until = request.completed.after(lingers);

@@ -83,6 +83,8 @@ pub(super) fn spans(
         cluster.change(at, &change);
         for (member, spans) in MemberIndex::enumerate(&mut spans) {
             let term = cluster.term_of(member);
+            // Extend the member's current span if nothing has changed for it, or else close that
+            // span.
             match spans.last_mut() {
                 Some(last) if last.term == term => continue,
                 Some(last) => last.until = at,
@@ -164,6 +166,7 @@ impl<'a> Cluster<'a> {
     /// 0 instead, so that the member must serve.
     fn exempt(&self, exemption: Exemption) -> Result<u64, Waiver> {
         match self.latest {
+            // While the cluster is still starting, blame that and not the missing leader or quorum.
             Some(start @ Waiver { exemption: Exemption::Starting, .. }) => Err(start),
             latest => self
                 .health

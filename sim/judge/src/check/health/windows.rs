@@ -115,6 +115,8 @@ fn downtimes(
     }
 }
 
+/// Adds the windows of faults that have a duration. Most windows outlast their fault, because its
+/// effects linger.
 fn lasting(history: &History, windows: &mut Vec<Window>) {
     let mut partitions: Vec<(Time, Time)> = Vec::new();
     for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
@@ -124,6 +126,8 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
                 let overlapping = partitions.iter().filter(|(_, until)| *until >= from);
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
                 partitions.push((since, to));
+                // TCP doubles its timeout, so the next retransmission may come as long after the
+                // partition as the partition has lasted.
                 let retransmitted = to.after(to.since(since)).after(RETRANSMISSION);
                 (Exemption::Partition, retransmitted.max(felt_until))
             }
@@ -151,6 +155,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
     }
 }
 
+/// Adds the windows of broken connections.
 fn instantaneous(history: &History, windows: &mut Vec<Window>) {
     let facts = history.facts();
     let mut add = |exemption, (one, other), at: Time, lingers: Duration| {

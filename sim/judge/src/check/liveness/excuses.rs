@@ -93,6 +93,7 @@ fn impaired_leader(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
     {
         return None;
     }
+    // Only etcd's processes have a release, so detcd does not get this excuse.
     health.history.process_of(operation)?.release?;
     let leader = health.leaderships.iter().rfind(|it| it.from <= from)?.member;
     health.excuse(leader, Needs::Member, (from, until))
@@ -126,6 +127,7 @@ fn resting_watchers(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
     if !matches!(&operation.call, Call::Watch(watch) if watch.start_revision > 0) {
         return None;
     }
+    // Only etcd's processes have a release, so detcd does not get this excuse.
     health.history.process_of(operation)?.release?;
     let allowed = allowed?;
     let frozen = health.history.facts().faults.lasting.iter().find(|lasting| {
@@ -144,6 +146,8 @@ fn lost_connection(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
     let ended = health
         .disconnection(operation)
         .filter(|window| obligation.rule == Rule::Hangs && window.from <= until);
+    // The requests that ended at the same instant shared the connection. The oldest of them shows
+    // since when it was open.
     let oldest = health
         .history
         .sent_to(operation.member)
@@ -204,6 +208,7 @@ fn impatient_client(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
 /// Whether a request has ended at its client's deadline. A member that knows the deadline rounds
 /// it, and may end the call first.
 pub(super) fn has_given_up(history: &History, operation: &Operation) -> bool {
+    // A call that ends after less than half of the shortest deadline has not reached its own.
     let earliest = Duration::from_millis(history.shortest_timeout_ms.unwrap_or(0)) / 2;
     let is_timeout = error_of(operation).is_some_and(|text| {
         text.starts_with(TIMED_OUT) || meaning(&operation.call, text) == Meaning::ClientTimeout
@@ -290,6 +295,7 @@ fn aborted_transfer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
     if obligation.allowed.is_none() {
         return Some(waiver);
     }
+    // Only etcd's processes have a release, so detcd does not get this excuse.
     health.history.process_of(obligation.operation)?.release?;
     let member = health.internals?.raft.iter().rfind(|state| state.identity == target)?.member;
     let span = health.spans_from(member, invoked.before(CLOCK_RESOLUTION)).first()?;
@@ -319,6 +325,7 @@ fn slow_hardware(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Wai
         && matches!(operation.call, Call::Range(_) | Call::Txn(_) | Call::Snapshot { .. });
     let backlog = health.backlogs().iter().find(|(began, ended)| *began <= until && from <= *ended);
     let since = backlog.map(|(began, _)| *began).or(may_be_arriving.then_some(from))?;
+    // Decide the obligation again as if the response had not spent any time in transit.
     let sooner = Obligation {
         until: until.before(health.bounds.carrying),
         fact: String::new(),

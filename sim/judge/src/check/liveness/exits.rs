@@ -17,15 +17,17 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
     report.count(&[Rule::UnexpectedExit], started.saturating_sub(history.own_exits().count()));
     for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {
         let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
-        let (rule, how) =
-            match report.is_required(Rule::UnexpectedExit, exemption.map(|it| it.since(exit.at))) {
-                _ if exit.panicked => (Rule::Panic, "panicked"),
-                true if !exit.expected && exit.requested => {
-                    (Rule::UnexpectedExit, "failed during a graceful stop,")
-                }
-                true if !exit.expected => (Rule::UnexpectedExit, "exited unexpectedly"),
-                _ => continue,
-            };
+        let is_required =
+            report.is_required(Rule::UnexpectedExit, exemption.map(|it| it.since(exit.at)));
+        let (rule, how) = if exit.panicked {
+            (Rule::Panic, "panicked")
+        } else if !is_required || exit.expected {
+            continue;
+        } else if exit.requested {
+            (Rule::UnexpectedExit, "failed during a graceful stop,")
+        } else {
+            (Rule::UnexpectedExit, "exited unexpectedly")
+        };
         let name = describe::member(history, exit.member);
         let text = format!("{name} {how} with code {}: \"{}\"", exit.code, exit.reason);
         report.find(rule, Evidence::internal(vec![exit.member], exit.at), text);

@@ -31,12 +31,13 @@ impl SpaceEstimate {
         let left = internals.and_then(|internals| reclaimed(history, internals));
         let left = left.map(|(since, revision)| {
             let replaced = replaced(history, revision);
+            // The compaction has removed each put that a later write had replaced by then.
             let is_gone = |put: &Operation, key: &Blob| {
                 put.reply().is_some() && put.completed <= replaced[key]
             };
-            (since, bytes(history, is_gone))
+            (since, bytes_of_puts(history, is_gone))
         });
-        SpaceEstimate { all: bytes(history, |_, _| false), left }
+        SpaceEstimate { all: bytes_of_puts(history, |_, _| false), left }
     }
 
     /// Whether the alarm NOSPACE may rightly be active during an operation.
@@ -98,7 +99,7 @@ fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
 }
 
 /// The space taken by all puts, except those for which `is_gone` holds.
-fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 {
+fn bytes_of_puts(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 {
     let mut bytes: u64 = 0;
     for operation in &history.operations {
         let is_refused = operation.outcome.as_ref().is_some_and(is_no_space_error);

@@ -11,6 +11,7 @@ use detsim_record::{History, Internals, Time};
 pub(in crate::check) struct Forced {
     /// The time from which the run's log and terms no longer belong to one cluster.
     pub since: Time,
+    /// The period whose entries may be lost. `None` if no entry is at risk.
     at_risk: Option<RangeInclusive<Time>>,
 }
 
@@ -51,6 +52,7 @@ impl Forced {
 fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclusive<Time>> {
     let (forced, commit) = history.forced_commit?;
     let applied = internals.committed.iter().filter(|it| it.index > commit).map(|it| it.at);
+    // `last` is the term and the index of a WAL's last entry.
     let synced = internals.syncs.iter().filter(|it| it.last.1 > commit).map(|it| it.at);
     applied.chain(synced).min().filter(|from| *from <= forced).map(|from| from..=forced)
 }

@@ -78,7 +78,9 @@ impl<'a> Store<'a> {
         for op in report.findings.iter_mut().flat_map(|finding| &mut finding.operations) {
             *op = (op.0 as usize).checked_sub(own).map_or(*op, |added| self.origins[added]);
         }
-        report.checked.iter_mut().for_each(|line| line.push_str(&self.suffix));
+        for line in &mut report.checked {
+            line.push_str(&self.suffix);
+        }
     }
 
     /// The log of this store, if the snapshot that the operation `saved` was taken from it. The

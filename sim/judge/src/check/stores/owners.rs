@@ -9,11 +9,15 @@ use detsim_record::{
     Call, History, Internals, MemberIndex, OpId, Operation, Outcome, ServerProcess, Time,
 };
 
-/// Assigns each operation to a cluster.
+/// Assigns members and operations to stores, which are identified by their numbers.
+///
+/// A generation is not a store's number: it only counts the restores that data has gone through, so
+/// independent clusters have generation 0 like the original one.
 pub(crate) struct Owners<'a> {
     history: &'a History,
+    /// The generation of the log entry of each operation that has one.
     by_entry: BTreeMap<OpId, usize>,
-    /// The cluster id that each cluster reports.
+    /// The cluster ID that each store has in its responses.
     reported: BTreeMap<usize, u64>,
     /// The hosts of each cluster that is independent of the original one.
     pub independent: Vec<BTreeSet<MemberIndex>>,
@@ -27,7 +31,7 @@ impl<'a> Owners<'a> {
         let independent = independent(history, internals);
         let mut owners = Owners { history, by_entry, reported: BTreeMap::new(), independent };
         for operation in &history.operations {
-            let (first, last) = owners.between(operation);
+            let (first, last) = owners.stores_at_both_ends(operation);
             if let Some(identity) = identity(operation).filter(|_| first == last) {
                 owners.reported.entry(first).or_insert(identity);
             }
@@ -35,19 +39,19 @@ impl<'a> Owners<'a> {
         owners
     }
 
-    /// The cluster of an operation's member at invocation and at completion.
-    fn between(&self, operation: &Operation) -> (usize, usize) {
-        let at = |time| self.member(operation.member, time);
+    /// The stores of an operation's member at invocation and at completion.
+    fn stores_at_both_ends(&self, operation: &Operation) -> (usize, usize) {
+        let at = |time| self.store_at(operation.member, time);
         (at(operation.invoked), at(operation.completed))
     }
 
-    /// The cluster whose log holds the operation, or else its member's cluster at that time. If the
+    /// The store whose log holds the operation, or else its member's store at that time. If the
     /// member was restored while the request was in flight, the reply's cluster id decides.
-    pub fn operation(&self, operation: &Operation) -> usize {
+    pub fn store_of(&self, operation: &Operation) -> usize {
         if let Some(generation) = self.by_entry.get(&operation.id) {
-            return self.store(operation.member, *generation);
+            return self.store_of_generation(operation.member, *generation);
         }
-        let (first, last) = self.between(operation);
+        let (first, last) = self.stores_at_both_ends(operation);
         let Some(identity) = identity(operation).filter(|_| first != last) else { return first };
         let is_of_the_first = self.reported.get(&first) == Some(&identity);
         let is_of_the_last = self.reported.get(&last) == Some(&identity);
@@ -57,13 +61,13 @@ impl<'a> Owners<'a> {
     /// Whether a refusal cannot be assigned to a cluster: the member was restored meanwhile, and
     /// errors carry no cluster id. A refused request has no effect on either cluster.
     pub fn is_unassignable(&self, operation: &Operation) -> bool {
-        let (first, last) = self.between(operation);
+        let (first, last) = self.stores_at_both_ends(operation);
         let is_refused = matches!(operation.outcome, Some(Outcome::Fail(_)));
         is_refused && first != last && !self.by_entry.contains_key(&operation.id)
     }
 
-    /// The cluster of a member at a time.
-    pub fn member(&self, member: MemberIndex, at: Time) -> usize {
+    /// The store of a member at a time.
+    pub fn store_at(&self, member: MemberIndex, at: Time) -> usize {
         let last = |entered: &[(MemberIndex, Time)]| {
             let times = entered.iter().filter(|(who, when)| *who == member && *when <= at);
             times.map(|(_, when)| *when).max()
@@ -72,12 +76,12 @@ impl<'a> Owners<'a> {
         let generations = std::iter::once(&self.history.returned).chain(restored).enumerate();
         let known =
             generations.filter_map(|(generation, entered)| Some((last(entered)?, generation)));
-        self.store(member, known.max().map_or(0, |(_, generation)| generation))
+        self.store_of_generation(member, known.max().map_or(0, |(_, generation)| generation))
     }
 
     /// The store of a member whose data has `generation`, which is 0 for the original cluster and
     /// counts the restores.
-    pub fn store(&self, member: MemberIndex, generation: usize) -> usize {
+    pub fn store_of_generation(&self, member: MemberIndex, generation: usize) -> usize {
         let group =
             self.independent.iter().position(|hosts| generation == 0 && hosts.contains(&member));
         group.map_or(generation, |group| self.history.restored.len() + 1 + group)
@@ -97,37 +101,15 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
     let Some(endpoints) = history.endpoints.clone().filter(|_| is_known) else {
         return Vec::new();
     };
-    let mut by_cluster: BTreeMap<u64, Vec<MemberIndex>> = BTreeMap::new();
-    let answered = history.operations.iter().filter_map(|it| Some((identity(it)?, it.member)));
-    let seen =
-        internals.into_iter().flat_map(|it| &it.raft).map(|state| (state.cluster, state.member));
-    for (cluster, host) in answered.chain(seen) {
-        by_cluster.entry(cluster).or_default().push(host);
+    // Each link is a list of hosts that must be in one group.
+    let mut links = linked_by_cluster_id(history, internals);
+    links.push(endpoints);
+    for app in &history.apps {
+        links.push(history.calls_of(app).map(|it| it.member).collect());
     }
-    let mut links = Vec::from_iter(by_cluster.into_values().chain([endpoints]));
-    links
-        .extend(history.apps.iter().map(|app| history.calls_of(app).map(|it| it.member).collect()));
     // A server that has data ignores its `--initial-cluster`.
-    let has_data = |process: &&ServerProcess| {
-        let processes = &history.facts().processes;
-        let changed =
-            processes.data_changed(process.member).filter(|at| *at <= process.started).last();
-        processes.starts(process.member).any(|at| changed <= Some(at) && at < process.started)
-    };
-    for process in history.processes.iter().filter(|process| !has_data(process)) {
-        let founders = process.flag("initial-cluster").unwrap_or_default();
-        let urls = Vec::from_iter(founders.split([',', '=']));
-        let peers = history.processes.iter().filter(|other| {
-            other
-                .flag("initial-advertise-peer-urls")
-                .is_some_and(|own| own.split(',').any(|url| urls.contains(&url)))
-        });
-        let peers = peers.map(|peer| peer.member);
-        let adders = history.operations.iter().filter(|addition| match &addition.call {
-            Call::MemberAdd { peer_urls, .. } => peer_urls.iter().any(|url| founders.contains(url)),
-            _ => false,
-        });
-        links.push(peers.chain(adders.map(|it| it.member)).chain([process.member]).collect());
+    for process in history.processes.iter().filter(|it| !has_data(history, it)) {
+        links.push(linked_by_initial_cluster(history, process));
     }
     for restored in &history.restored {
         let source = history.operation(restored.saved).member;
@@ -138,12 +120,60 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
             .filter(|(host, at)| history.facts().processes.starts(*host).all(|start| *at <= start));
         links.push(new.map(|(host, _)| *host).chain([source]).collect());
     }
+
+    // Merge the links that share a host.
     let mut groups: Vec<BTreeSet<MemberIndex>> = Vec::new();
     for link in links {
         let joined = groups.extract_if(.., |group| link.iter().any(|host| group.contains(host)));
         let group = joined.flatten().chain(link.iter().copied()).collect();
         groups.push(group);
     }
-    groups.retain(|group| group.first() > Some(&MemberIndex(0)));
+    // The group of the first member is the original cluster.
+    groups.retain(|group| !group.is_empty() && !group.contains(&MemberIndex(0)));
     groups
+}
+
+/// For each cluster ID, the hosts that have had it in a response or in a raft state.
+fn linked_by_cluster_id(history: &History, internals: Option<&Internals>) -> Vec<Vec<MemberIndex>> {
+    let mut by_cluster: BTreeMap<u64, Vec<MemberIndex>> = BTreeMap::new();
+    let answered = history.operations.iter().filter_map(|it| Some((identity(it)?, it.member)));
+    let seen =
+        internals.into_iter().flat_map(|it| &it.raft).map(|state| (state.cluster, state.member));
+    for (cluster, host) in answered.chain(seen) {
+        by_cluster.entry(cluster).or_default().push(host);
+    }
+    by_cluster.into_values().collect()
+}
+
+/// The host of a process, the hosts that its `--initial-cluster` names, and the members that were
+/// asked to add one of those URLs.
+fn linked_by_initial_cluster(history: &History, process: &ServerProcess) -> Vec<MemberIndex> {
+    let founders = process.flag("initial-cluster").unwrap_or_default();
+    let urls = Vec::from_iter(founders.split([',', '=']));
+    let peers = history.processes.iter().filter(|other| {
+        other
+            .flag("initial-advertise-peer-urls")
+            .is_some_and(|own| own.split(',').any(|url| urls.contains(&url)))
+    });
+    // This also matches a URL that is only a prefix of a founder's. Two independent clusters are
+    // then checked as one store.
+    let adders = history.operations.iter().filter(|addition| match &addition.call {
+        Call::MemberAdd { peer_urls, .. } => peer_urls.iter().any(|url| founders.contains(url)),
+        _ => false,
+    });
+    peers
+        .map(|peer| peer.member)
+        .chain(adders.map(|it| it.member))
+        .chain([process.member])
+        .collect()
+}
+
+/// Whether a process starts on the data of an earlier one: its member has run since its data
+/// directory was last replaced.
+fn has_data(history: &History, process: &ServerProcess) -> bool {
+    let processes = &history.facts().processes;
+    let replaced =
+        processes.data_changed(process.member).filter(|at| *at <= process.started).last();
+    let since = replaced.unwrap_or(Time::ZERO);
+    processes.starts(process.member).any(|at| since <= at && at < process.started)
 }

@@ -47,7 +47,7 @@ pub(in crate::check) fn origin(
 ) -> Option<(usize, u64)> {
     let saved = history.operations.get(restored.saved.0 as usize)?;
     let &Body::Snapshot { index, .. } = saved.body()? else { return None };
-    Some((owners.operation(saved), index))
+    Some((owners.store_of(saved), index))
 }
 
 /// The revision that a restored cluster began at.
@@ -89,6 +89,9 @@ fn inherit(
             old.committed.len()
         ));
     }
+
+    // Join the two logs. The inherited entries get the new cluster's ID, and the cluster's own
+    // indexes are shifted past them.
     let cluster = own.committed.first().map_or(0, |entry| entry.cluster);
     let held = &old.committed[..shift as usize];
     let mut committed: Vec<Committed> =
@@ -113,6 +116,8 @@ fn inherit(
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
     let statuses =
         own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();
+
+    // Put the operations of the inherited entries back in place of their placeholders.
     let mut whole = History::clone(&store.calls.history);
     let writes = held.iter().filter_map(|entry| entry.op);
     // The user of a write is known only from the logins before it. No entry refers to those logins,
@@ -173,6 +178,8 @@ fn from_content<'a>(
     let cluster_id = store.calls.history.operations.iter().find_map(identity).unwrap_or(0);
     let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
     for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {
+        // The snapshot certainly has a change only if its member had applied the change. Any other
+        // change gets an unknown outcome.
         let is_applied = operation.completion() < applied
             || operation.member == save.member && operation.precedes(save);
         let outcome = match (&operation.call, operation.reply()) {

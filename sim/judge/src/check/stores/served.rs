@@ -36,6 +36,7 @@ impl<'a> Served<'a> {
     fn on(host: MemberIndex, history: &'a History, calls: &'a History) -> Served<'a> {
         let next = |app: &&App| history.app_on(*app.callees.first()?);
         let chain = std::iter::successors(history.app_on(host), next);
+        // The limit ends the walk if applications call each other in a cycle.
         let forwarder = chain.take(history.apps.len()).find(|app| !app.clients.is_empty());
         let mut own = calls.operations.iter().filter(|call| call.member == host);
         // A proxy either reports the cluster's ID, or reports no ID and calls the members.

@@ -36,6 +36,7 @@ fn may_be_foreign(entry: &Committed) -> bool {
     entry.op.is_none()
         && match &entry.command {
             Command::Client(call) => !call.is_read(),
+            // The initial members are added in term 1, without a request.
             Command::ConfChange { .. } => entry.term > 1,
             command => matches!(command, Command::LeaseExpired { .. } | Command::Downgrade(_)),
         }

@@ -50,14 +50,14 @@ impl<'a> View<'a> {
     /// The operations that one store has served, and the internals of its members.
     pub(super) fn of_store(&self, owners: &Owners<'_>, number: usize) -> View<'a> {
         let all = &*self.history;
-        let is_member = |member, at| owners.member(member, at) == number;
+        let is_member = |member, at| owners.store_at(member, at) == number;
         let mut own = all.clone();
         for operation in &mut own.operations {
-            if owners.operation(operation) != number || owners.is_unassignable(operation) {
+            if owners.store_of(operation) != number || owners.is_unassignable(operation) {
                 blank(operation);
             }
         }
-        own.watched.retain(|it| owners.operation(all.operation(it.op)) == number);
+        own.watched.retain(|it| owners.store_of(all.operation(it.op)) == number);
         own.survivors.retain(|member| is_member(*member, all.ended));
         if own.survivors.is_empty() && !all.survivors.is_empty() {
             own.healed = None;
@@ -68,12 +68,18 @@ impl<'a> View<'a> {
         let internals = self.internals.as_deref().map(|internals| {
             let mut own = observations(internals, is_member);
             // Independent clusters have different IDs. A restored one need not.
-            let others = internals.raft.iter().filter(|it| owners.store(it.member, 0) != number);
+            let others = internals
+                .raft
+                .iter()
+                .filter(|it| owners.store_of_generation(it.member, 0) != number);
             let others = BTreeSet::from_iter(others.map(|state| state.cluster));
             let is_restored = (1..=all.restored.len()).contains(&number);
-            let is_own = |generation, cluster| match is_restored {
-                true => generation == number,
-                false => generation == 0 && !others.contains(&cluster),
+            let is_own = |generation, cluster| {
+                if is_restored {
+                    generation == number
+                } else {
+                    generation == 0 && !others.contains(&cluster)
+                }
             };
             own.committed.retain(|entry| is_own(entry.generation, entry.cluster));
             own.samples.retain(|sample| is_own(sample.generation, sample.cluster));
@@ -95,6 +101,7 @@ fn observations(all: &Internals, is_kept: impl Fn(MemberIndex, Time) -> bool) ->
     kept.statuses.retain(|it| is_kept(it.member, it.at));
     kept.syncs.retain(|it| is_kept(it.member, it.at));
     kept.repairs.retain(|it| is_kept(it.member, it.at));
+    // These two lists are the largest, and a run keeps one copy for each store.
     kept.applied.shrink_to_fit();
     kept.facts.shrink_to_fit();
     kept

@@ -31,6 +31,8 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
     }
     let mut logs: BTreeMap<(usize, u64), Vec<Committed>> = BTreeMap::new();
     for mut entry in std::mem::take(&mut internals.committed) {
+        // An expiry looks like a client's revocation. `settle` turns back those that no request
+        // matches.
         if let Command::LeaseExpired { id } = entry.command {
             entry.command = Command::Client(Call::LeaseRevoke { id });
         }
@@ -40,7 +42,8 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
     let mut taken = BTreeSet::new();
     for ((generation, cluster), mut log) in logs {
         let host = internals.raft.iter().find(|state| state.cluster == cluster);
-        let store = host.map_or(generation, |state| owners.store(state.member, generation));
+        let store =
+            host.map_or(generation, |state| owners.store_of_generation(state.member, generation));
         let mut matching = Matching {
             replay: Replay::new(history, internals),
             model: Model::new(&history.settings),
@@ -49,7 +52,7 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
         };
         matching.inherit(history, &owners, &internals.committed, generation);
         let is_candidate = |operation: &&Operation| {
-            let is_own = |at| owners.member(operation.member, at) == store;
+            let is_own = |at| owners.store_at(operation.member, at) == store;
             is_logged(&operation.call)
                 && is_unattributed(history, internals, operation)
                 && !taken.contains(&operation.id)
@@ -62,7 +65,9 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
             }
             entry.op = matching.apply(entry).or(entry.op);
         }
-        log.iter_mut().filter(|it| it.op.is_none()).for_each(|it| matching.settle(it));
+        for entry in log.iter_mut().filter(|it| it.op.is_none()) {
+            matching.settle(entry);
+        }
         taken.extend(log.iter().filter_map(|entry| entry.op));
         internals.committed.extend(log);
     }
@@ -83,9 +88,10 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
     let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
     let is_old =
         |process: &ServerProcess| process.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
-    let has_other_permissions = match internals.is_inferred {
-        true => history.preexisting() > 0 || history.processes.iter().any(is_old),
-        false => of_apps.clone().next().is_some(),
+    let has_other_permissions = if internals.is_inferred {
+        history.preexisting() > 0 || history.processes.iter().any(is_old)
+    } else {
+        of_apps.clone().next().is_some()
     };
     if has_other_permissions && uses_authentication(history) {
         Some("the WAL does not show which entries were denied permission")
@@ -155,7 +161,9 @@ impl Matching<'_> {
         let Some(restored) = own.checked_sub(1).and_then(|at| history.restored.get(at)) else {
             return;
         };
-        if let Some((parent, index)) = origin(history, restored, owners).filter(|it| it.0 < own) {
+        if let Some((parent, index)) =
+            origin(history, restored, owners).filter(|(parent, _)| *parent < own)
+        {
             self.inherit(history, owners, all, parent);
             for entry in all.iter().filter(|it| it.generation == parent && it.index <= index) {
                 self.replay.apply(&mut self.model, entry);
@@ -205,6 +213,7 @@ impl Matching<'_> {
         if free.is_empty() {
             self.free.remove(&bucket);
         }
+        // The request failed, so the members refused the entry that the model has just applied.
         if completion(operation) == Completion::Failed {
             self.model.undo(mark);
         }

@@ -119,8 +119,9 @@ impl Entrants {
     /// Whether only this operation can have created the key by the time it completed.
     pub fn is_first(&self, operation: &Operation, key: &Blob) -> bool {
         // The member's requests for the operation share its client and its time.
-        let is_no_rival = |entrant: &(ClientId, Time)| {
-            *entrant == (operation.client, operation.invoked) || entrant.1 > operation.completed
+        let is_no_rival = |&(client, invoked): &(ClientId, Time)| {
+            (client, invoked) == (operation.client, operation.invoked)
+                || invoked > operation.completed
         };
         self.0.get(key).is_some_and(|all| all.iter().all(is_no_rival))
     }
@@ -133,16 +134,18 @@ fn requests(
     requested: &ConcurrencyCall,
 ) -> Vec<(Call, Option<Reply>)> {
     let reply = origin.reply();
-    let with = |body: Body| reply.map(|reply| Reply { header: reply.header, body });
-    let has_put = || {
+    let reply_with = |body: Body| reply.map(|reply| Reply { header: reply.header, body });
+    let put_reply = || {
         let revision = reply?.header.revision;
         let responses = vec![TxnOpReply::Put { revision, prev_kv: None }];
-        with(Body::Txn(TxnReply { succeeded: true, responses }))
+        reply_with(Body::Txn(TxnReply { succeeded: true, responses }))
     };
+    // Of the calls without a contender, only a successful `Leader` implies a request: a read of the
+    // leader's key.
     let Some(contender) = requested.contender() else {
         let Some(Reply { body: Body::Leader(kv), .. }) = reply else { return Vec::new() };
         let found = RangeReply { kvs: vec![(**kv).clone()], more: false, count: 1 };
-        return vec![(Call::Range(get(&kv.key)), with(Body::Range(found)))];
+        return vec![(Call::Range(get(&kv.key)), reply_with(Body::Range(found)))];
     };
     let key = contender.key();
     let value = requested.value().cloned().unwrap_or_default();
@@ -153,7 +156,7 @@ fn requests(
     let leave = |guard| guarded(guard, vec![TxnOp::DeleteRange(delete.clone())], Vec::new());
     let mut requests = match *requested {
         ConcurrencyCall::Proclaim { create_revision, .. } => {
-            return vec![(guarded(Some(create_revision), vec![put], Vec::new()), has_put())];
+            return vec![(guarded(Some(create_revision), vec![put], Vec::new()), put_reply())];
         }
         ConcurrencyCall::Resign { create_revision, .. } => {
             return vec![(leave(Some(create_revision)), None)];
@@ -164,7 +167,7 @@ fn requests(
             vec![(guarded(Some(0), vec![put, owner.clone()], vec![own, owner]), None)]
         }
         _ if entrants.is_first(origin, &key) => {
-            vec![(guarded(Some(0), vec![put], vec![own]), has_put())]
+            vec![(guarded(Some(0), vec![put], vec![own]), put_reply())]
         }
         // A key that exists already is given the campaign's value.
         _ => vec![
@@ -173,7 +176,9 @@ fn requests(
         ],
     };
     // A member deletes the key of a contender that has stopped waiting.
-    requests.extend(reply.is_none().then(|| (leave(None), None)));
+    if reply.is_none() {
+        requests.push((leave(None), None));
+    }
     requests
 }
 
@@ -207,6 +212,7 @@ fn get(key: &Blob) -> Range {
 
 /// Reads the oldest key among the contenders for a lock or in an election.
 pub(in crate::check) fn oldest(name: &Blob) -> Range {
+    // `0` is the byte after `/`, so the range has exactly the keys with the prefix `<name>/`.
     let bound = |end: &[u8]| Blob([&name.0, end].concat().into());
     Range {
         key: bound(b"/"),

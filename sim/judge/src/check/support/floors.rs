@@ -38,8 +38,13 @@ impl<'a> Floors<'a> {
             }
         }
         for floors in all.values_mut() {
-            floors.sort_by_key(|it| it.0);
-            (1..floors.len()).for_each(|at| floors[at].1 = floors[at].1.join(floors[at - 1].1));
+            floors.sort_by_key(|(since, _)| *since);
+            // Each floor includes all earlier ones.
+            for at in 1..floors.len() {
+                let (_, earlier) = floors[at - 1];
+                let (_, floor) = &mut floors[at];
+                *floor = floor.join(earlier);
+            }
         }
         Floors { history, all }
     }
@@ -50,8 +55,9 @@ impl<'a> Floors<'a> {
         let since = self.history.facts().processes.serving(operation);
         let floors = since.and_then(|since| self.all.get(&(operation.member, since)));
         let floors = floors.map_or(&[][..], Vec::as_slice);
-        let earlier = &floors[..floors.partition_point(|it| it.0 < operation.invocation())];
-        earlier.last().map(|it| it.1).unwrap_or_default()
+        let earlier =
+            &floors[..floors.partition_point(|(since, _)| *since < operation.invocation())];
+        earlier.last().map(|(_, floor)| *floor).unwrap_or_default()
     }
 }
 
@@ -67,6 +73,8 @@ impl Floor {
     }
 }
 
+/// What one response shows of its process's state. `None` if the response need not come from that
+/// state.
 fn shown(operation: &Operation) -> Option<Floor> {
     let reply = operation.reply()?;
     let mut floor = Floor { revision: reply.header.revision, ..Floor::default() };

@@ -19,6 +19,8 @@ pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Op
     })
 }
 
+/// Replays one store's log, and tests whether the call's original place had reached the head of the
+/// queue at the revision of the response.
 fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {
     let (Some(ConcurrencyCall::Lock(contender)), Some(reply)) = (requested(lock), lock.reply())
     else {
@@ -29,10 +31,10 @@ fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {
     // The create revision of the call's original key. Calls with the same lease have equal entries,
     // so this is the earliest revision that the key can have had.
     let mut place = None;
-    log.committed.iter().any(|entry| {
+    for entry in &log.committed {
         replay.apply(&mut model, entry);
         let revision = model.revision();
-        let Some(own) = model.get_at(&key, revision) else { return false };
+        let Some(own) = model.get_at(&key, revision) else { continue };
         if entry.at >= lock.invoked && enqueues(&entry.command, &key) {
             place.get_or_insert(own.create_revision);
         }
@@ -40,10 +42,14 @@ fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {
             matches!(model.read_at(&first, revision).body, Body::Range(found)
                 if found.kvs.iter().all(|owner| owner.create_revision > place))
         };
-        revision == reply.header.revision
+        if revision == reply.header.revision
             && entry.at <= lock.completed
             && place.is_some_and(is_passed)
-    })
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Whether this is the transaction that creates a contender's key unless it exists.

@@ -25,14 +25,18 @@ impl Probe {
         };
         let blamed = match operation.outcome.as_ref()? {
             Outcome::Ok(_) => None,
-            Outcome::Fail(page) | Outcome::Unknown(page) => {
-                Some(checks.iter().find(|it| page.contains(it.2))?.0)
+            Outcome::Fail(body) | Outcome::Unknown(body) => {
+                let &(alarm, ..) = checks.iter().find(|(.., text)| body.contains(text))?;
+                Some(alarm)
             }
         };
         let is_respected =
             |name| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
         Some(Probe {
-            heeded: checks.iter().filter(|it| is_respected(it.1)).map(|it| it.0).collect(),
+            heeded: checks
+                .iter()
+                .filter_map(|&(alarm, name, _)| is_respected(name).then_some(alarm))
+                .collect(),
             blamed,
         })
     }

@@ -31,10 +31,12 @@ pub(in crate::check) struct Progress<'a> {
     /// All changes of keys, in order.
     pub changes: &'a [Change],
     effects: &'a [Effect],
+    /// For each entry, a time by which some member had applied it.
     applied_by: Vec<Time>,
     /// For each member and start time of its process: pairs of a time and an index that the process
     /// had applied by then.
     reached: BTreeMap<(MemberIndex, Time), Vec<(Time, u64)>>,
+    /// Whether every process syncs an entry before it applies the entry. See `SYNCS_FIRST`.
     syncs_first: bool,
 }
 
@@ -52,6 +54,7 @@ impl<'a> Progress<'a> {
         let mut progress =
             Progress { history, internals, changes, effects, applied_by, reached, syncs_first };
         for status in &internals.statuses {
+            // The process may have ended at the very instant of its response.
             let sent = Time(status.at.0.saturating_sub(1));
             progress.note(status.member, sent, (status.at, status.applied));
         }
@@ -66,7 +69,11 @@ impl<'a> Progress<'a> {
         }
         for marks in progress.reached.values_mut() {
             marks.sort_unstable();
-            (1..marks.len()).for_each(|at| marks[at].1 = marks[at].1.max(marks[at - 1].1));
+            let mut highest = 0;
+            for (_, index) in marks {
+                highest = highest.max(*index);
+                *index = highest;
+            }
         }
         progress
     }
@@ -122,12 +129,13 @@ impl<'a> Progress<'a> {
 
     /// An index that a member had already applied when the operation began.
     pub fn reached(&self, member: MemberIndex, operation: &Operation) -> u64 {
-        let marks = self.reached.get(&self.process(member, operation.completed));
+        let (_, started) = self.process(member, operation.completed);
+        let marks = self.reached.get(&(member, started));
         let marks = marks.map_or(&[][..], Vec::as_slice);
-        let reported = marks[..marks.partition_point(|it| it.0 <= operation.invoked)]
+        let reported = marks[..marks.partition_point(|(at, _)| *at <= operation.invoked)]
             .last()
-            .map_or(0, |it| it.1);
-        let (all, started) = (&self.internals.applied, self.process(member, operation.completed).1);
+            .map_or(0, |(_, index)| *index);
+        let all = &self.internals.applied;
         let earlier = all[..all.partition_point(|it| it.at < operation.invoked)].iter().rev();
         let applied = earlier.take(LOOK_BACK).find(|it| it.member == member && started < it.at);
         applied.map_or(reported, |it| it.index.max(reported))
@@ -137,12 +145,11 @@ impl<'a> Progress<'a> {
 /// For each entry of one complete log, a time by which some member had applied it.
 pub(in crate::check) fn applied_by(history: &History, internals: &Internals) -> Vec<Time> {
     let answered = |entry: &Committed| {
-        let operation = &history.operations[entry.op?.0 as usize];
+        let operation = history.operation(entry.op?);
         operation.reply().map(|_| operation.completed)
     };
-    let shown = |entry: &Committed| match internals.is_inferred {
-        true => answered(entry).unwrap_or(Time::NEVER),
-        false => entry.at,
+    let shown = |entry: &Committed| {
+        if internals.is_inferred { answered(entry).unwrap_or(Time::NEVER) } else { entry.at }
     };
     let mut times: Vec<Time> = internals.committed.iter().map(shown).collect();
     for status in internals.statuses.iter().filter(|it| it.applied > 0) {
@@ -150,6 +157,9 @@ pub(in crate::check) fn applied_by(history: &History, internals: &Internals) -> 
             *time = status.at.min(*time);
         }
     }
-    (1..times.len()).rev().for_each(|at| times[at - 1] = times[at - 1].min(times[at]));
+    // Entries are applied in order, so an entry was applied no later than the next one.
+    for at in (1..times.len()).rev() {
+        times[at - 1] = times[at - 1].min(times[at]);
+    }
     times
 }

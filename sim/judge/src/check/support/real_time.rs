@@ -6,30 +6,31 @@ use detsim_record::{History, Operation, Time};
 pub(crate) struct HighestRevisions<'a>(Vec<(i64, &'a Operation)>);
 
 impl<'a> HighestRevisions<'a> {
-    pub fn of(mut returned: Vec<(i64, &'a Operation)>) -> Self {
+    /// Takes operations in any order, each with the revision that it returned.
+    pub fn of(returned: impl Iterator<Item = (i64, &'a Operation)>) -> Self {
+        let mut returned = Vec::from_iter(returned);
         returned.sort_by_key(|(_, operation)| operation.completion());
-        returned.dedup_by(|next, highest| next.0 <= highest.0);
+        returned.dedup_by(|(next, _), (highest, _)| next <= highest);
         HighestRevisions(returned)
     }
 
     /// Collects the revisions of all replies in a history.
     pub fn of_all(history: &'a History) -> Self {
-        let all = history.operations.iter();
-        Self::of(all.filter_map(|it| Some((it.revision()?, it))).collect())
+        Self::of(history.operations.iter().filter_map(|it| Some((it.revision()?, it))))
     }
 
     /// The newest revision that any client had seen by a time.
     pub fn by(&self, at: Time) -> i64 {
-        self.0[..self.0.partition_point(|it| it.1.completed <= at)]
+        self.0[..self.0.partition_point(|(_, operation)| operation.completed <= at)]
             .last()
-            .map_or(1, |it| it.0.max(1))
+            .map_or(1, |&(revision, _)| revision.max(1))
     }
 
     /// When a client first saw this revision or a later one; `Time::NEVER` if no client did.
     pub fn first(&self, revision: i64) -> Time {
         self.0
-            .get(self.0.partition_point(|it| it.0 < revision))
-            .map_or(Time::NEVER, |it| it.1.completed)
+            .get(self.0.partition_point(|(returned, _)| *returned < revision))
+            .map_or(Time::NEVER, |(_, operation)| operation.completed)
     }
 
     /// The highest revision returned before `later` was invoked, and the operation that returned it

@@ -66,7 +66,9 @@ impl<'a> Replay<'a> {
             return None;
         }
         if self.internals.is_inferred && !self.access.permits(entry, model) {
-            self.refused_expiries.extend(entry.op.is_none().then_some(entry.index));
+            if entry.op.is_none() {
+                self.refused_expiries.push(entry.index);
+            }
             return None;
         }
         let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
@@ -78,6 +80,7 @@ impl<'a> Replay<'a> {
         let mark = model.mark();
         let result = model.apply_command(&entry.command)?;
         let may_be_refused = match (&entry.command, &mut self.expired_since_auth) {
+            // Only a lease's first expiry can lack a user, because the leader retries as root.
             (Command::LeaseExpired { id }, Some(expired)) => expired.insert(*id),
             _ => has_failed || completion == Some(Completion::Unknown),
         };
@@ -88,12 +91,15 @@ impl<'a> Replay<'a> {
             if model.revision() == mark.revision { has_failed } else { may_be_refused };
         if is_suspect && is_unchanged_in_members() || self.internals.is_inferred && has_failed {
             model.undo(mark);
-            self.refused_expiries.extend(operation.is_none().then_some(entry.index));
+            if operation.is_none() {
+                self.refused_expiries.push(entry.index);
+            }
             return None;
         }
         Some(result)
     }
 
+    /// Follows the state that the model lacks: alarms, users and roles.
     fn note(&mut self, entry: &Committed) {
         match &entry.command {
             Command::Client(Call::AlarmRaise(alarm)) if !self.alarms.contains(alarm) => {

@@ -52,24 +52,22 @@ impl<'a> Writes<'a> {
             let shown = BTreeMap::from_iter(reply.kvs.iter().map(|kv| (&kv.key, kv)));
             let bounds = Span::new(&range.key, &range.range_end).bounds();
             for (key, puts) in bounds.into_iter().flat_map(|it| self.puts.range::<Blob, _>(it)) {
-                let Some(write) = last_before(puts, read) else { continue };
+                let Some((write, put)) = last_before(puts, read) else { continue };
                 let is_missed = match shown.get(key) {
                     // Compare values and not revisions, because members that have diverged may also
                     // number their revisions differently.
-                    Some(kv)
-                        if kv.value != write.1.value
-                            && !range.keys_only
-                            && !write.1.ignore_value =>
-                    {
+                    Some(kv) if kv.value != put.value && !range.keys_only && !put.ignore_value => {
                         let mut sources =
-                            puts.iter().rev().filter(|(_, put)| put.value == kv.value);
+                            puts.iter().rev().filter(|(_, other)| other.value == kv.value);
                         sources
-                            .all(|(source, _)| source.reply().is_some() && source.precedes(write.0))
+                            .all(|(source, _)| source.reply().is_some() && source.precedes(write))
                     }
                     Some(_) => false,
-                    None => is_whole(range, reply) && !self.may_be_deleted(write, read),
+                    None => is_whole(range, reply) && !self.may_be_deleted((write, put), read),
                 };
-                missed.extend(is_missed.then_some(write));
+                if is_missed {
+                    missed.push((write, put));
+                }
             }
         }
         missed

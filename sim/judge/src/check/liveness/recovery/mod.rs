@@ -3,8 +3,9 @@
 //! committed entries. Survivors are the voters that run with intact disks.
 //!
 //! These rules hold in each recovery period, which is a period without faults. The runner ends a
-//! period early once the cluster has served steadily for a while. The rules are then checked on
-//! that steady interval.
+//! period early once the cluster has served steadily for a while. The leader and the term are then
+//! checked on that steady interval. A lagging member cannot fail such a period, because its
+//! deadline has not passed.
 //!
 //! Recovery is not required if the survivors are not a connected quorum. The history then lists no
 //! survivors.
@@ -40,7 +41,9 @@ pub(in crate::check) fn check(
     let mut report = Report::new(Checker::Recovery);
     service::check(health, &mut report);
     if health.recovery_periods().is_empty() {
-        OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
+        for rule in OF_PERIODS {
+            report.exempt(rule, health.unhealed());
+        }
         report.not_checked(
             "recovery: the run did not end with all faults healed and a quorum of intact members \
              running",
@@ -51,10 +54,12 @@ pub(in crate::check) fn check(
         let recovery = Recovery { history, period, due: period.healed.after(within) };
         if recovery.due > period.until {
             if let Some(steady) = history.waits_in(period, Awaited::Service).last() {
-                recovery.early(steady, internals, &mut report);
+                recovery.check_steady_interval(steady, internals, &mut report);
                 continue;
             }
-            OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
+            for rule in OF_PERIODS {
+                report.exempt(rule, health.unhealed());
+            }
             report.not_checked(format!(
                 "recovery: the run ended {} ms after the faults were healed, but the cluster has \
                  {} ms to recover",
@@ -63,11 +68,11 @@ pub(in crate::check) fn check(
             ));
             continue;
         }
-        recovery.unasked(&mut report);
+        recovery.note_unrequested(&mut report);
         match internals {
             Some(internals) => {
-                recovery.leadership(&internals.raft, &mut report);
-                recovery.lag(internals, &mut report);
+                recovery.check_leadership(&internals.raft, &mut report);
+                recovery.check_lag(internals, &mut report);
             }
             None => report.not_checked(
                 "recovery: leaders and applied indices, because this world records no internal \
@@ -104,16 +109,27 @@ impl Recovery<'_> {
     }
 
     /// Checks a period that ended before the deadline for recovery. Only the `steady` interval, in
-    /// which the cluster served without errors, is checked.
-    fn early(&self, steady: &Wait, internals: Option<&Internals>, report: &mut Report) {
+    /// which the cluster served without errors, is checked. Without internals, nothing is checked
+    /// or counted here.
+    fn check_steady_interval(
+        &self,
+        steady: &Wait,
+        internals: Option<&Internals>,
+        report: &mut Report,
+    ) {
         let Some(internals) = internals else { return };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
-        Recovery { period, due: steady.from, ..*self }.leadership(&internals.raft, report);
+        Recovery { period, due: steady.from, ..*self }.check_leadership(&internals.raft, report);
         let applied_by = |member, at| last_applied(internals, member, at).map(|(_, index)| index);
         let survivors = || self.period.survivors.iter().copied();
-        let furthest = survivors().filter_map(|it| applied_by(it, steady.from)).max();
+        // Each survivor should reach what any survivor had applied when the interval began, and at
+        // least the first entry.
+        let target = survivors().filter_map(|it| applied_by(it, steady.from)).max().unwrap_or(1);
         for member in survivors() {
-            let has_caught_up = applied_by(member, self.period.until) >= furthest.or(Some(1));
+            let has_caught_up =
+                applied_by(member, self.period.until).is_some_and(|index| index >= target);
+            // A member that has caught up has met the rule early. A member that has not still had
+            // time left when the period ended, so it is counted as exempt and is not reported.
             report.is_required(
                 Rule::Lagging,
                 (!has_caught_up).then_some(Exemption::Unhealed.since(self.period.healed)),
@@ -122,10 +138,10 @@ impl Recovery<'_> {
     }
 
     /// Notes as not checked the survivors that got no request after the deadline.
-    fn unasked(&self, report: &mut Report) {
+    fn note_unrequested(&self, report: &mut Report) {
         let operations = self.history.own_operations();
-        let due = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
-        let requested: BTreeSet<MemberIndex> = due.map(|operation| operation.member).collect();
+        let late = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
+        let requested: BTreeSet<MemberIndex> = late.map(|operation| operation.member).collect();
         for &member in self.period.survivors.iter().filter(|member| !requested.contains(member)) {
             report.not_checked(format!(
                 "recovery: whether {} serves, because it got no request after the recovery \
@@ -138,10 +154,12 @@ impl Recovery<'_> {
     /// Checks that there is a leader, and that the term is stable. The leader need not be a
     /// survivor: a member with a damaged disk is allowed to refuse to start, but may have started
     /// anyway.
-    fn leadership(&self, states: &[RaftState], report: &mut Report) {
-        let mut led: BTreeSet<MemberIndex> = BTreeSet::new();
+    fn check_leadership(&self, states: &[RaftState], report: &mut Report) {
+        // The survivors that currently know a leader.
+        let mut led = BTreeSet::new();
+        // Whether any survivor had a leader at the deadline or later, and the terms since then.
         let mut has_led = false;
-        let mut terms: BTreeSet<u64> = BTreeSet::new();
+        let mut terms = BTreeSet::new();
         let mut is_due = false;
         let states = states.iter().filter(|state| self.has_happened(state.at));
         for state in states.filter(|state| self.is_survivor(state.member)) {
@@ -183,7 +201,7 @@ impl Recovery<'_> {
     /// Checks that every survivor has applied what any survivor had applied one recovery time
     /// earlier. A real server's index is known only from its status responses, so it counts as
     /// lagging only if a recent response says so.
-    fn lag(&self, internals: &Internals, report: &mut Report) {
+    fn check_lag(&self, internals: &Internals, report: &mut Report) {
         let QuietPeriod { until, survivors, .. } = self.period;
         let clusters =
             internals.raft.iter().filter(|it| self.has_happened(it.at)).map(|state| state.cluster);
@@ -199,12 +217,15 @@ impl Recovery<'_> {
         };
         for &member in survivors {
             let name = describe::member(self.history, member);
-            let (told, reached) = last_applied(internals, member, *until).unwrap_or_default();
-            let due = furthest(*until).unwrap_or(0);
-            if reached < due
-                && internals.is_inferred
-                && (told < self.due || furthest(told) <= Some(reached))
-            {
+            let (reported_at, reached) =
+                last_applied(internals, member, *until).unwrap_or_default();
+            let target = furthest(*until).unwrap_or(0);
+            // The member's last status proves no lag if it is from before the deadline, or if the
+            // member was keeping up at that time.
+            let is_inconclusive = || {
+                reported_at < self.due || furthest(reported_at).is_none_or(|index| index <= reached)
+            };
+            if reached < target && internals.is_inferred && is_inconclusive() {
                 report.not_checked(format!(
                     "recovery: the applied index of {name}, because the member has not reported \
                      it recently"
@@ -212,10 +233,10 @@ impl Recovery<'_> {
                 continue;
             }
             report.count(&[Rule::Lagging], 1);
-            if reached < due {
+            if reached < target {
                 let text = format!(
                     "{name} has applied its log only up to index {reached}, but another member \
-                     had applied index {due} more than {} ms before the end of the recovery \
+                     had applied index {target} more than {} ms before the end of the recovery \
                      period",
                     self.within().as_millis()
                 );
@@ -227,6 +248,8 @@ impl Recovery<'_> {
 
 /// The last time up to `by` at which a member's applied index was seen, and that index.
 fn last_applied(internals: &Internals, member: MemberIndex, by: Time) -> Option<(Time, u64)> {
+    // A world records either each applied entry or the responses to Status, so the chain is in time
+    // order.
     let exact = internals.applied.iter().map(|it| (it.member, it.at, it.index));
     let reported = internals.statuses.iter().map(|it| (it.member, it.at, it.applied));
     let own = exact.chain(reported).filter(|(host, ..)| *host == member);

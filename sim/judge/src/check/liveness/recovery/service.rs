@@ -27,6 +27,8 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
         history.own_operations().filter(|it| it.reply().is_some()).count(),
     );
     let failures = history.own_operations().filter_map(|operation| failure(health, operation));
+    // An application whose calls cannot be decoded may have caused a failure that nothing else
+    // explains. Such a failure makes the run undecided, and is not a finding.
     let (hidden, failures): (Vec<_>, Vec<_>) = failures.partition(|obligation| {
         history.apps.iter().any(|app| app.unread.is_some() && app.unread_since <= obligation.until)
             && !is_after_recovery(health, obligation.operation)
@@ -48,6 +50,7 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligati
     let has_given_up = has_given_up(health.history, operation);
     let needs = match meaning(call, text) {
         Meaning::Assertion if !is_after_recovery(health, operation) => return None,
+        // Calls such as `Lock` wait by design. The checker `answers` checks their timeouts.
         Meaning::ClientTimeout if has_given_up && waits(call) && requested(operation).is_some() => {
             return None;
         }
@@ -87,7 +90,7 @@ pub(in crate::check) fn report_external(external: &External, health: &Health<'_>
         errors.chain(cancelled).filter(|(_, text)| Refusal::from_text(text).is_none()),
     );
     if let Some((first, text)) = errors.first() {
-        let (count, first) = (counted(errors.len(), "requests"), first);
+        let count = counted(errors.len(), "requests");
         report.remark(format!(
             "{count} failed for no known reason; for example, {first} got {text:?}"
         ));

@@ -20,7 +20,8 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
         if report.is_required(Rule::CannotGrow, since.err().filter(|_| is_refused))
-            && let (true, Ok(since)) = (is_refused, since)
+            && is_refused
+            && let Ok(since) = since
         {
             let fact = format!(
                 "was refused with {UNHEALTHY:?} by {}, although that leader had been connected \
@@ -43,6 +44,7 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     // The voters that follow the leader sort first, and among them those that have followed
     // longest.
     voters.sort_unstable();
+    // With one more voter, a majority is `len.div_ceil(2) + 1` voters. This is the last of them.
     let since = leader.max(*voters.get(voters.len().div_ceil(2))?);
     // Peers can dial a member only at its current URLs, and may still be waiting at the old ones.
     let dialing = operation.invoked.before(health.bounds.healthy_interval() + REDIAL);

@@ -45,6 +45,7 @@ pub(in crate::check) fn check(
         let until = operation.completed.min(history.ended);
         if until > from.after(allowed) {
             let fact = format!("has had no response for {} ms", until.since(from).as_millis());
+            // The deadline for recovery already includes one raft round.
             let grace = allowed - health.bounds.round();
             late.push(Obligation {
                 rule: Rule::Hangs,

@@ -45,10 +45,13 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
     for (operation, name, all) in observers {
         let Some(first) = all.first() else { continue };
         let proclamations = proclaimed.get(&(operation.member, name)).into_iter().flatten();
-        for (by, own) in proclamations.filter(|(by, _)| first.at <= by.invoked) {
+        for (by, proclaimed_at) in proclamations.filter(|(by, _)| first.at <= by.invoked) {
             let from = by.completed;
-            let until =
-                all.iter().find(|it| position(it) >= *own).map_or(operation.completed, |it| it.at);
+            // The wait ends with the first observation of this proclamation or of a later one.
+            let until = all
+                .iter()
+                .find(|it| position(it) >= *proclaimed_at)
+                .map_or(operation.completed, |it| it.at);
             let allowed = health.bounds.round();
             if until <= from.after(allowed) {
                 report.count(&[Rule::Unobserved], 1);

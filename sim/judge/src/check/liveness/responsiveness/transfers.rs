@@ -72,6 +72,7 @@ fn obstacle(
         Ok(since) => since,
         Err(exemption) => return Some(exemption),
     };
+    // The leader comes first. The leader and a majority must have had the time to catch up.
     let leader = since[0];
     since.sort_unstable();
     let caught_up = leader.max(since[since.len() / 2]).after(health.bounds.catch_up());

@@ -33,7 +33,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
             alarm.name()
         );
     } else if is_auth_error(text) || text.ends_with("user name not found") {
-        return of_auth(known, operation, text);
+        return check_auth_error(known, operation, text);
     } else if text == LEARNER || text.contains("[-]non_learner") {
         require!(known.may_be_learner(operation), "the member was not added as a learner");
     } else if text.ends_with("in sync with leader") {
@@ -46,6 +46,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
         );
     } else if text.starts_with("unknown method") || text == UNHEALTHY_FOR_NO_REASON {
         let minor = known.history.process_of(operation).and_then(|it| it.minor());
+        // A streamed range needs etcd 3.7. The other calls that a release may lack need 3.5.
         let since = if matches!(operation.call, Call::Range(_)) { 7 } else { 5 };
         require!(
             minor.is_some_and(|it| it < since),
@@ -62,7 +63,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
             "the member was the leader"
         );
     } else if let Some(refusal) = Refusal::from_text(text) {
-        return of_revision(known, operation, refusal);
+        return check_refusal(known, operation, refusal);
     }
     Ok(())
 }
@@ -102,8 +103,11 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
         || entries.any(|it| matches!(&it.command, Command::Client(call) if raises(call)))
 }
 
-fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
+/// Checks an error about authentication: authentication must have been enabled at some time, and a
+/// token that is reported as invalid must have had a reason to become so.
+fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
     let history = known.history;
+    // Requests about users and roles can fail in these ways while authentication is off.
     let is_nameless =
         |change: &AuthCall| matches!(change, AuthCall::UserAdd { user, .. } if user.is_empty());
     if matches!(&operation.call, Call::Auth(it) if is_nameless(it) || !is_auth_error(text)) {
@@ -123,6 +127,8 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
         return Ok(());
     };
 
+    // Each of the following explains an invalid token. The lifetime of a JSON web token is not
+    // checked.
     let is_signed = history
         .process_of(operation)
         .and_then(|it| it.flag("auth-token"))
@@ -171,7 +177,7 @@ fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, from: Time, to: Time)
 
 /// Checks the refusals that the model does not cover: those of HashKV, of streamed ranges, and of
 /// the lock and election services.
-fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fit {
+fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fit {
     let Some(compacted) = known.timeline.map(|it| it.compact_revision_by(operation.completed))
     else {
         return Ok(());

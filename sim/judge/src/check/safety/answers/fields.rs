@@ -156,10 +156,11 @@ pub(super) fn revision(known: &Known<'_>, operation: &Operation, shown: i64) -> 
     exists(known, operation, shown)
 }
 
+/// Checks that a revision can have existed by the end of the operation.
 fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
     let since = known.timeline.map(|timeline| timeline.earliest_time(revision));
     require!(
-        since.is_none_or(|it| it.is_some_and(|it| it <= operation.completed)),
+        since.is_none_or(|earliest| earliest.is_some_and(|at| at <= operation.completed)),
         "the response has revision {revision}, which did not exist at that time"
     );
     Ok(())
@@ -185,6 +186,7 @@ fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fi
     })
 }
 
+/// Checks that a key-value pair has existed exactly like this.
 fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {
     let timeline = known.timeline.filter(|it| it.is_certain_at(kv.mod_revision));
     require!(
@@ -227,6 +229,7 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
         let (grants, revokes): (Vec<_>, Vec<_>) = known
             .of_lease(id, operation)
             .partition(|it| matches!(it.call, Call::LeaseGrant { .. }));
+        // A revocation is final if the member had applied it, and it follows every grant of the ID.
         let is_final = |revoke: &&Operation| {
             revoke.reply().is_some()
                 && (revoke.completion() < current_at || revoke.invocation() == current_at)
@@ -240,14 +243,16 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
     Ok(())
 }
 
+/// Checks the commit index and the applied index in a response to Status.
 fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
     let floor = known.floors.before(operation);
     let (least, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
     // After etcd has installed a snapshot, its status keeps the old applied index until the next
     // entry is applied.
     let is_of_snapshot = known.log.is_some_and(|log| {
-        let mut installs = log.internals.installs.iter().filter(|it| it.0 == operation.member);
-        installs.any(|&(_, at)| at <= operation.completed && least <= log.written(at))
+        log.internals.installs.iter().any(|&(member, at)| {
+            member == operation.member && at <= operation.completed && least <= log.written(at)
+        })
     });
     let least = if is_of_snapshot { 0 } else { least };
     // A member answers a write before it counts its entry as applied.
@@ -271,10 +276,12 @@ fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) 
     Ok(())
 }
 
+/// Checks the two revisions in a response to HashKV.
 fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64) -> Fit {
     let Call::HashKv { revision: asked } = operation.call else { return Ok(()) };
     let minor = known.history.process_of(operation).and_then(|it| it.minor());
     match asked {
+        // Before 3.6, etcd omits the hashed revision. 3.6 omits it if the request names none.
         _ if hashed == 0 && minor.is_some_and(|it| it < 6 || it == 6 && asked == 0) => {}
         0 => revision(known, operation, hashed)?,
         _ => require!(hashed == asked, "the response has the hash of another revision, {hashed}"),
@@ -339,6 +346,7 @@ fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fi
     Ok(())
 }
 
+/// Checks the revision and the raft index that a snapshot claims to have.
 fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64) -> Fit {
     // The runner records a file that was imported, or only seen on a disk, as a snapshot call that
     // took no time. Such a call has nothing to check.
@@ -357,6 +365,7 @@ fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64)
     exists(known, operation, revision)
 }
 
+/// Checks that a successful `Lock` or `Campaign` returns the caller's own key.
 fn acquired(
     known: &Known<'_>,
     operation: &Operation,
@@ -377,12 +386,13 @@ fn acquired(
     require!(
         timeline.is_none_or(|it| it
             .get_at(key, created)
-            .is_some_and(|it| it.create_revision == created)),
+            .is_some_and(|kv| kv.create_revision == created)),
         "{key:?} was not created at revision {created}"
     );
     Ok(())
 }
 
+/// Checks the keys and the TTLs in a response to LeaseTimeToLive.
 fn time_to_live(
     known: &Known<'_>,
     operation: &Operation,
@@ -413,15 +423,17 @@ fn attached(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) ->
     let Some(timeline) = known.timeline.filter(|it| it.is_certain_at(i64::MAX)) else {
         return Ok(());
     };
-    let during = (operation.invoked.before(known.health.bounds.election()), operation.completed);
-    let (applied, listed) = (known.revision_by(during.0), BTreeSet::from_iter(keys));
+    // A healthy leader has applied what was committed an election timeout earlier.
+    let from = operation.invoked.before(known.health.bounds.election());
+    let to = operation.completed;
+    let applied = known.revision_by(from);
+    let listed = BTreeSet::from_iter(keys);
     for key in known.keys_of(id).filter(|it| !listed.contains(it)) {
         let next = timeline.model.changes_in(Span::One(key), applied + 1, i64::MAX).next();
         require!(
             timeline.get_at(key, applied).is_none_or(|it| it.lease != id)
-                || next
-                    .is_some_and(|it| timeline.earliest_time(it.kv.mod_revision) <= Some(during.1))
-                || known.health.excuse(operation.member, Needs::Quorum, during).is_some(),
+                || next.is_some_and(|it| timeline.earliest_time(it.kv.mod_revision) <= Some(to))
+                || known.health.excuse(operation.member, Needs::Quorum, (from, to)).is_some(),
             "the response lacks the key {key:?}, which is attached to the lease"
         );
     }

@@ -73,7 +73,8 @@ impl<'a> Known<'a> {
                 }
                 (Call::Status, Some(_)) => statuses.push(operation),
                 (Call::MemberList { .. }, Some(_)) => first_list = first_list.or(Some(operation)),
-                (call, _) => changes.extend((!call.is_read()).then_some(operation)),
+                (call, _) if call.is_read() => {}
+                _ => changes.push(operation),
             }
         }
         let states = health.internals.iter().flat_map(|it| &it.raft);
@@ -82,7 +83,7 @@ impl<'a> Known<'a> {
             hosts.entry(state.member).or_default().insert((state.cluster, state.identity));
         }
         let mut terms = Vec::from_iter(states.map(|it| (it.at, it.term)));
-        terms.dedup_by(|next, highest| next.1 <= highest.1);
+        terms.dedup_by(|(_, next), (_, highest)| next <= highest);
         let has_fixed_members = has_fixed_members(history, &changes);
         let identities = has_fixed_members.then(|| identities(history)).flatten();
         Known {
@@ -148,7 +149,7 @@ impl<'a> Known<'a> {
     /// The highest term that had begun by a time, if that is recorded.
     pub(super) fn term_by(&self, at: Time) -> Option<u64> {
         let logged = self.log.and_then(|log| log.entry(log.written(at))).map(|it| it.term);
-        let seen = self.terms.iter().rfind(|it| it.0 <= at)?.1;
+        let &(_, seen) = self.terms.iter().rfind(|(since, _)| *since <= at)?;
         Some(seen.max(logged.unwrap_or(0)))
     }
 
@@ -175,7 +176,7 @@ impl<'a> Known<'a> {
             _ => None,
         });
         let restored = self.snapshots().flat_map(|it| &it.leases);
-        asked.chain(restored.filter(move |it| it.0 == id).map(|it| it.1))
+        asked.chain(restored.filter_map(move |&(lease, ttl_s)| (lease == id).then_some(ttl_s)))
     }
 
     /// Whether some process may report `ttl_s` as the granted TTL of the lease.
@@ -193,6 +194,7 @@ impl<'a> Known<'a> {
         self.history.restored.iter().filter_map(|it| it.content.as_ref()).chain(first)
     }
 
+    /// Whether a learner may have been added by the end of the operation.
     pub(super) fn may_have_learner(&self, operation: &Operation) -> bool {
         self.may_follow(operation, |it| matches!(it, Call::MemberAdd { is_learner: true, .. }))
     }
@@ -201,7 +203,9 @@ impl<'a> Known<'a> {
     pub(super) fn may_be_learner(&self, operation: &Operation) -> bool {
         let own = self.hosts.get(&operation.member);
         let is_own = |add: &Operation| match add.body().zip(own) {
-            Some((Body::Members { added: Some(id), .. }, own)) => own.iter().any(|it| it.1 == *id),
+            Some((Body::Members { added: Some(id), .. }, own)) => {
+                own.iter().any(|(_, member_id)| member_id == id)
+            }
             _ => true,
         };
         self.changes.iter().any(|addition| {
@@ -224,12 +228,13 @@ impl<'a> Known<'a> {
         let gives = |process: &ServerProcess| {
             let founders = process.flag("initial-cluster").unwrap_or_default().split(',');
             process.flag("name").is_none_or(|own| own == name)
-                || founders.filter_map(|it| it.split_once('=')).any(|it| it.0 == name)
+                || founders.filter_map(|it| it.split_once('=')).any(|(founder, _)| founder == name)
         };
         processes.is_empty() || !restored.is_empty() || processes.iter().any(gives)
     }
 }
 
+/// Whether no request, replaced data directory or flag can have changed the set of members.
 fn has_fixed_members(history: &History, changes: &[&Operation]) -> bool {
     let processes = &history.facts().processes;
     let clusters = history

@@ -65,6 +65,7 @@ pub(super) fn member_list(
     Ok(())
 }
 
+/// Checks the leader in a response to Status. `leader` is 0 if the member knows no leader.
 pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let Operation { member, invoked, completed, .. } = *operation;
     let is_healthy = || known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none();
@@ -91,6 +92,7 @@ pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64
     if roles.is_empty() && leader != 0 { same_leader(known, operation, leader) } else { Ok(()) }
 }
 
+/// Checks that the target of a successful leadership transfer has become the leader.
 pub(super) fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
     let Call::MoveLeader { target } = operation.call else { return Ok(()) };
     let all = &known.health.leaderships;
@@ -124,6 +126,8 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
             last.id.0
         );
     }
+    // A successful transfer begins a new term. So a response that still has a term from before the
+    // transfer is stale.
     let settled = operation.invoked.before(known.health.bounds.election());
     for transfer in known.changes.iter().filter(|it| it.reply().is_some() && it.completed < settled)
     {
@@ -146,19 +150,14 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
 /// long enough.
 pub(super) fn endangers_quorum(known: &Known<'_>, operation: &Operation) -> Fit {
     let (health, processes) = (known.health, &known.history.processes);
-    let during = (operation.invoked.before(health.bounds.healthy_interval()), operation.completed);
+    let since = operation.invoked.before(health.bounds.healthy_interval());
+    let before = (since, operation.invoked.before(CLOCK_RESOLUTION));
     let is_whole = known.founders().is_some_and(|it| it.len() > 1 && it.len() == processes.len())
         && (health.knows_voters() || known.identities.is_some())
         && known.history.facts().disturbances().all(|at| operation.completed < at)
         && processes.iter().all(|process| {
-            process.started < during.0
-                && health
-                    .excuse(
-                        process.member,
-                        Needs::Quorum,
-                        (during.0, operation.invoked.before(CLOCK_RESOLUTION)),
-                    )
-                    .is_none()
+            process.started < since
+                && health.excuse(process.member, Needs::Quorum, before).is_none()
         });
     require!(!is_whole, "all members had been healthy for long enough");
     Ok(())

@@ -18,7 +18,7 @@ use detsim_spec::errors::{applies, bare, error_of};
 
 pub(in crate::check) use self::known::Known;
 use self::waits::Waits;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::{Checker, Store};
 
 /// The result of a check. The error is a clause that says why the response matches no state.
@@ -41,9 +41,10 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
     let mut judge = |rule, operation: &Operation, fit: Fit| {
         report.count(&[rule], 1);
         if let Err(why) = fit {
-            report.find(rule, Evidence::of(&[operation]), format!("{operation}: {why}"));
+            report.find_in(rule, &[operation], format!("{operation}: {why}"));
         }
     };
+    // An operation has a response, an error that asserts something, or has timed out.
     let mut waits = Waits::new(known);
     for operation in history.operations.iter().filter(|it| store.has_served(it.id)) {
         if let Some(reply) = operation.reply() {
@@ -71,6 +72,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
             );
         }
     }
+    // Check the creation and the cancellation of each watch as if the watch had ended there.
     for watched in history
         .watched
         .iter()

@@ -9,10 +9,11 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use detsim_record::{Blob, Body, ConcurrencyCall, History, Operation, Operator, Rule, Target};
+use detsim_record::{
+    Blob, Body, ConcurrencyCall, History, Observation, Operation, Operator, Rule, Target,
+};
 
 use crate::check::Report;
-use crate::check::report::Evidence;
 use crate::check::support::concurrency::{Entrants, requested};
 use crate::check::support::real_time::HighestRevisions;
 use detsim_spec::requests::{Step, Taken, taken};
@@ -31,6 +32,8 @@ pub(super) fn check(history: &History, report: &mut Report) {
     let acknowledged = HighestRevisions::of_all(history);
     let entrants = Entrants::of(history);
     for (operation, call, reply) in calls {
+        // Reports a contender with one of the `tokens` whose key was still seen at `revision` or
+        // later.
         let mut require_gone = |tokens: RangeInclusive<i64>, revision: i64| {
             report.count(&[Rule::WrongOwner], 1);
             let name = &call.name().0[..];
@@ -44,7 +47,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
                      created at revision {token} was gone by revision {revision}, but {by} shows \
                      that key at revision {shown}"
                 );
-                report.find(Rule::WrongOwner, Evidence::of(&[by, operation]), text);
+                report.find_in(Rule::WrongOwner, &[by, operation], text);
             }
         };
         let revision = reply.header.revision;
@@ -54,7 +57,9 @@ pub(super) fn check(history: &History, report: &mut Report) {
             }
             (_, Body::Leader(kv)) => require_gone(0..=kv.create_revision - 1, revision),
             (_, Body::Observed(all)) => {
-                all.iter().for_each(|it| require_gone(0..=it.kv.create_revision - 1, it.revision));
+                for Observation { kv, revision, .. } in all {
+                    require_gone(0..=kv.create_revision - 1, *revision);
+                }
             }
             // A campaign's header has the revision from when the campaign began. So use the
             // revision of the next linearizable response, by which all older contenders must be
@@ -78,6 +83,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
     }
 }
 
+/// Collects the contenders that comparisons, ranges and observers have shown to exist.
 fn contenders<'a>(history: &'a History) -> Contenders<'a> {
     let mut all = Contenders::new();
     let mut note = |key: &'a Blob, token: i64, revision: i64, by: &'a Operation| {

@@ -78,6 +78,8 @@ impl<'a> Waits<'a> {
     }
 }
 
+/// Replays the changes of a lock's or election's keys, and notes when each key reached the head of
+/// the queue.
 fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
     let range = oldest(name);
     let (mut created, mut queue, mut turns) = (BTreeMap::new(), BTreeSet::new(), Turns::new());

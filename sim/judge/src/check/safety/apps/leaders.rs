@@ -18,6 +18,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
     // For each Lease, the replica that updated it last. Only the holder or its successor updates a
     // Lease.
     let mut holders = BTreeMap::new();
+    // For each replica that holds no Lease any more: since when, and which replica took over.
     let mut deposed: BTreeMap<&str, (Time, &str)> = BTreeMap::new();
     let mut reported = BTreeSet::new();
     for (at, request) in server.api_requests().filter(|(_, it)| it.code.is_some()) {
@@ -25,14 +26,18 @@ pub(super) fn check(history: &History, report: &mut Report) {
         if request.kind() == "lease" && request.has_succeeded() {
             deposed.remove(user);
             let before = holders.insert(&request.object, user);
-            let loser = before.filter(|before| holders.values().all(|it| it != before));
-            deposed.extend(loser.map(|loser| (loser, (at, user))));
+            if let Some(loser) = before
+                && holders.values().all(|it| *it != loser)
+            {
+                deposed.insert(loser, (at, user));
+            }
         } else if request.kind() == "write" {
             report.count(&[Rule::DeposedLeader], 1);
             let Some(&(since, successor)) = deposed.get(user) else { continue };
             let Some(app) = history.apps.iter().find(|it| history.app_name(it) == user) else {
                 continue;
             };
+            // A replica can notice its loss only once the faults at the takeover have ended.
             let ends = history
                 .facts()
                 .faults

@@ -31,7 +31,9 @@ pub(super) fn of_holder(
         }
     }
     used.retain(|id| is_alive(history, internals, *id, tenure.from));
-    used.into_iter().map(|id| (id, is_alive(history, internals, id, at))).min_by_key(|it| it.1)
+    used.into_iter()
+        .map(|id| (id, is_alive(history, internals, id, at)))
+        .min_by_key(|(_, is_alive)| *is_alive)
 }
 
 /// Whether a lease exists at `at` according to the raft log. Without a log, whether its last

@@ -34,14 +34,18 @@ pub(in crate::check) fn check(
     assertions(history, &mut report);
     holders(history, internals, &mut report);
     let model = if let [Some(only)] = timelines { Some(&only.model) } else { None };
-    let judged = history.apps.iter().filter(|app| app.api_requests().next().is_none());
-    judged.for_each(|app| watches::check(history, app, model, &mut report));
+    // Only a Kubernetes API server has API requests. Its watches are not checked here.
+    for app in history.apps.iter().filter(|app| app.api_requests().next().is_none()) {
+        watches::check(history, app, model, &mut report);
+    }
     leaders::check(history, &mut report);
     report.summarize(Rule::WatchGap, "resumed watches of applications");
     exits(history, &mut report);
     report.finish()
 }
 
+/// Reports each unexpected exit with a code other than 0, and remarks on other exits that may
+/// surprise.
 fn exits(history: &History, report: &mut Report) {
     let mut remarks = BTreeSet::new();
     for exit in history.own_exits() {
@@ -62,13 +66,16 @@ fn exits(history: &History, report: &mut Report) {
             );
         }
     }
-    remarks.into_iter().for_each(|remark| report.remark(remark));
+    for remark in remarks {
+        report.remark(remark);
+    }
 }
 
 fn evidence(apps: &[&App], at: Time) -> Evidence {
     Evidence::internal(apps.iter().filter_map(|app| app.host).collect(), at)
 }
 
+/// Notes the calls that were not decoded, and what the sandbox has refused to do.
 fn not_checked(history: &History, report: &mut Report) {
     let calls = history.between_apps.iter().flat_map(|it| &it.operations);
     let decoded: BTreeSet<_> = calls.map(|it| (it.client.0 as usize, it.member)).collect();
@@ -87,6 +94,7 @@ fn not_checked(history: &History, report: &mut Report) {
     }
 }
 
+/// Reports the first violation of each assertion that applications have printed.
 fn assertions(history: &History, report: &mut Report) {
     let all = history.apps.iter().flat_map(|app| app.assertions().map(move |it| (it, app)));
     let mut all: Vec<_> = all.collect();
@@ -113,6 +121,7 @@ fn assertions(history: &History, report: &mut Report) {
     }
 }
 
+/// Reports each acquisition of a resource that another holder has not released yet.
 fn holders(history: &History, internals: Option<&Internals>, report: &mut Report) {
     let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
     report.checked(
@@ -142,7 +151,9 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
         let overlap = next.from..next.until.min(earlier.until);
         let is_paused = |tenure: &Tenure<'_>| is_paused_throughout(history, tenure.app, &overlap);
         let (rule, text) = match lease {
-            _ if is_paused(next) || is_paused(earlier) && lease.is_none_or(|it| !it.1) => {
+            _ if is_paused(next)
+                || is_paused(earlier) && lease.is_none_or(|(_, is_alive)| !is_alive) =>
+            {
                 let name = &next.holding.name;
                 (
                     Rule::PausedHolder,

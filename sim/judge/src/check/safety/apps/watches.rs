@@ -8,7 +8,7 @@ use detsim_spec::model::{Change, Model, Span};
 use detsim_spec::requests::{Step, taken};
 use detsim_spec::watches::{AppWatch, watches_of};
 
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 
 /// An application may take this long to repeat a read that has failed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -32,6 +32,7 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
         });
         let Some(next) = successors.clone().next() else { continue };
         report.count(&[Rule::SkippedEvents, Rule::WatchGap], 1);
+        // There is no gap if some successor begins at or before the next revision.
         if successors.clone().any(|it| it.first <= broken.position() + 1) {
             continue;
         }
@@ -52,9 +53,9 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
             );
         } else if let Some((rule, how)) = violation {
             let (name, key) = (history.app_name(app), words::blob(&broken.request.key));
-            report.find(
+            report.find_in(
                 rule,
-                Evidence::of(&[broken.operation, next.operation]),
+                &[broken.operation, next.operation],
                 format!("{name} resumes its watch on {key} {how}"),
             );
         }
@@ -85,6 +86,8 @@ struct Gap<'a> {
 }
 
 impl Gap<'_> {
+    /// The rule that the gap violates, and a clause that says how the watch was resumed. `None` if
+    /// the application has missed nothing, or has skipped the revisions on purpose.
     fn violation(&self, model: Option<&Model>) -> Option<(Rule, String)> {
         let Gap { broken, next, calls } = self;
         let missed = model.and_then(|it| self.missed(it));
@@ -98,7 +101,11 @@ impl Gap<'_> {
             .filter_map(|it| it.reply())
             .any(|it| (0..=1).contains(&(next.first - it.header.revision)));
         let how = match missed {
-            None if self.reads().filter(|it| it.1 > broken.position()).any(overlaps) => {
+            None if self
+                .reads()
+                .filter(|(_, revision)| *revision > broken.position())
+                .any(overlaps) =>
+            {
                 return None;
             }
             _ if next.request.start_revision <= 0 => "from the current revision",

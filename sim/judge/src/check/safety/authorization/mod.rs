@@ -25,7 +25,7 @@ use self::phases::{AuthState, Phase};
 use self::replies::Claim;
 use crate::check::Checker;
 use crate::check::health::Health;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use detsim_spec::errors::{NO_USER, bare};
 use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
 use detsim_spec::outcomes::{DENIED, OLD};
@@ -58,7 +58,9 @@ pub(in crate::check) fn check(
         return report.finish();
     }
     let authorization = Authorization::of(history, internals, health);
-    history.own_operations().for_each(|operation| authorization.judge(operation, &mut report));
+    for operation in history.own_operations() {
+        authorization.judge(operation, &mut report);
+    }
     for watched in &history.watched {
         let watch = history.operation(watched.op);
         if history.app_of(watch.client).is_none() {
@@ -137,10 +139,14 @@ impl<'a> Authorization<'a> {
         for known in authorization.known.values_mut() {
             known.sort_unstable();
             let mut newest = Time::ZERO;
-            for (_, of) in known {
+            for (_, applied_up_to) in known {
                 // A restarted process may be behind its predecessor.
-                newest = if *of == Time::ZERO { *of } else { newest.max(*of) };
-                *of = newest;
+                newest = if *applied_up_to == Time::ZERO {
+                    *applied_up_to
+                } else {
+                    newest.max(*applied_up_to)
+                };
+                *applied_up_to = newest;
             }
         }
         for watched in history.watched.iter().filter(|it| it.message.created) {
@@ -212,9 +218,10 @@ impl<'a> Authorization<'a> {
             return;
         }
         // A lagging member uses stale auth state, which others may then reject as old.
-        let from = match is_local(&operation.call) || refusal == Some(OLD) {
-            true => self.known_by(operation).min(operation.invoked),
-            false => operation.invoked,
+        let from = if is_local(&operation.call) || refusal == Some(OLD) {
+            self.known_by(operation).min(operation.invoked)
+        } else {
+            operation.invoked
         };
         let signed = refusal.filter(|it| *it == OLD).and_then(|_| self.signed_at(operation));
         let from = signed.map_or(from, |it| it.min(from));
@@ -239,6 +246,8 @@ impl<'a> Authorization<'a> {
                 let what = "was denied despite having permission";
                 self.verify(case, Rule::Denied, what, &holds, report);
             }
+            // The call may need permissions that `needs` does not know, so only root is certain to
+            // have them.
             Some(DENIED) => {
                 let holds = |users: &Users| callers.iter().any(|it| !users.may(*it, Need::Root));
                 self.verify(
@@ -327,10 +336,11 @@ impl<'a> Authorization<'a> {
                 .and_then(|it| it.minor())
                 .is_none_or(|it| it >= 6)
         };
-        if message.created && !([DENIED, NO_USER].contains(&reason) && is_exact())
-            || message.cancel_reason.is_empty()
-            || *at >= self.until()
-        {
+        // A watch that is refused at its creation is checked only if the reason is certainly a
+        // missing permission.
+        let has_other_reason =
+            message.created && !([DENIED, NO_USER].contains(&reason) && is_exact());
+        if has_other_reason || message.cancel_reason.is_empty() || *at >= self.until() {
             return;
         }
         let from = self.known_by(operation).min(operation.invoked);
@@ -350,7 +360,7 @@ impl<'a> Authorization<'a> {
         let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);
         if report.is_required(Rule::Denied, exemption) && !is_certain {
             let text = format!("{operation}: it was canceled despite having permission");
-            report.find(Rule::Denied, Evidence { at: *at, ..Evidence::of(&[operation]) }, text);
+            report.find_timed(Rule::Denied, operation, *at, text);
         }
     }
 
@@ -358,8 +368,8 @@ impl<'a> Authorization<'a> {
     /// that waits for its member may be sent with a later login. A shared watch stream keeps the
     /// login with which it was opened.
     fn callers(&self, operation: &Operation, ended: Time) -> Vec<Option<&'a str>> {
-        if let Some(login) = self.own_login(operation) {
-            return vec![Some(login.1)];
+        if let Some((_, user)) = self.own_login(operation) {
+            return vec![Some(user)];
         }
         let logins = self.logins[..self.logins_by(ended)].iter().map(|(_, user)| Some(*user));
         let all: Vec<Option<&str>> = std::iter::once(None).chain(logins).collect();
@@ -372,7 +382,7 @@ impl<'a> Authorization<'a> {
     /// The login of the operation's client and its user, if that client does not use the shared
     /// login.
     fn own_login(&self, operation: &Operation) -> Option<(&'a Operation, &'a str)> {
-        let login = &self.history.operations[operation.login?.0 as usize];
+        let login = self.history.operation(operation.login?);
         let Call::Authenticate { user, .. } = &login.call else { return None };
         Some((login, user))
     }

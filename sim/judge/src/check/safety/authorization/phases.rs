@@ -48,6 +48,7 @@ pub(super) fn of(history: &History, internals: Option<&Internals>) -> Vec<Phase>
     for (at, operation, change) in events(history, internals) {
         let mut states = phase.states.clone();
         phases.push(Phase { to: at, ..phase });
+        // A change's first event makes it pending, and its second event settles it.
         match pending.iter().position(|(other, _)| other.id == operation.id) {
             None => pending.push((operation, change)),
             Some(position) => {
@@ -81,6 +82,7 @@ fn events<'a>(
     for (operation, change) in changes {
         let end = match log.as_ref().map(|log| log.get(&operation.id)) {
             _ if is_acknowledged(operation) => Some(operation.completed),
+            // The log lacks the change, so it never took effect.
             Some(None) => continue,
             applied => applied.flatten().copied().filter(|at| *at != Time::NEVER),
         };

@@ -25,13 +25,15 @@ pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wr
         Vec::from_iter(calls.filter_map(|call| {
             call.reply().map(|reply| (View::of(server, call, reply), call, reply))
         }));
+    // The model only moves forward, so check the responses in the order of their revisions.
     answers.sort_by_key(|(view, ..)| view.before);
     let mut model = Model::new(&server.history.settings);
     let checked = answers.into_iter().map(|(view, call, reply)| {
         let result = against_changes(&view, call, reply).and_then(|()| {
-            match server.is_complete(view.after) {
-                true => against_model(&mut model, &view, &call.call, reply),
-                false => Ok(()),
+            if server.is_complete(view.after) {
+                against_model(&mut model, &view, &call.call, reply)
+            } else {
+                Ok(())
             }
         });
         (call, result.err())
@@ -81,6 +83,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
             view.confirm(Rule::WrongReply, claim)?;
         }
     }
+    // A write must get a revision above all those that were acknowledged before it.
     let floor = server.floor(call);
     if view.before < view.after && revision <= floor {
         let text = format!(
@@ -89,8 +92,11 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
         );
         return Err((Rule::WrongRevision, text, floor));
     }
+    // The comparisons and the results must show each key's last known change.
     for compare in taken.held {
-        compared_version(compare).map_or(Ok(()), |it| view.shows(&compare.key, it))?;
+        if let Some(modified) = compared_version(compare) {
+            view.check_key(&compare.key, modified)?;
+        }
     }
     for step in taken.steps {
         if let Step::Range { range, reply } = step {
@@ -98,9 +104,11 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
             if range.revision > 0 { &past } else { view }.range(range, reply)?;
             continue;
         }
-        step.kvs().0.iter().try_for_each(|kv| view.shows(&kv.key, kv.mod_revision))?;
+        for kv in step.kvs().0 {
+            view.check_key(&kv.key, kv.mod_revision)?;
+        }
         if let Step::Delete { delete, .. } = step {
-            view.has_only(Span::new(&delete.key, &delete.range_end), &[])
+            view.check_no_others(Span::new(&delete.key, &delete.range_end), &[])
                 .map_err(|(_, text, revision)| (Rule::LostWrite, text, revision))?;
         }
     }
@@ -154,6 +162,8 @@ impl<'a> View<'a> {
         ))
     }
 
+    /// Checks that a range returns only keys that were requested, and that none is stale or
+    /// missing.
     fn range(&self, range: &Range, reply: &RangeReply) -> Result<(), Wrong> {
         let span = Span::new(&range.key, &range.range_end);
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
@@ -167,23 +177,23 @@ impl<'a> View<'a> {
             ));
         }
         let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != 0);
-        dated.try_for_each(|kv| self.shows(&kv.key, kv.mod_revision))?;
+        dated.try_for_each(|kv| self.check_key(&kv.key, kv.mod_revision))?;
         if is_whole(&Range { revision: 0, ..range.clone() }, reply) {
-            self.has_only(span, &reply.kvs)?;
+            self.check_no_others(span, &reply.kvs)?;
         }
         Ok(())
     }
 
     /// Checks that no key of a span exists, except for the `listed` keys.
-    fn has_only(&self, span: Span<'_>, listed: &[KeyValue]) -> Result<(), Wrong> {
+    fn check_no_others(&self, span: Span<'_>, listed: &[KeyValue]) -> Result<(), Wrong> {
         let listed = BTreeSet::from_iter(listed.iter().map(|kv| &kv.key));
         let live = self.server.timeline.model.range_at(span, self.before);
-        live.filter(|kv| !listed.contains(&kv.key)).try_for_each(|kv| self.shows(&kv.key, 0))
+        live.filter(|kv| !listed.contains(&kv.key)).try_for_each(|kv| self.check_key(&kv.key, 0))
     }
 
     /// Checks that a key was last modified at the revision `modified`, or is absent if `modified`
     /// is 0.
-    fn shows(&self, key: &Blob, modified: i64) -> Result<(), Wrong> {
+    fn check_key(&self, key: &Blob, modified: i64) -> Result<(), Wrong> {
         let View { server, before, after } = *self;
         if modified > after {
             let text = format!(

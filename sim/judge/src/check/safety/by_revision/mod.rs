@@ -78,7 +78,9 @@ pub(in crate::check) fn check(
     let mut answers = 0;
     for (call, wrong) in answers::check(&server) {
         answers += 1;
-        wrong.into_iter().for_each(|wrong| server.report(call, call.completed, wrong, &mut report));
+        if let Some(wrong) = wrong {
+            server.report(call, call.completed, wrong, &mut report);
+        }
     }
     let responses = responses(&store.calls);
     let mut events = 0;
@@ -108,10 +110,10 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
+/// The revisions in the responses to those operations that are linearizable.
 fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisions<'a> {
     let linearizable = operations.filter(|it| it.call.is_linearizable());
-    let revisions = linearizable.filter_map(|it| Some((it.revision()?, it)));
-    HighestRevisions::of(revisions.collect())
+    HighestRevisions::of(linearizable.filter_map(|it| Some((it.revision()?, it))))
 }
 
 /// A key-value pair without the fields that depend on the earlier changes of its key.
@@ -161,6 +163,7 @@ impl Server<'_> {
         let forwarded =
             || operations.iter().find(is_cause).filter(|_| self.cluster.is_some()).cloned();
         let cause = own.or_else(forwarded);
+        // If a server with its own data restarted after the write, it has lost that write.
         let mut starts = self.history.facts().processes.starts(call.member);
         let has_forgotten = self.cluster.is_none()
             && matches!(rule, Rule::StaleRead | Rule::WrongRevision)
@@ -171,12 +174,13 @@ impl Server<'_> {
         let caller = self.history.apps.get(call.client.0 as usize);
         let caller = caller.map_or("a client", |app| self.history.app_name(app));
         let mut power_losses = self.history.facts().processes.lost_power(call.member);
-        let fact = match has_forgotten && power_losses.any(|it| it < at) {
-            true => format!(
+        let fact = if has_forgotten && power_losses.any(|it| it < at) {
+            format!(
                 "{fact}. The server's disk lost the data that was not synced when the power \
                  failed, as ext4 may"
-            ),
-            false => fact,
+            )
+        } else {
+            fact
         };
         let text = format!("{call} of {caller} to {}: {fact}", members[call.member.0].0);
         let cited = Vec::from_iter(cause.iter().chain([&call]));

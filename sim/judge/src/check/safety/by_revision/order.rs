@@ -50,6 +50,7 @@ pub(super) fn timeline(
             lacks_value: false,
         }));
     }
+    // The first claim wins, so put those that have a value first.
     claims.sort_by_key(|claim| claim.lacks_value);
     for Claim { kv, is_delete, .. } in claims {
         // kine reports mod revision 0 for the key in which Kubernetes records its compactions.
@@ -127,6 +128,7 @@ fn namespace<'a>(history: &'a History, store: &Served<'_>) -> &'a [u8] {
             *votes.entry(prefix).or_default() += 1;
         }
     }
+    // `max_by_key` returns the last maximum, so reversing prefers the smallest prefix in a tie.
     votes.into_iter().rev().max_by_key(|(_, count)| *count).map_or(&[], |(prefix, _)| prefix)
 }
 

@@ -49,6 +49,8 @@ pub(super) fn check(
         return Some((*at, (wrong.rule, wrong.text.clone(), state.missed.unwrap_or(0))));
     }
 
+    // If the run ended without faults, the watch must have received every change that was
+    // acknowledged one recovery time before its end.
     let until = server.history.ended.min(call.completed);
     let healed = undisturbed_since(server.history, call.member, until)?;
     let since = until.before(server.history.recovery_within(until));

@@ -14,7 +14,7 @@ use detsim_record::{
 };
 
 use crate::check::Checker;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::real_time::HighestRevisions;
 use detsim_spec::describe;
 use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
@@ -57,10 +57,13 @@ fn status_codes(history: &History, report: &mut Report) {
         let Some(Outcome::Fail(text) | Outcome::Unknown(text)) = &operation.outcome else {
             continue;
         };
-        let miscoded = match *text == not_primary {
-            true => Some(("Unavailable", "Unknown")),
-            false => Refusal::from_miscoded(text).map(|(refusal, code)| (refusal.code(), code)),
+        // The expected code and the actual code, if they differ.
+        let miscoded = if *text == not_primary {
+            Some(("Unavailable", "Unknown"))
+        } else {
+            Refusal::from_miscoded(text).map(|(refusal, code)| (refusal.code(), code))
         };
+        // The lock and election services relay refusals with another code.
         let is_relayed = matches!(operation.call, Call::Concurrency(_));
         let is_refusal = miscoded.is_some() || Refusal::from_text(text).is_some();
         refusals += usize::from(is_refusal && !is_relayed);
@@ -93,7 +96,10 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
     let processes = &history.facts().processes;
     let data_changes: Vec<Vec<Time>> =
         history.members.indices().map(|member| processes.data_changed(member).collect()).collect();
+    // The first response of each member after each number of changes to its data.
     let mut reported: BTreeMap<(MemberIndex, usize), Answered<'_>> = BTreeMap::new();
+    // For each pair of a cluster ID and a member ID, the host that has it and a response that shows
+    // this.
     let mut owners: BTreeMap<(u64, u64), (MemberIndex, &Operation)> = BTreeMap::new();
     for &(operation, header) in answered {
         let member = operation.member;
@@ -115,10 +121,11 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
                 header.cluster_id,
                 describe::member(history, member)
             );
-            report.find(Rule::HeaderIdentity, Evidence::of(&[first, operation]), text);
+            report.find_in(Rule::HeaderIdentity, &[first, operation], text);
             continue;
         }
         let (owner, by) = *owners.entry(identity).or_insert((member, operation));
+        // The IDs move with a data directory that is moved to another host.
         if owner != member && processes.host_of_data(owner, operation.invoked) == member {
             owners.insert(identity, (member, operation));
         } else if owner != member {
@@ -129,7 +136,7 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
                 describe::member(history, member),
                 header.member_id
             );
-            report.find(Rule::SharedIdentity, Evidence::of(&[by, operation]), text);
+            report.find_in(Rule::SharedIdentity, &[by, operation], text);
         }
     }
 }
@@ -140,7 +147,7 @@ fn check_monotonic(history: &History, replies: &[Answered<'_>], report: &mut Rep
     let own = replies.iter().filter(|(operation, _)| has_member_revision(&operation.call));
     let mut check = |rule, field: &str, value: fn(&Header) -> i64| {
         let shown = own.clone().map(|(operation, header)| (value(header), *operation));
-        let highest = HighestRevisions::of(shown.clone().collect());
+        let highest = HighestRevisions::of(shown.clone());
         for (to, later) in shown {
             let Some((from, earlier)) = highest.before(later).filter(|(from, _)| to < *from) else {
                 continue;
@@ -150,7 +157,7 @@ fn check_monotonic(history: &History, replies: &[Answered<'_>], report: &mut Rep
                  response to {later}",
                 describe::member(history, later.member)
             );
-            report.find(rule, Evidence::of(&[earlier, later]), text);
+            report.find_in(rule, &[earlier, later], text);
         }
     };
     check(Rule::RevisionWentBack, "revision", |header| header.revision);

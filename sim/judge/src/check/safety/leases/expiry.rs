@@ -35,14 +35,17 @@ pub(super) fn check(
     }
     let Some((from, operation, listed)) = last_list(history) else { return };
     let sighting = Sighting { operation, what: "still lists the lease" };
+    // The list is checked for the leases that were granted before the wait, and are not known to
+    // have ended.
     for lifetime in lifetimes.iter().filter(|lifetime| {
         lifetime.until == Time::NEVER
             && lifetime.renewals[0].completed <= from
             && lifetime.ends.iter().all(|end| !end.is_definite)
     }) {
-        match listed.contains(&lifetime.id) {
-            true => check_sighting(lifetime, &sighting, health, report),
-            false => report.count(&[Rule::ExpiredLate], 1),
+        if listed.contains(&lifetime.id) {
+            check_sighting(lifetime, &sighting, health, report);
+        } else {
+            report.count(&[Rule::ExpiredLate], 1);
         }
     }
 }
@@ -88,6 +91,7 @@ pub(super) fn longest_remaining(
     answer: &Operation,
     health: &Health<'_>,
 ) -> Option<Duration> {
+    // Any renewal that was invoked before the response arrived may have restarted the TTL.
     let at_end = Operation {
         invoked: answer.completed,
         call: answer.call.clone(),

@@ -72,7 +72,7 @@ impl Lifetime<'_> {
 /// may take effect during or after it.
 pub(super) fn lifetimes(history: &History) -> Vec<Lifetime<'_>> {
     let grants = grants(history);
-    let mut by_id = collect(history);
+    let mut by_id = evidence_by_lease(history);
     let mut lifetimes = Vec::new();
     for (id, granted) in &grants {
         let about = by_id.remove(id).unwrap_or_default();
@@ -102,10 +102,13 @@ fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
             _ => {}
         }
     }
-    grants.values_mut().for_each(|granted| granted.sort_by_key(|it| it.invocation()));
+    for granted in grants.values_mut() {
+        granted.sort_by_key(|it| it.invocation());
+    }
     grants
 }
 
+/// The ID and the TTL in seconds of the lease, if the operation is an acknowledged grant.
 fn acknowledged(operation: &Operation) -> Option<(i64, i64)> {
     let Body::LeaseGrant { id, ttl_s } = operation.reply()?.body else { return None };
     Some((id, ttl_s))
@@ -121,6 +124,8 @@ struct LeaseEvidence<'a> {
     sightings: Vec<Sighting<'a>>,
 }
 
+/// Selects the evidence about an ID that belongs to the lease of `grant`. `next` is the next grant
+/// of that ID.
 fn lifetime<'a>(
     id: i64,
     ttl: Duration,
@@ -158,22 +163,22 @@ fn lifetime<'a>(
     }
 }
 
-fn collect(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
+fn evidence_by_lease(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
     let mut about: BTreeMap<i64, LeaseEvidence<'_>> = BTreeMap::new();
     for operation in &history.operations {
         match operation.call {
-            Call::LeaseKeepAlive { id } => renewal(operation, about.entry(id).or_default()),
+            Call::LeaseKeepAlive { id } => note_renewal(operation, about.entry(id).or_default()),
             Call::LeaseTimeToLive { id, .. } => {
-                time_to_live(operation, about.entry(id).or_default())
+                note_time_to_live(operation, about.entry(id).or_default())
             }
-            Call::LeaseRevoke { id } => revoke(operation, about.entry(id).or_default()),
+            Call::LeaseRevoke { id } => note_revoke(operation, about.entry(id).or_default()),
             Call::LeaseGrant { id, .. } if is_refused(operation, Refusal::LeaseExists) => {
                 let what = "was refused because the lease exists";
                 about.entry(id).or_default().sightings.push(Sighting { operation, what });
             }
             _ => {}
         }
-        missing(operation, &mut about);
+        note_missing(operation, &mut about);
     }
     for (id, sighting) in history.operations.iter().flat_map(used) {
         about.entry(id).or_default().sightings.push(sighting);
@@ -181,7 +186,7 @@ fn collect(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
     about
 }
 
-fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+fn note_renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     match &operation.outcome {
         Some(Outcome::Ok(reply)) => match reply.body {
             Body::LeaseKeepAlive { ttl_s: 0, .. } => about.ends.push(End {
@@ -199,7 +204,7 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     }
 }
 
-fn time_to_live<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+fn note_time_to_live<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     let Some(body) = operation.body() else { return };
     match body {
         Body::LeaseTimeToLive { ttl_s: ..0, .. } => about.ends.push(End {
@@ -211,7 +216,7 @@ fn time_to_live<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     }
 }
 
-fn revoke<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+fn note_revoke<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     match completion(operation) {
         Completion::Refused(Refusal::LeaseNotFound) => {
             let what = "found no lease to revoke";
@@ -227,7 +232,7 @@ fn revoke<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
 }
 
 /// Records the end of a lease if a write that names only that lease failed with `LeaseNotFound`.
-fn missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence<'a>>) {
+fn note_missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence<'a>>) {
     if !is_refused(operation, Refusal::LeaseNotFound) {
         return;
     }

@@ -20,9 +20,9 @@ pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>])
     for list in &history.operations {
         let Some(Body::LeaseLeases { ids }) = list.body() else { continue };
         let Some(agreed) = last_agreement(history, list) else { continue };
-        unlisted.extend(std::iter::from_fn(|| {
-            coming.pop_if(|it| it.renewals[0].invoked <= list.invoked)
-        }));
+        while let Some(granted) = coming.pop_if(|it| it.renewals[0].invoked <= list.invoked) {
+            unlisted.push(granted);
+        }
         let ids = sorted(ids);
         unlisted.extend(dropped(&last, &ids).iter().filter_map(|id| listed.remove(id)).flatten());
         for lifetime in

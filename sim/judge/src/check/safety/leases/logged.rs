@@ -11,9 +11,10 @@ use super::clocks::Clocks;
 use super::lifetime::Lifetime;
 use super::terms::Terms;
 use crate::check::health::Health;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 
+/// The evidence for checking the log's entries about leases.
 pub(super) struct Logged<'a> {
     pub log: &'a Progress<'a>,
     pub clocks: &'a Clocks,
@@ -29,22 +30,26 @@ impl Logged<'_> {
         for entry in &self.log.internals.committed {
             match &entry.command {
                 Command::LeaseCheckpoints(all) => {
-                    for (id, left_s) in all.iter().filter(|it| it.1 > 0) {
+                    for (id, left_s) in all.iter().filter(|(_, left_s)| *left_s > 0) {
                         let Some(lifetime) = live.get(id) else { continue };
                         let left = Duration::from_secs(left_s.unsigned_abs());
-                        self.checkpoint(lifetime, entry, left, report);
-                        self.is_respected(lifetime, entry, left, report);
+                        self.check_checkpoint(lifetime, entry, left, report);
+                        self.check_later_ttls(lifetime, entry, left, report);
                     }
                 }
                 _ if !self.log.effect(entry.index).has_succeeded => {}
                 Command::Client(Call::LeaseGrant { id, .. }) => {
-                    live.extend(entry.op.and_then(|op| Some((*id, *by_grant.get(&op)?))));
+                    if let Some(&lifetime) = entry.op.and_then(|op| by_grant.get(&op)) {
+                        live.insert(*id, lifetime);
+                    }
                 }
-                Command::Client(Call::LeaseRevoke { id }) => drop(live.remove(id)),
+                Command::Client(Call::LeaseRevoke { id }) => {
+                    live.remove(id);
+                }
                 Command::LeaseExpired { id } => {
-                    live.remove(id)
-                        .into_iter()
-                        .for_each(|lifetime| self.expiry(lifetime, entry, report));
+                    if let Some(lifetime) = live.remove(id) {
+                        self.check_expiry(lifetime, entry, report);
+                    }
                 }
                 _ => {}
             }
@@ -60,7 +65,8 @@ impl Logged<'_> {
         })
     }
 
-    fn expiry(&self, lifetime: &Lifetime<'_>, entry: &Committed, report: &mut Report) {
+    /// Checks that no acknowledged TTL reaches beyond the entry that expires the lease.
+    fn check_expiry(&self, lifetime: &Lifetime<'_>, entry: &Committed, report: &mut Report) {
         report.count(&[Rule::ExpiredEarly], 1);
         // A renewal that is acknowledged after the expiry was logged has also promised the full
         // TTL.
@@ -74,11 +80,7 @@ impl Logged<'_> {
                 lifetime.id,
                 lifetime.ttl.as_secs()
             );
-            report.find(
-                Rule::ExpiredEarly,
-                Evidence { at: entry.at.max(last.completed), ..Evidence::of(&[last]) },
-                text,
-            );
+            report.find_timed(Rule::ExpiredEarly, last, entry.at.max(last.completed), text);
         }
     }
 
@@ -91,7 +93,9 @@ impl Logged<'_> {
         faults.filter(|from| *from > Time::ZERO).fold(entry.at, Time::min).before(timeout)
     }
 
-    fn checkpoint(
+    /// Checks that a checkpoint saves at least the promised remaining TTL, and at most the whole
+    /// TTL.
+    fn check_checkpoint(
         &self,
         lifetime: &Lifetime<'_>,
         entry: &Committed,
@@ -114,12 +118,12 @@ impl Logged<'_> {
             entry.at.since(last.invoked).as_millis(),
             lifetime.ttl.as_secs()
         );
-        report.find(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);
+        report.find_timed(rule, last, entry.at, text);
     }
 
     /// Checks that no leader reports more time for a lease than its checkpoint saved, until the
     /// next renewal.
-    fn is_respected(
+    fn check_later_ttls(
         &self,
         lifetime: &Lifetime<'_>,
         entry: &Committed,
@@ -127,7 +131,7 @@ impl Logged<'_> {
         report: &mut Report,
     ) {
         // Before 3.6, members keep checkpoints only in memory by default.
-        if self.log.history.processes.iter().any(|it| it.minor().is_some_and(|it| it < 6)) {
+        if self.log.history.processes.iter().any(|it| it.minor().is_some_and(|minor| minor < 6)) {
             return;
         }
         let (bounds, proposed) = (&self.health.bounds, self.proposed(entry));

@@ -33,7 +33,7 @@ use self::lifetime::{End, Lifetime};
 use self::terms::Terms;
 use crate::check::Checker;
 use crate::check::health::{Health, Needs};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::stores::may_have_ttl;
 use crate::check::support::progress::Progress;
 use crate::check::support::writes::Writes;
@@ -54,7 +54,7 @@ pub(in crate::check) fn check(
         }
         return report.finish();
     }
-    chosen_ids(history, health, &mut report);
+    check_chosen_ids(history, health, &mut report);
     let mut lifetimes = lifetime::lifetimes(history);
     if lifetimes.is_empty() {
         return report.finish();
@@ -69,8 +69,8 @@ pub(in crate::check) fn check(
     for lifetime in &lifetimes {
         renewals += lifetime.renewals.len();
         ends += lifetime.ends.len();
-        early(lifetime, &clocks, &terms, health, &mut report);
-        resurrected(lifetime, &terms, health, &mut report);
+        check_not_early(lifetime, &clocks, &terms, health, &mut report);
+        check_not_resurrected(lifetime, &terms, health, &mut report);
         check_replies(lifetime, &clocks, &terms, health, &attachments, &mut report);
     }
     if let Some(log) = log {
@@ -93,9 +93,10 @@ fn add_vanished_keys<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
     let writes = Writes::of(history, |put| put.lease != 0);
     let mut ended = BTreeSet::new();
     for read in &history.operations {
-        for (write, put) in
-            writes.missed_by(read).into_iter().filter(|(write, _)| ended.insert(write.id))
-        {
+        for (write, put) in writes.missed_by(read) {
+            if !ended.insert(write.id) {
+                continue;
+            }
             let is_own = |lifetime: &&mut Lifetime<'a>| {
                 lifetime.id == put.lease
                     && lifetime.renewals[0].precedes(write)
@@ -114,7 +115,7 @@ fn add_vanished_keys<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
 
 /// Checks that a lease ID which a member chooses is not in use. The ID consists of the member's ID,
 /// the time at which its process started, and a counter. So only a wrong clock can repeat it.
-fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
+fn check_chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
     let is_chosen =
         |operation: &&Operation| matches!(operation.call, Call::LeaseGrant { id: 0, .. });
     let grants = history.operations.iter().filter(is_chosen);
@@ -135,7 +136,7 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
 }
 
 /// Checks that the lease does not expire early, and that a new or restarted leader knows it.
-fn early(
+fn check_not_early(
     lifetime: &Lifetime<'_>,
     clocks: &Clocks,
     terms: &Terms,
@@ -148,11 +149,14 @@ fn early(
     report.count(&[Rule::GrantUnseen], answers.filter(|it| may_lack_grant(it)).count());
     for end in &lifetime.ends {
         let operation = end.operation;
+        // A revocation that may have come first explains the end.
         if lifetime.revokes.iter().any(|revoke| {
             !operation.precedes(revoke) && !terms.was_applied_before(revoke, lifetime.renewals[0])
         }) {
             continue;
         }
+        // A renewal is broken if the member must have known of it, and its TTL outlasts the
+        // response.
         let before =
             lifetime.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
         let newest = before.clone().max_by_key(|op| op.invoked);
@@ -198,7 +202,7 @@ fn early(
                 matches!(operation.body(), Some(Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
             let is_unseen = is_unknown && may_lack_grant(operation);
             let rule = if is_unseen { Rule::GrantUnseen } else { Rule::ExpiredEarly };
-            report.find(rule, Evidence::of(&[last, operation]), text);
+            report.find_in(rule, &[last, operation], text);
         }
     }
 }
@@ -230,7 +234,12 @@ fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> 
 }
 
 /// Checks that a lease that has ended does not come back.
-fn resurrected(lifetime: &Lifetime<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
+fn check_not_resurrected(
+    lifetime: &Lifetime<'_>,
+    terms: &Terms,
+    health: &Health<'_>,
+    report: &mut Report,
+) {
     let knows_all = |end: &&End<'_>| {
         let mut before =
             lifetime.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
@@ -240,8 +249,8 @@ fn resurrected(lifetime: &Lifetime<'_>, terms: &Terms, health: &Health<'_>, repo
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
     report.count(&[Rule::Resurrected], 1);
     for sighting in lifetime.sightings.iter().filter(|it| end.operation.precedes(it.operation)) {
-        if !report
-            .is_required(Rule::Resurrected, unaware(sighting.operation, end.operation, health))
+        let exemption = unaware(sighting.operation, end.operation, health);
+        if !report.is_required(Rule::Resurrected, exemption)
             || may_overtake(sighting.operation, end.operation, health)
         {
             continue;
@@ -250,7 +259,7 @@ fn resurrected(lifetime: &Lifetime<'_>, terms: &Terms, health: &Health<'_>, repo
             "lease {} came back after it had ended: {} {}, but later {} {}",
             lifetime.id, end.operation, end.what, sighting.operation, sighting.what
         );
-        report.find(Rule::Resurrected, Evidence::of(&[end.operation, sighting.operation]), text);
+        report.find_in(Rule::Resurrected, &[end.operation, sighting.operation], text);
     }
 }
 
@@ -291,7 +300,7 @@ fn check_replies(
                 ),
             )),
             Body::LeaseTimeToLive { ttl_s, .. } => {
-                remaining(lifetime, clocks, terms, health, operation, *ttl_s)
+                wrong_remaining_ttl(lifetime, clocks, terms, health, operation, *ttl_s)
             }
             _ => None,
         };
@@ -309,7 +318,7 @@ fn check_replies(
 
 /// Checks the remaining TTL, which is rounded down to whole seconds. A leader change resets a lease
 /// to its full TTL plus an election timeout, so it never shortens the lease.
-fn remaining(
+fn wrong_remaining_ttl(
     lifetime: &Lifetime<'_>,
     clocks: &Clocks,
     terms: &Terms,

@@ -37,6 +37,7 @@ pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) 
     }
     let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
     let mut all = [exact, anomalies(history, has_log), vague].concat();
+    // Keep only the first, and so the most specific, violation for each response.
     let mut answers = BTreeSet::new();
     all.retain(|it| it.evidence.operations.last().is_none_or(|last| answers.insert(*last)));
     all
@@ -45,7 +46,7 @@ pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) 
 /// The last write that was refused between a member's last correct response and its first wrong
 /// response. That write may have been applied after all.
 fn suspect<'a>(history: &'a History, first: &Violation) -> Option<&'a Operation> {
-    let wrong = &history.operations[first.evidence.operations.last()?.0 as usize];
+    let wrong = history.operation(*first.evidence.operations.last()?);
     let earlier = history
         .operations
         .iter()
@@ -67,7 +68,9 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
     let writes = Writes::of(history, |_| true);
     let answered = history.operations.iter().filter(|it| it.call.is_linearizable());
     let answered = answered.filter_map(|it| Some((it, taken(&it.call, it.reply()?))));
+    // The last operation that showed each value of each key.
     let mut last_shown = BTreeMap::new();
+    // The first transaction that changed each key on the condition of each mod revision.
     let mut updaters = BTreeMap::new();
     let mut found = Vec::new();
     for (operation, taken) in answered.clone() {
@@ -88,11 +91,12 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
                          so did",
                         put.key
                     );
-                    found.push(between(Rule::LostUpdate, operation, &fact, first));
+                    found.push(with_cause(Rule::LostUpdate, operation, &fact, first));
                 }
             }
         }
     }
+    // Find the reads that lack an acknowledged put. A key with a lease may simply have expired.
     for (read, _) in answered {
         let Some((write, put)) = writes.missed_by(read).into_iter().find(|(_, put)| put.lease == 0)
         else {
@@ -104,7 +108,7 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
         let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
         let fact =
             format!("does not show the value of {:?} that had already been written by", put.key);
-        found.push(between(rule, read, &fact, write));
+        found.push(with_cause(rule, read, &fact, write));
     }
     found
 }
@@ -129,7 +133,7 @@ fn unsourced(
             explanation: format!("{read} {fact} that no request has written"),
         }),
         Some((failed, _)) => sources.all(|(write, _)| had_no_effect(write)).then(|| {
-            between(
+            with_cause(
                 Rule::AbortedRead,
                 read,
                 &format!("{fact} that was written only by the failed"),
@@ -141,7 +145,7 @@ fn unsourced(
 
 /// A violation whose text is the `wrong` operation, then `fact`, then the operation that is its
 /// `cause`.
-fn between(rule: Rule, wrong: &Operation, fact: &str, cause: &Operation) -> Violation {
+fn with_cause(rule: Rule, wrong: &Operation, fact: &str, cause: &Operation) -> Violation {
     let explanation = format!("{wrong} {fact} {cause}");
     Violation { rule, evidence: Evidence::of(&[cause, wrong]), explanation }
 }

@@ -37,6 +37,7 @@ impl<T: Copy + Ord> Calls<T> {
         nodes.push(ListEntry { previous, next, item: u32::MAX, is_return: true, at: never });
         let mut ends = vec![(0, 0); events.len() / 2];
         for (index, &(at, is_return, item)) in (0..).zip(&events) {
+            // The sentinel is node 0, so this event is node `index + 1`.
             let next = (index + 2) % count;
             nodes.push(ListEntry { previous: index, next, item, is_return, at });
             let (call, return_) = &mut ends[item as usize];
@@ -87,6 +88,8 @@ impl<T: Copy + Ord> Calls<T> {
 
 /// Hashes two numbers to 128 bits. A search identifies a state by a sum of such hashes.
 pub fn mix(a: u64, b: u64) -> u128 {
+    // The golden ratio as a 128-bit fraction. The shifts fold the high bits of each product back
+    // into the low bits.
     const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
     let mut x = (u128::from(a) << 64 | u128::from(b)).wrapping_add(SPREAD);
     for _ in 0..2 {

@@ -67,6 +67,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
         if !operation.call.is_mutation() && !operation.call.is_linearizable_read() {
             continue;
         }
+        // A request that is invalid in every state needs no place in the order.
         let stateless = empty.refusals(&operation.call).into_iter().find(|r| r.is_static());
         match (completion(operation), stateless) {
             (Completion::Failed, _) => {}
@@ -75,7 +76,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
                 items.impossible.extend(wrong.map(|wrong| Violation::of(operation, wrong)));
             }
             (claim @ Completion::Answered(reply), None) => {
-                items.expiry(operation, &kept);
+                items.add_expiry(operation, &kept);
                 items.required.push(required(operation, claim, revisions_before(reply)));
             }
             (claim @ Completion::Refused(_), None) => {
@@ -83,12 +84,13 @@ pub(super) fn items(history: &History) -> Items<'_> {
             }
             (Completion::Unknown, None) => {
                 if let Some(call) = resolved(operation).filter(Call::is_mutation) {
-                    items.expiry(operation, &kept);
+                    items.add_expiry(operation, &kept);
                     items.optional.push(optional(Some(operation), call, operation.invocation()));
                 }
             }
         }
     }
+    // The leases of the initial state may expire at any time.
     let inherited = history.initial().into_iter().flat_map(|it| &it.leases);
     items.optional.extend(
         inherited.map(|&(id, _)| optional(None, Call::LeaseRevoke { id }, Moment::default())),
@@ -111,16 +113,19 @@ fn shown_compactions(history: &History) -> BTreeSet<i64> {
     for operation in &history.operations {
         match &operation.call {
             _ if completion(operation) != Completion::Refused(Refusal::Compacted) => {}
-            Call::Compact { revision, .. } => shown.extend([(*revision).max(1)]),
+            Call::Compact { revision, .. } => {
+                shown.insert((*revision).max(1));
+            }
             call => shown.extend(ranges(call).map(|it| it.revision.saturating_add(1))),
         }
     }
+    // Responses without a compaction have added revisions below 1.
     shown.split_off(&1)
 }
 
 impl Items<'_> {
     /// Adds a granted lease's expiry, which may happen at any time but is expected at its deadline.
-    fn expiry(&mut self, operation: &Operation, kept: &BTreeMap<i64, Time>) {
+    fn add_expiry(&mut self, operation: &Operation, kept: &BTreeMap<i64, Time>) {
         if let Some(Call::LeaseGrant { id, ttl_s }) = resolved(operation)
             && ttl_s != ENDLESS_TTL_S
         {

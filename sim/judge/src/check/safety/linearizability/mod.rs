@@ -147,8 +147,12 @@ fn by_search(
             "whether a revision was compacted: only the raft log shows automatic compactions",
         );
     }
-    let is_decided = !violations.is_empty();
-    match if is_decided { Decision::Violated(Vec::new()) } else { decide(history, &items, steps) } {
+    let decision = if violations.is_empty() {
+        decide(history, &items, steps)
+    } else {
+        Decision::Violated(Vec::new())
+    };
+    match decision {
         Decision::Linearizable(timeline) => {
             report.checked(ORDER, count, "operations linearizable by search");
             let open = format!(
@@ -184,6 +188,7 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
     let observed = Observed::of(history);
     let model = || Model::of(history);
     let timeline = |order: &[usize]| Box::new(timeline(items, &observed, history, order));
+    // Each of the two searches gets half of the steps.
     let (mut guided, mut free) = (steps / 2, steps / 2);
     let is_contradicted = match search(items, model(), Some(&observed), &mut guided) {
         Found::Order(order) => return Decision::Linearizable(Some(timeline(&order))),
@@ -228,9 +233,8 @@ fn timeline(
                 && earliest <= item.returned,
             "an order that was found explains every reply in its interval"
         );
-        if matches!(item.claim, Completion::Answered(_))
-            && item.revisions_before.0 == item.revisions_before.1
-        {
+        let (lowest, highest) = item.revisions_before;
+        if matches!(item.claim, Completion::Answered(_)) && lowest == highest {
             certain = certain.max(item.invoked.at);
         }
         timeline.note(certain, item.invoked.at);

@@ -67,12 +67,15 @@ impl Observed {
     /// Collects the observations of a history.
     pub fn of(history: &History) -> Observed {
         let mut observed = Observed::default();
+        // The watches without filters, each with the next revision that it must deliver.
         let mut watches: BTreeMap<OpId, (&Watch, i64)> = BTreeMap::new();
         for operation in &history.operations {
-            puts(&operation.call).for_each(|put| observed.requested(put));
+            for put in puts(&operation.call) {
+                observed.note_requested(put);
+            }
             if let Some(reply) = operation.reply() {
                 observed.newest = observed.newest.max(reply.header.revision);
-                observed.reply(&operation.call, reply);
+                observed.note_reply(&operation.call, reply);
                 if operation.call.is_serializable_read() {
                     let reads = observed.local_reads.entry(reply.header.revision).or_default();
                     reads.push((operation.call.clone(), reply.clone()));
@@ -80,7 +83,9 @@ impl Observed {
                 if let (Call::Range(range), Body::Range(body)) = (&operation.call, &reply.body) {
                     let at =
                         if range.revision > 0 { range.revision } else { reply.header.revision };
-                    body.kvs.iter().for_each(|kv| observed.unchanged(kv, at));
+                    for kv in &body.kvs {
+                        observed.note_unchanged(kv, at);
+                    }
                 }
             }
             if let Call::Watch(watch) = &operation.call
@@ -95,11 +100,11 @@ impl Observed {
                 if event.is_delete {
                     observed.note(event.kv.mod_revision, &event.kv.key, None);
                 } else {
-                    observed.key_value(&event.kv, false);
+                    observed.note_key_value(&event.kv, false);
                 }
                 if let Some(previous) = &event.prev_kv {
-                    observed.key_value(previous, false);
-                    observed.unchanged(previous, event.kv.mod_revision - 1);
+                    observed.note_key_value(previous, false);
+                    observed.note_unchanged(previous, event.kv.mod_revision - 1);
                 }
             }
             for pair in watched.message.events.windows(2) {
@@ -119,7 +124,11 @@ impl Observed {
 
     /// Whether any serializable read asks for a past revision.
     pub fn reads_past(&self) -> bool {
-        self.local_reads.values().flatten().flat_map(|it| ranges(&it.0)).any(|it| it.revision > 0)
+        self.local_reads
+            .values()
+            .flatten()
+            .flat_map(|(call, _)| ranges(call))
+            .any(|it| it.revision > 0)
     }
 
     /// Whether a change was observed at this revision.
@@ -191,13 +200,13 @@ impl Observed {
         })
     }
 
-    fn requested(&mut self, put: &Put) {
+    fn note_requested(&mut self, put: &Put) {
         let value = (!put.ignore_value).then(|| put.value.clone());
         *self.requested.entry(put.key.clone()).or_default().entry(value).or_default() += 1;
     }
 
     /// Records that a key read at revision `at` has not changed since its mod revision.
-    fn unchanged(&mut self, kv: &KeyValue, at: i64) {
+    fn note_unchanged(&mut self, kv: &KeyValue, at: i64) {
         self.unchanged.entry(kv.key.clone()).or_default().add(kv.mod_revision + 1, at);
     }
 
@@ -214,20 +223,26 @@ impl Observed {
         }
     }
 
-    fn reply(&mut self, call: &Call, reply: &Reply) {
+    fn note_reply(&mut self, call: &Call, reply: &Reply) {
         for step in taken(call, reply).steps {
             let (pairs, lacks_values) = step.kvs();
-            pairs.iter().for_each(|kv| self.key_value(kv, lacks_values));
+            for kv in pairs {
+                self.note_key_value(kv, lacks_values);
+            }
         }
         match &reply.body {
-            Body::Observed(all) => all.iter().for_each(|it| self.key_value(&it.kv, false)),
+            Body::Observed(all) => {
+                for observation in all {
+                    self.note_key_value(&observation.kv, false);
+                }
+            }
             &Body::Snapshot { revision, index: 2.., .. } => self.newest = self.newest.max(revision),
             _ => {}
         }
     }
 
     /// Records a pair, whose value `keys_only` may have stripped.
-    fn key_value(&mut self, kv: &KeyValue, is_stripped: bool) {
+    fn note_key_value(&mut self, kv: &KeyValue, is_stripped: bool) {
         self.note(kv.mod_revision, &kv.key, Some(Seen { kv: kv.clone(), is_stripped }));
     }
 

@@ -19,15 +19,16 @@ pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violat
         let since = timeline.and_then(|timeline| timeline.earliest_time(reply.header.revision));
         is_ordered(earlier) || since.is_some_and(|since| since <= earlier.completed)
     });
-    let highest =
-        HighestRevisions::of(shown.map(|(it, reply)| (reply.header.revision, it)).collect());
+    let highest = HighestRevisions::of(shown.map(|(it, reply)| (reply.header.revision, it)));
     let violation = |(later, reply): (&Operation, &Reply)| {
         let (revision, earlier) =
             highest.before(later).filter(|(revision, _)| revisions_before(reply).1 < *revision)?;
-        let rule = match later.call.is_mutation() {
-            _ if history.has_lost_quorum_data(earlier.invoked, later.completed) => Rule::LostWrite,
-            true => Rule::WrongRevision,
-            false => Rule::StaleRead,
+        let rule = if history.has_lost_quorum_data(earlier.invoked, later.completed) {
+            Rule::LostWrite
+        } else if later.call.is_mutation() {
+            Rule::WrongRevision
+        } else {
+            Rule::StaleRead
         };
         let explanation = format!(
             "{later} returned revision {}, although {earlier} had returned revision {revision} \

@@ -81,18 +81,26 @@ pub(super) fn longest(
     Some(LongestOrder { placed: search.longest?, blocked: search.obstacle?.item?, is_proven })
 }
 
+/// The hash sums that identify a state.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Sums {
+    placed: u128,
+    keys: u128,
+}
+
 /// A placed operation.
 struct Step {
     item: usize,
     mark: Checkpoint,
     /// The hash sums before this step.
-    sums: (u128, u128),
+    sums: Sums,
 }
 
 /// A state with several continuations.
 struct Choice {
     /// The length of the path to this state.
     steps: usize,
+    /// The value of `Search::due` in this state.
     due: usize,
     /// A stack of untried continuations.
     untried: Vec<usize>,
@@ -116,11 +124,11 @@ struct Search<'a> {
     path: Vec<Step>,
     choices: Vec<Choice>,
     /// Hash sums of the placed operations and of the keys.
-    sums: (u128, u128),
+    sums: Sums,
     /// Whether any request reads at a past revision.
     reads_past: bool,
     /// The sums and the revision of each state that was reached.
-    visited: BTreeSet<((u128, u128), i64)>,
+    visited: BTreeSet<(Sums, i64)>,
     obstacle: Option<Obstacle>,
     /// The path to the obstacle, if the search is for the longest order.
     longest: Option<Vec<usize>>,
@@ -154,7 +162,7 @@ impl<'a> Search<'a> {
             left: count,
             path: Vec::with_capacity(count),
             choices: Vec::new(),
-            sums: (0, 0),
+            sums: Sums::default(),
             reads_past,
             visited: BTreeSet::new(),
             obstacle: None,
@@ -169,7 +177,7 @@ impl<'a> Search<'a> {
     fn run(&mut self, steps: &mut u64) -> Found {
         loop {
             let mut next = Vec::new();
-            if self.is_alive() {
+            if self.check_due_revision() {
                 self.place_all_without_effect(steps);
                 if self.is_done() {
                     return Found::Order(self.path.iter().map(|step| step.item).collect());
@@ -200,8 +208,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether the state has not yet passed a revision that an unplaced operation needs.
-    fn is_alive(&mut self) -> bool {
+    /// Returns false, and records the obstacle, if the state has passed a revision that an unplaced
+    /// operation needs.
+    fn check_due_revision(&mut self) -> bool {
         let alive = self.due_revision() >= self.model.revision();
         if !alive {
             let item = self.by_due[self.due];
@@ -233,6 +242,8 @@ impl<'a> Search<'a> {
 
     /// The highest revision that the state may reach before more required items are placed.
     fn due_revision(&mut self) -> i64 {
+        // The search for the longest order goes on past the operations whose revision it has
+        // missed.
         let passed = if self.longest.is_some() { self.model.revision() } else { i64::MIN };
         let is_settled = |item: &usize| {
             self.is_placed[*item] || self.items.required[*item].revisions_before.1 < passed
@@ -330,6 +341,8 @@ impl<'a> Search<'a> {
         };
         by_return(&mut with_revision);
         by_return(&mut without_revision);
+        // The last item is tried first. So required items go before optional ones, and among them
+        // those that take no revision, in the order of their returns.
         let mut next = self.optional_continuations(&mismatching, until, steps);
         next.append(&mut with_revision);
         next.append(&mut without_revision);
@@ -339,8 +352,7 @@ impl<'a> Search<'a> {
     /// What placing an item would do. Leaves the state as it is.
     fn effect(&mut self, item: usize) -> Effect {
         let mark = self.model.mark();
-        let objects = self.try_apply(item).is_some();
-        let effect = if objects {
+        let effect = if self.try_apply(item).is_some() {
             Effect::Contradicts
         } else if self.model.mark() == mark {
             Effect::Nothing
@@ -457,9 +469,9 @@ impl<'a> Search<'a> {
     fn lift(&mut self, item: usize, mark: Checkpoint) {
         self.path.push(Step { item, mark, sums: self.sums });
         self.is_placed[item] = true;
-        self.sums.0 = self.sums.0.wrapping_add(mix(item as u64, 0));
+        self.sums.placed = self.sums.placed.wrapping_add(mix(item as u64, 0));
         if self.model.revision() > mark.revision {
-            self.sums.1 = self.sums.1.wrapping_add(self.hash_of_changes());
+            self.sums.keys = self.sums.keys.wrapping_add(self.hash_of_changes());
         }
         if item < self.items.required.len() {
             self.left -= 1;

@@ -47,7 +47,7 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
         pass.settle(position + 1);
     }
     pass.flush();
-    pass.real_time();
+    pass.check_real_time();
     if pass.violations.is_empty() {
         pass.timeline.basis = Basis::Witness;
     } else if let Some(doubt) = doubt(history, internals) {
@@ -182,11 +182,10 @@ impl<'a> Pass<'a> {
                     (operation.invoked..=operation.completed).contains(&entry.at)
                         && matches!(&entry.command, Command::Client(it) if *it == operation.call)
                 };
-                let (rule, fact) = match self.entries.iter().any(may_be_own) {
-                    true => {
-                        (Rule::WrongReply, "got a response that no log entry of its own explains")
-                    }
-                    false => (Rule::LostWrite, "was acknowledged but is not in the log"),
+                let (rule, fact) = if self.entries.iter().any(may_be_own) {
+                    (Rule::WrongReply, "got a response that no log entry of its own explains")
+                } else {
+                    (Rule::LostWrite, "was acknowledged but is not in the log")
                 };
                 self.violate(rule, &[operation], format!("{operation} {fact}"));
             }
@@ -247,7 +246,7 @@ impl<'a> Pass<'a> {
             let operation = self.history.operation(op);
             self.earliest = self.earliest.max(operation.invocation());
             self.push(operation, position, true);
-            self.outcome_fits(operation, entry, result);
+            self.check_outcome(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
             && call.is_mutation()
             && !matches!(call, Call::Compact { .. })
@@ -261,7 +260,9 @@ impl<'a> Pass<'a> {
         self.timeline.note(self.earliest.at, self.earliest.at);
     }
 
-    fn outcome_fits(
+    /// Compares an operation with its log entry and with the model's `result`, which is `None` if
+    /// the entry had no effect.
+    fn check_outcome(
         &mut self,
         operation: &'a Operation,
         entry: &Committed,
@@ -307,6 +308,8 @@ impl<'a> Pass<'a> {
         if self.open.len() > before {
             self.open.sort_by_key(|(unlogged, _)| unlogged.invocation());
         }
+        // An operation may go into this gap only if everything that returned before its invocation
+        // is already placed.
         for (operation, mut mismatch) in std::mem::take(&mut self.open) {
             if operation.invocation() <= latest.min(self.first_return()) {
                 mismatch = self.mismatch(operation);
@@ -356,7 +359,7 @@ impl<'a> Pass<'a> {
 
     /// Handles the reads of the old revision that are still unplaced after the entry at `position`
     /// has made a new revision. A read with correct content goes into the old revision's last gap,
-    /// so that `real_time` reports it as stale.
+    /// so that `check_real_time` reports it as stale.
     fn close_revision(&mut self, position: usize) {
         for (unlogged, mismatch) in std::mem::take(&mut self.open) {
             let Completion::Answered(reply) = completion(unlogged) else {
@@ -386,7 +389,8 @@ impl<'a> Pass<'a> {
         // A wrong reply blocks the operations after it, which may be correct. So remove the wrong
         // replies and try again.
         loop {
-            let wrong: Vec<_> = self.open.extract_if(.., |it| it.1.is_some()).collect();
+            let wrong: Vec<_> =
+                self.open.extract_if(.., |(_, mismatch)| mismatch.is_some()).collect();
             if wrong.is_empty() {
                 break;
             }
@@ -416,9 +420,10 @@ impl<'a> Pass<'a> {
     }
 
     /// Checks that no operation is ordered after one that was invoked after it returned.
-    fn real_time(&mut self) {
+    fn check_real_time(&mut self) {
         let mut order = std::mem::take(&mut self.order);
         order.sort_by_key(|placed| (placed.gap, placed.is_entry, placed.invoked));
+        // `last` is the operation with the latest invocation so far. It is reported at most once.
         let mut last: Option<Placed> = None;
         let mut blamed: Option<OpId> = None;
         for &placed in &order {
@@ -427,7 +432,7 @@ impl<'a> Pass<'a> {
                 && blamed != Some(last.op)
             {
                 blamed = Some(last.op);
-                self.out_of_time(last, placed);
+                self.report_inversion(last, placed);
             }
             if last.is_none_or(|last| placed.invoked > last.invoked) {
                 last = Some(placed);
@@ -437,7 +442,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
-    fn out_of_time(&mut self, first: Placed, second: Placed) {
+    fn report_inversion(&mut self, first: Placed, second: Placed) {
         let (early, late) = (self.history.operation(first.op), self.history.operation(second.op));
         let is_read = |operation: &Operation| {
             self.entry_of[operation.id.0 as usize].is_none()

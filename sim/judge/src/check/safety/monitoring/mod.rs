@@ -17,7 +17,7 @@ use detsim_record::{
 
 use self::tallies::Tallies;
 use crate::check::Checker;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::probes::Probe;
 use detsim_spec::deadlines::TIMER_DELAY;
 
@@ -41,34 +41,34 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         let calls: Vec<_> = calls.map(|call| (call, processes.serving(call))).collect();
         let tallies = Tallies::of(history, member);
         let mut last: Option<Scrape<'_>> = None;
-        for page in own().filter(|it| matches!(it.call, Call::Http { .. })) {
-            exclusions(page, &mut report);
-            let (Some(reply), Some(began)) = (page.reply(), processes.serving(page)) else {
-                health(page, &[], &mut report);
+        for request in own().filter(|it| matches!(it.call, Call::Http { .. })) {
+            check_exclusions(request, &mut report);
+            let (Some(reply), Some(began)) = (request.reply(), processes.serving(request)) else {
+                check_health(request, &[], &mut report);
                 continue;
             };
-            let roles = internals.map(|it| roles(history, it, began, page)).unwrap_or_default();
+            let roles = internals.map(|it| roles(history, it, began, request)).unwrap_or_default();
             let Body::Metrics(metrics) = &reply.body else {
-                health(page, &roles, &mut report);
+                check_health(request, &roles, &mut report);
                 continue;
             };
-            let scrape = (page, &**metrics);
-            if let Some(last) = last.filter(|(it, _)| began <= it.invoked && it.precedes(page)) {
-                counters(last, scrape, &mut report);
+            let scrape = (request, &**metrics);
+            if let Some(last) = last.filter(|(it, _)| began <= it.invoked && it.precedes(request)) {
+                check_counters(last, scrape, &mut report);
             }
             last = Some(scrape);
             tallies.check(scrape, began, is_simulated, &mut report);
             if let Some(state) = roles.first().filter(|it| it.leader != 0) {
                 renewals::check(history, scrape, began, state.at, &mut report);
             }
-            not_negative(scrape, &mut report);
+            check_not_negative(scrape, &mut report);
             let answered = calls.iter().filter(|(_, process)| *process == Some(began));
-            revision(scrape, answered.map(|(call, _)| *call), &mut report);
-            leadership(scrape, &roles, &mut report);
+            check_revision(scrape, answered.map(|(call, _)| *call), &mut report);
+            check_leadership(scrape, &roles, &mut report);
             // A real server keeps running while it writes its metrics, so they need not agree with
             // each other.
-            if let Some(state) = roles.last().filter(|it| is_simulated && it.at < page.invoked) {
-                gauges(scrape, state, &mut report);
+            if let Some(state) = roles.last().filter(|it| is_simulated && it.at < request.invoked) {
+                check_gauges(scrape, state, &mut report);
             }
         }
     }
@@ -93,29 +93,30 @@ fn has_revision(call: &Call) -> bool {
 }
 
 /// Checks that a health check does not fail for an alarm that the request excludes.
-fn exclusions(page: &Operation, report: &mut Report) {
-    let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(page) else { return };
+fn check_exclusions(request: &Operation, report: &mut Report) {
+    let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(request) else { return };
     report.count(&[Rule::WrongPage], 1);
     if !heeded.contains(&alarm) {
         let fact = format!("failed for the excluded alarm {}", alarm.name());
-        report.blame(Rule::WrongPage, page, fact);
+        report.blame(Rule::WrongPage, request, fact);
     }
 }
 
 /// Checks that gauges which count things are not negative, as they become if an item is subtracted
 /// twice.
-fn not_negative((page, metrics): Scrape<'_>, report: &mut Report) {
+fn check_not_negative((request, metrics): Scrape<'_>, report: &mut Report) {
     for name in
         [WATCHERS, "etcd_debugging_mvcc_watch_stream_total", "etcd_server_proposals_pending"]
     {
         report.count(&[Rule::WrongGauge], 1);
         if let Some(value @ ..0) = metrics.gauges.get(name) {
-            report.find(Rule::WrongGauge, Evidence::of(&[page]), format!("{name} is {value}"));
+            report.find_in(Rule::WrongGauge, &[request], format!("{name} is {value}"));
         }
     }
 }
 
-fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
+/// Checks that no counter falls between two scrapes of one process.
+fn check_counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
     report.count(&[Rule::CallsMiscounted], before.counters.len());
     for (series, was) in &before.counters {
         // A series may disappear, as those of a removed peer do. But a missing series of gRPC means
@@ -127,15 +128,15 @@ fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &m
         });
         if is < was {
             let text = format!("{series} fell from {was} to {is} within one process");
-            return report.find(Rule::CallsMiscounted, Evidence::of(&[first, second]), text);
+            return report.find_in(Rule::CallsMiscounted, &[first, second], text);
         }
     }
 }
 
 /// Checks that the revision gauge lies between the revisions that the same process returned before
 /// and after the scrape.
-fn revision<'a>(
-    (page, metrics): Scrape<'_>,
+fn check_revision<'a>(
+    (request, metrics): Scrape<'_>,
     mut answered: impl Iterator<Item = &'a Operation>,
     report: &mut Report,
 ) {
@@ -144,8 +145,8 @@ fn revision<'a>(
     report.count(&[Rule::WrongGauge], 1);
     let contradicts = |operation: &'a Operation| {
         let reported = operation.revision()?;
-        (operation.precedes(page) && reported > shown
-            || page.precedes(operation) && reported < shown)
+        (operation.precedes(request) && reported > shown
+            || request.precedes(operation) && reported < shown)
             .then_some((operation, reported))
     };
     if let Some((operation, reported)) = answered.find_map(contradicts) {
@@ -153,7 +154,7 @@ fn revision<'a>(
         let text = format!(
             "{REVISION} is {shown}, but {operation} {order} the scrape returned revision {reported}"
         );
-        report.find(Rule::WrongGauge, Evidence::of(&[page, operation]), text);
+        report.find_in(Rule::WrongGauge, &[request, operation], text);
     }
 }
 
@@ -186,7 +187,8 @@ pub(super) fn roles<'a>(
     own.take(during + 1).collect()
 }
 
-fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Report) {
+/// Checks the gauges about the leader against the raft states that the member can have had.
+fn check_leadership((request, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Report) {
     type Holds = fn(&RaftState) -> bool;
     let gauges: [(&str, Holds); 2] = [
         ("etcd_server_has_leader", |it| it.leader != 0),
@@ -202,17 +204,18 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
                 "{name} is {shown}, but the member has the role {role:?} in term {term} with \
                  leader {leader:x}"
             );
-            report.find(Rule::WrongGauge, Evidence::of(&[page]), text);
+            report.find_in(Rule::WrongGauge, &[request], text);
         }
     }
 }
 
 /// Checks that gauges agree with each other, and with the member's raft `state` before the scrape.
-fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
+fn check_gauges((request, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     const COMMITTED: &str = "etcd_server_proposals_committed_total";
     let shown = |name: &str| (name.to_owned(), metrics.sum(name).unwrap_or(0));
     let known = |what: &str, value: u64| (what.to_owned(), value as i64);
     let has_other_leader = ![0, state.identity].contains(&state.leader);
+    // In each pair of named values, the first must not exceed the second.
     let ascending = [
         (known("the member's commit index", state.commit), shown(COMMITTED)),
         (shown("etcd_server_proposals_applied_total"), shown(COMMITTED)),
@@ -234,9 +237,11 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
         ),
     ];
     report.count(&[Rule::WrongGauge], ascending.len());
-    if let Some(((low, least), (high, value))) = ascending.iter().find(|it| it.0.1 > it.1.1) {
+    if let Some(((low, least), (high, value))) =
+        ascending.iter().find(|((_, least), (_, value))| least > value)
+    {
         let text = format!("{high} is {value}, but must be at least {low}, which is {least}");
-        report.find(Rule::WrongGauge, Evidence::of(&[page]), text);
+        report.find_in(Rule::WrongGauge, &[request], text);
     }
 }
 
@@ -262,14 +267,14 @@ fn is_passing(target: &str, body: &str) -> bool {
 
 /// Checks a successful health check: its body must be right, and its member must have had a leader
 /// if the check needs one.
-fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
-    let (Call::Http { path }, Some(Body::Page(body))) = (&page.call, page.body()) else {
+fn check_health(request: &Operation, roles: &[&RaftState], report: &mut Report) {
+    let (Call::Http { path }, Some(Body::Page(body))) = (&request.call, request.body()) else {
         return;
     };
     report.count(&[Rule::WrongPage], 1);
     if !is_passing(path, body) {
         let text = format!("{path} returned status 200 with the unexpected body {body:?}");
-        report.find(Rule::WrongPage, Evidence::of(&[page]), text);
+        report.find_in(Rule::WrongPage, &[request], text);
     }
     if !needs_leader(path) || roles.is_empty() {
         return;
@@ -280,7 +285,7 @@ fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
             "the health check {path} passed, although the member had no leader at any time \
              during the request"
         );
-        report.find(Rule::HealthyWithoutLeader, Evidence::of(&[page]), text);
+        report.find_in(Rule::HealthyWithoutLeader, &[request], text);
     }
 }
 

@@ -4,7 +4,7 @@
 use detsim_record::{Call, History, Operation, Rule, Time};
 
 use super::Scrape;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use detsim_spec::deadlines::REQUEST_TIMEOUT_MIN;
 use detsim_spec::outcomes::is_client_timeout;
 
@@ -14,7 +14,7 @@ pub(crate) const UNAVAILABLE: &str =
 /// Checks one scrape. The process started at `began`, and has had the same leader since `led`.
 pub(super) fn check(
     history: &History,
-    (page, metrics): Scrape<'_>,
+    (scrape, metrics): Scrape<'_>,
     began: Time,
     led: Time,
     report: &mut Report,
@@ -22,18 +22,20 @@ pub(super) fn check(
     let Some(counted) = metrics.sum(UNAVAILABLE) else { return };
     // A fault can keep the client's cancellation from reaching the member, or the member's error
     // from reaching the client.
-    let mut faults = history.facts().faults.all().filter(|(at, _)| *at <= page.completed);
+    let mut faults = history.facts().faults.all().filter(|(at, _)| *at <= scrape.completed);
     let is_disturbed = faults.any(|(_, fault)| {
-        fault.members.contains(&page.member)
+        fault.members.contains(&scrape.member)
             || fault.links.iter().any(|(from, to)| from.is_none() || to.is_none())
     });
     let unanswered = history.operations.iter().filter(|renewal| {
         matches!(renewal.call, Call::LeaseKeepAlive { .. })
-            && renewal.member == page.member
+            && renewal.member == scrape.member
             && renewal.completed >= began
-            && !page.precedes(renewal)
+            && !scrape.precedes(renewal)
             && renewal.reply().is_none()
     });
+    // A client that gave up before the member's shortest timeout cannot have got an error from the
+    // member.
     let is_cancelled = |operation: &&Operation| {
         operation.outcome.as_ref().is_some_and(is_client_timeout)
             && operation.completed.since(operation.invoked) < REQUEST_TIMEOUT_MIN
@@ -49,6 +51,6 @@ pub(super) fn check(
              cancelled by its client",
             failed.len()
         );
-        report.find(Rule::CallsMiscounted, Evidence::of(&[first, page]), text);
+        report.find_in(Rule::CallsMiscounted, &[first, scrape], text);
     }
 }

@@ -4,7 +4,7 @@
 use detsim_record::{Body, Call, History, MemberIndex, Operation, Rule, Time};
 
 use super::Scrape;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 
 /// A selector for some series, and the amount that a successful operation adds to their sum.
 struct Tally {
@@ -23,6 +23,7 @@ const fn at_least(selector: &'static str, adds: fn(&Operation) -> usize) -> Tall
     Tally { selector, adds, is_exact: false }
 }
 
+/// A function that counts 1 for an operation whose call matches the pattern.
 macro_rules! calls {
     ($pattern:pat $(if $guard:expr)?) => {
         |it| usize::from(matches!(&it.call, $pattern $(if $guard)?))
@@ -49,10 +50,10 @@ const TALLIES: [Tally; 24] = [
         "grpc_server_started_total{grpc_service=etcdserverpb.KV,grpc_method=Compact}",
         calls!(Call::Compact { .. }),
     ),
-    exactly("etcd_server_health_success", calls!(Call::Http { path } if is_page(path, "/health"))),
+    exactly("etcd_server_health_success", calls!(Call::Http { path } if has_path(path, "/health"))),
     at_least(
         "etcd_server_healthchecks_total{type=livez,status=success}",
-        calls!(Call::Http { path } if is_page(path, "/livez")),
+        calls!(Call::Http { path } if has_path(path, "/livez")),
     ),
     at_least(
         "grpc_server_started_total{grpc_method=LeaseKeepAlive,grpc_type=bidi_stream}",
@@ -75,7 +76,7 @@ const TALLIES: [Tally; 24] = [
 
 const EVENTS: &str = "etcd_debugging_mvcc_events_total";
 
-fn is_page(target: &str, path: &str) -> bool {
+fn has_path(target: &str, path: &str) -> bool {
     target.split('?').next() == Some(path)
 }
 
@@ -118,22 +119,30 @@ impl<'a> Tallies<'a> {
     /// names begin with `etcd_`, so those series are required only if `is_whole`.
     pub fn check(
         &self,
-        (page, metrics): Scrape<'_>,
+        (scrape, metrics): Scrape<'_>,
         began: Time,
         is_whole: bool,
         report: &mut Report,
     ) {
         report.count(&[Rule::CallsMiscounted], 1);
         let (mut least, mut most) = ([0; TALLIES.len()], [0; TALLIES.len()]);
-        for (it, adds) in self.added.iter().filter(|it| it.0.completed >= began) {
-            let is_certain = it.invoked >= began && it.precedes(page) && it.reply().is_some();
-            for (index, amount) in adds.iter().enumerate().filter(|_| !page.precedes(it)) {
+        for (operation, adds) in &self.added {
+            if operation.completed < began || scrape.precedes(operation) {
+                continue;
+            }
+            let is_certain = operation.invoked >= began
+                && operation.precedes(scrape)
+                && operation.reply().is_some();
+            for (index, amount) in adds.iter().enumerate() {
                 most[index] += amount;
                 least[index] += if is_certain { *amount } else { 0 };
             }
         }
-        let seen = self.events.iter().filter(|it| it.0 >= began && it.1 < page.invoked);
-        let events = (EVENTS, seen.map(|it| it.2).sum(), None);
+        let seen = self
+            .events
+            .iter()
+            .filter(|&&(invoked, arrived, _)| invoked >= began && arrived < scrape.invoked);
+        let events = (EVENTS, seen.map(|(.., count)| count).sum(), None);
         let bounds = TALLIES.iter().zip(least.into_iter().zip(most));
         let bounds =
             bounds.map(|(it, (least, most))| (it.selector, least, it.is_exact.then_some(most)));
@@ -148,7 +157,7 @@ impl<'a> Tallies<'a> {
                 _ => continue,
             };
             let text = format!("{selector} is {counted}, but {text}");
-            return report.find(Rule::CallsMiscounted, Evidence::of(&[page]), text);
+            return report.find_in(Rule::CallsMiscounted, &[scrape], text);
         }
     }
 }

@@ -49,8 +49,8 @@ pub(in crate::check) fn check(
 /// Checks that a reply shows the state at its revision, and that this revision was committed.
 fn local_read(operation: &Operation, timeline: &Timeline, floor: Floor, report: &mut Report) {
     let wrong = match completion(operation) {
-        Completion::Answered(reply) => answered(operation, reply, timeline, floor),
-        Completion::Refused(refusal) => refused(operation, refusal, timeline, floor),
+        Completion::Answered(reply) => wrong_reply(operation, reply, timeline, floor),
+        Completion::Refused(refusal) => wrong_refusal(operation, refusal, timeline, floor),
         Completion::Failed | Completion::Unknown => None,
     };
     if let Some(text) = wrong {
@@ -60,7 +60,7 @@ fn local_read(operation: &Operation, timeline: &Timeline, floor: Floor, report: 
 }
 
 /// What is wrong with a reply, if anything.
-fn answered(
+fn wrong_reply(
     operation: &Operation,
     reply: &Reply,
     timeline: &Timeline,
@@ -90,7 +90,7 @@ fn answered(
 
 /// Why a refusal is wrong; `None` if it may be right. The member's state lies between its floor,
 /// which is the newest state that it has already shown, and the newest state of the cluster.
-fn refused(
+fn wrong_refusal(
     operation: &Operation,
     refusal: Refusal,
     timeline: &Timeline,
@@ -101,6 +101,8 @@ fn refused(
     match refusal {
         Refusal::Compacted => {
             let compacted = timeline.compact_revision_by(operation.completed);
+            // Revision 0 means the newest. A plain range treats a negative revision like 0, but a
+            // range in a transaction may be refused for it.
             let fits = requested.iter().any(|&at| at != 0 && at < compacted.max(0))
                 && !matches!(&operation.call, Call::Range(range) if range.revision < 0);
             (!fits).then(|| {

@@ -10,7 +10,7 @@
 mod tests;
 mod watches;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Body, CheckReport, ClientId, History, Imported, Internals, OpId, Operation, Restored, Rule,
@@ -22,7 +22,7 @@ use detsim_spec::model::Model;
 use detsim_spec::requests::taken;
 
 use crate::check::Checker;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::{Owners, Store, origin};
 use crate::check::white_box::replicas::Hashed;
@@ -43,24 +43,24 @@ pub(in crate::check) fn check(
     let owners = Owners::of(history, internals);
     for (save, revision) in saves {
         if history.app_of(save.client).is_none() {
-            stale(history, &owners, save, revision, &mut report);
+            check_stale(history, &owners, save, revision, &mut report);
         } else {
-            stale_file(history, &owners, save, revision, &mut report);
+            check_stale_file(history, &owners, save, revision, &mut report);
         }
     }
     for restored in &history.restored {
         let from = origin(history, restored, &owners);
-        revision_at_index(history, restored.saved, from, stores, timelines, &mut report);
+        check_revision_at_index(history, restored.saved, from, stores, timelines, &mut report);
         if let Some(timeline) = from.and_then(|(parent, _)| *timelines.get(parent)?) {
-            content(history, restored, timeline, &mut report);
+            check_content(history, restored, timeline, &mut report);
         }
     }
     if !history.restored.is_empty() {
-        carried(history, &owners, &mut report);
-        reissued_tokens(history, &owners, &mut report);
+        check_carried_revisions(history, &owners, &mut report);
+        check_reissued_tokens(history, &owners, &mut report);
         watches::check(history, &owners, timelines, &mut report);
-        shared_cluster_id(history, &owners, &mut report);
-        hashes(history, &owners, &mut report);
+        check_shared_cluster_id(history, &owners, &mut report);
+        check_hashes(history, &owners, &mut report);
     }
     report.finish()
 }
@@ -73,17 +73,17 @@ fn saved(operation: &Operation) -> Option<(i64, u64)> {
 
 /// Checks that a snapshot includes every revision that its member returned before the snapshot was
 /// requested.
-fn stale(
+fn check_stale(
     history: &History,
     owners: &Owners<'_>,
     save: &Operation,
     revision: i64,
     report: &mut Report,
 ) {
-    let generation = owners.operation(save);
+    let generation = owners.store_of(save);
     let reported = history
         .sent_to(save.member)
-        .filter(|operation| operation.precedes(save) && owners.operation(operation) == generation);
+        .filter(|operation| operation.precedes(save) && owners.store_of(operation) == generation);
     let newest = reported.filter_map(|operation| Some((reported_revision(operation)?, operation)));
     if let Some((newest, earlier)) = newest.max_by_key(|(newest, _)| *newest)
         && newest > revision
@@ -93,7 +93,7 @@ fn stale(
              revision {newest} in its response to {earlier}",
             describe::member(history, save.member)
         );
-        report.find(Rule::StaleSnapshot, Evidence::of(&[earlier, save]), text);
+        report.find_in(Rule::StaleSnapshot, &[earlier, save], text);
     }
     report.checked(
         &[Rule::StaleSnapshot],
@@ -105,7 +105,7 @@ fn stale(
 /// Checks a snapshot that a script has saved. Only its file is known, which may come from any
 /// member or be a copy of a database. So the file must include only what every member had returned
 /// well before the script began.
-fn stale_file(
+fn check_stale_file(
     history: &History,
     owners: &Owners<'_>,
     save: &Operation,
@@ -122,13 +122,15 @@ fn stale_file(
     let newest = |process: &ServerProcess| {
         let own =
             history.sent_to(process.member).filter(|it| it.completed.after(TIMER_DELAY) < began);
-        own.filter(|it| owners.operation(it) == owners.operation(save))
+        own.filter(|it| owners.store_of(it) == owners.store_of(save))
             .filter_map(reported_revision)
             .max()
     };
+    // A file with the revision of an earlier snapshot may be a copy of that snapshot.
     let is_first = history.operations[..save.id.0 as usize]
         .iter()
-        .all(|it| saved(it).is_none_or(|it| it.0 != revision));
+        .filter_map(saved)
+        .all(|(earlier, _)| earlier != revision);
     let Some(least) = history
         .processes
         .iter()
@@ -149,12 +151,12 @@ fn stale_file(
             "the snapshot from {save} has revision {revision}, although every member had \
              reported revision {least} before any script began"
         );
-        report.find(Rule::StaleSnapshot, Evidence::of(&[save]), text);
+        report.find_in(Rule::StaleSnapshot, &[save], text);
     }
 }
 
 /// Checks that a snapshot has the keys that its source cluster had at the snapshot's revision.
-fn content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
+fn check_content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
     let is_comparable = |content: &&Imported| {
         content.revision > history.imported
             && source.basis != Basis::Log
@@ -185,7 +187,7 @@ fn content(history: &History, restored: &Restored, source: &Timeline, report: &m
             show(model.get_at(key, revision)),
             show(source.get_at(key, revision))
         );
-        report.find(Rule::WrongSnapshot, Evidence::of(&[save]), text);
+        report.find_in(Rule::WrongSnapshot, &[save], text);
     }
 }
 
@@ -194,7 +196,7 @@ fn reported_revision(operation: &Operation) -> Option<i64> {
 }
 
 /// Checks that a snapshot's revision equals the model's revision at the snapshot's raft index.
-fn revision_at_index(
+fn check_revision_at_index(
     history: &History,
     op: OpId,
     from: Option<(usize, u64)>,
@@ -222,15 +224,15 @@ fn revision_at_index(
              log up to that index implies revision {}",
             logged.revision
         );
-        report.find(Rule::WrongSnapshot, Evidence::of(&[save]), text);
+        report.find_in(Rule::WrongSnapshot, &[save], text);
     }
 }
 
 /// Checks that no member that was left out of a restore has the cluster ID of the restored cluster.
-fn shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut Report) {
+fn check_shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let cluster =
         |operation: &Operation| operation.reply().map_or(0, |reply| reply.header.cluster_id);
-    let store = |operation: &Operation| owners.member(operation.member, operation.invoked);
+    let store = |operation: &Operation| owners.store_at(operation.member, operation.invoked);
     for (number, restored) in (1..).zip(&history.restored) {
         let begun = restored.entered.iter().map(|(_, when)| *when).min().unwrap_or(Time::NEVER);
         let mut answered =
@@ -246,18 +248,18 @@ fn shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut Report
                 describe::member(history, new.member),
                 cluster(new)
             );
-            report.find(Rule::SharedCluster, Evidence::of(&[new, old]), text);
+            report.find_in(Rule::SharedCluster, &[new, old], text);
         }
     }
 }
 
 /// Checks that a revision in the snapshot has the same hash in the source cluster and in the
 /// restored cluster.
-fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
+fn check_hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut reported: BTreeMap<(usize, i64, i64), (u32, &Operation)> = BTreeMap::new();
     for operation in &history.operations {
         if let Some(Hashed { revision, compacted, hash }) = Hashed::of(operation) {
-            let key = (owners.operation(operation), revision, compacted);
+            let key = (owners.store_of(operation), revision, compacted);
             reported.entry(key).or_insert((hash, operation));
         }
     }
@@ -269,12 +271,14 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
         else {
             continue;
         };
+        // The restored cluster is store `at + 1`.
         for ((_, revision, compacted), (hash, by)) in
             reported.range((at + 1, 0, i64::MIN)..(at + 2, 0, i64::MIN))
         {
             let Some((before, first)) = reported.get(&(parent, *revision, *compacted)) else {
                 continue;
             };
+            // The two histories differ after the snapshot, and a bumped restore compacts the store.
             if *revision > newest || restored.bumped > 0 {
                 continue;
             }
@@ -284,7 +288,7 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
                     "at revision {revision} with compact revision {compacted}, {first} returned \
                      the hash {before}, but after a restore {by} returned {hash}"
                 );
-                report.find(Rule::HashChanged, Evidence::of(&[first, by]), text);
+                report.find_in(Rule::HashChanged, &[first, by], text);
             }
         }
     }
@@ -305,10 +309,10 @@ struct ReportedRevision<'a> {
 }
 
 /// Checks that a client that moves to a restored cluster never sees the revision decrease.
-fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
+fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut all: Vec<ReportedRevision<'_>> = Vec::new();
     let reported = |operation, at, revision| {
-        let generation = owners.operation(operation);
+        let generation = owners.store_of(operation);
         ReportedRevision { at, client: operation.client, generation, revision, operation }
     };
     for operation in &history.operations {
@@ -323,16 +327,16 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
     all.retain(|reported| reported.generation <= history.restored.len());
     all.sort_by_cached_key(|reported| reported.at);
     let mut newest: BTreeMap<ClientId, &ReportedRevision<'_>> = BTreeMap::new();
-    let (mut carrying, mut found) = (Vec::new(), Vec::new());
+    // The clients that have moved to a restored cluster, and those of them that were reported.
+    let (mut carrying, mut found) = (BTreeSet::new(), BTreeSet::new());
     for reported in &all {
         let before = newest.entry(reported.client).or_insert(reported);
         let is_carried =
             before.generation < reported.generation && before.at <= reported.operation.invoked;
-        if is_carried && !carrying.contains(&reported.client) {
-            carrying.push(reported.client);
+        if is_carried {
+            carrying.insert(reported.client);
         }
-        if is_carried && reported.revision < before.revision && !found.contains(&reported.client) {
-            found.push(reported.client);
+        if is_carried && reported.revision < before.revision && found.insert(reported.client) {
             let text = format!(
                 "the revision decreased for client {}: {} returned revision {}, but the restored \
                  cluster returned revision {} in its response to {}",
@@ -342,8 +346,7 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
                 reported.revision,
                 reported.operation
             );
-            let evidence = Evidence::of(&[before.operation, reported.operation]);
-            report.find(Rule::RevisionDecreased, evidence, text);
+            report.find_in(Rule::RevisionDecreased, &[before.operation, reported.operation], text);
         }
         if reported.revision > before.revision {
             *before = reported;
@@ -358,12 +361,12 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
 
 /// Checks that a restored cluster does not issue a fencing token again to another contender,
 /// because tokens guard external resources.
-fn reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Report) {
+fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut given = BTreeMap::new();
     for operation in &history.operations {
         let Some(reply) = operation.reply() else { continue };
         let steps = taken(&operation.call, reply).steps;
-        let cluster = owners.operation(operation);
+        let cluster = owners.store_of(operation);
         for kv in steps.iter().flat_map(|step| step.kvs().0) {
             // etcd's recipe names a contender's key `<name of the lock or election>/<lease ID in
             // hex>`.
@@ -371,13 +374,13 @@ fn reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Report) 
             let Some(name) = name.filter(|_| cluster <= history.restored.len()) else { continue };
             let token = kv.create_revision;
             let (first, shown) = *given.entry((name, token)).or_insert((&kv.key, operation));
-            if *first != kv.key && owners.operation(shown) != cluster {
+            if *first != kv.key && owners.store_of(shown) != cluster {
                 let text = format!(
                     "the fencing token {token} was given to {first:?}, and after the restore \
                      again to {:?}, so a resource that checks this token accepts both holders",
                     kv.key
                 );
-                report.find(Rule::TokenGivenAgain, Evidence::of(&[shown, operation]), text);
+                report.find_in(Rule::TokenGivenAgain, &[shown, operation], text);
                 given.insert((name, token), (&kv.key, operation));
             }
         }

@@ -270,6 +270,6 @@ fn a_member_belongs_to_the_cluster_that_it_entered_last() {
     restored(&mut script, save, 0);
     script.history.returned = vec![(MemberIndex(2), us(200))];
     let owners = Owners::of(&script.history, None);
-    assert_eq!([99, 100, 199, 200].map(|at| owners.member(MemberIndex(2), us(at))), [0, 1, 1, 0]);
-    assert_eq!(owners.member(MemberIndex(1), us(200)), 1);
+    assert_eq!([99, 100, 199, 200].map(|at| owners.store_at(MemberIndex(2), us(at))), [0, 1, 1, 0]);
+    assert_eq!(owners.store_at(MemberIndex(1), us(200)), 1);
 }

@@ -9,7 +9,7 @@ use detsim_record::{Blob, Call, ClientId, History, Operation, Rule};
 use detsim_spec::model::Span;
 use detsim_spec::watches::{delivered_up_to, position, responses};
 
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::restores::Timeline;
 use crate::check::stores::{Owners, begun_at};
 
@@ -32,7 +32,7 @@ pub(super) fn check(
     let mut carried = 0;
     let mut refused = 0;
     for operation in &history.operations {
-        let cursor = |known| Cursor { known, generation: owners.operation(operation), operation };
+        let cursor = |known| Cursor { known, generation: owners.store_of(operation), operation };
         if let (Call::Range(list), Some(reply)) = (&operation.call, operation.reply()) {
             cursors.insert(
                 (operation.client, &list.key, &list.range_end),
@@ -43,8 +43,10 @@ pub(super) fn check(
         else {
             continue;
         };
-        let generation = owners.operation(operation);
+        let generation = owners.store_of(operation);
         let who = (operation.client, &watch.key, &watch.range_end);
+        // Only a watch that resumes exactly where the client had stopped in an older cluster is
+        // checked.
         let before = cursors.insert(who, cursor(position(watch, messages)));
         let before =
             before.filter(|it| it.generation < generation && watch.start_revision == it.known + 1);
@@ -54,6 +56,8 @@ pub(super) fn check(
             refused += 1;
             continue;
         }
+        // The cache is stale if either cluster changed the watched keys between the snapshot and
+        // the client's position.
         let has_changes = |timeline: &Timeline| {
             let span = Span::new(&watch.key, &watch.range_end);
             timeline.model.changes_in(span, begun + 1, before.known).next().is_some()
@@ -81,7 +85,7 @@ pub(super) fn check(
              although {though}",
             before.operation
         );
-        report.find(rule, Evidence::of(&[before.operation, operation]), text);
+        report.find_in(rule, &[before.operation, operation], text);
     }
     let rules = [Rule::WatchAheadOfCluster, Rule::StaleCache];
     report.checked(&rules, carried, "client caches kept across a snapshot restore");

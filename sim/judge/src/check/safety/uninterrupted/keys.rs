@@ -48,13 +48,13 @@ impl<'a> Touched<'a> {
 
 /// The final sample of each member of a cluster that is still running at the end.
 pub(super) fn last_of_each(record: &RunRecord, generation: usize) -> impl Iterator<Item = &Sample> {
-    let runs = record.history.facts().processes.running(Time::NEVER);
+    let running = record.history.facts().processes.running(Time::NEVER);
     let mut last: BTreeMap<MemberIndex, &Sample> = BTreeMap::new();
     for sample in &record.internals.samples {
         last.insert(sample.member, sample);
     }
     let is_there =
-        move |sample: &&Sample| sample.generation == generation && runs.contains(&sample.member);
+        move |sample: &&Sample| sample.generation == generation && running.contains(&sample.member);
     last.into_values().filter(is_there)
 }
 
@@ -68,22 +68,25 @@ pub(super) fn differing<'a>(
     sample: &'a Sample,
     touched: &Touched<'_>,
 ) -> Option<WasAndIs<'a>> {
-    let mut is: BTreeMap<&Blob, &KeyValue> = sample.keys.iter().map(|kv| (&kv.key, kv)).collect();
+    let mut current: BTreeMap<&Blob, &KeyValue> =
+        sample.keys.iter().map(|kv| (&kv.key, kv)).collect();
     let mut was: BTreeMap<&Blob, &KeyValue> = BTreeMap::new();
     for change in model.changes_between(0, revision) {
-        match change.is_delete {
-            true => was.remove(&change.kv.key),
-            false => was.insert(&change.kv.key, &change.kv),
-        };
+        if change.is_delete {
+            was.remove(&change.kv.key);
+        } else {
+            was.insert(&change.kv.key, &change.kv);
+        }
     }
     for (key, kv) in was {
-        let now = is.remove(key);
+        let now = current.remove(key);
         let is_newer = now.is_some_and(|now| now.mod_revision > revision);
-        if now != Some(kv) && !((now.is_none() || is_newer) && touched.holds(key)) {
+        let is_explained = || (now.is_none() || is_newer) && touched.holds(key);
+        if now != Some(kv) && !is_explained() {
             return Some((Some(kv), now));
         }
     }
     let appeared =
-        is.into_values().find(|now| now.mod_revision <= revision || !touched.holds(&now.key));
+        current.into_values().find(|now| now.mod_revision <= revision || !touched.holds(&now.key));
     appeared.map(|now| (None, Some(now)))
 }

@@ -59,14 +59,14 @@ impl<'a> Uninterrupted<'a> {
     /// Compares the reference with a run that crashed at `until`.
     pub fn compare(&self, other: &RunRecord, until: Time) -> Vec<Finding> {
         let mut findings = Vec::new();
-        findings.extend(self.before(other, until).map(|what| {
+        findings.extend(self.difference_before(other, until).map(|what| {
             let what = format!("{what}; the two runs must be identical until the crash");
             finding(Rule::AnotherRun, what, Vec::new(), until)
         }));
         let after = [
-            (Rule::StateDiffers, self.states(other, until)),
-            (Rule::StateDiffers, self.keys(other, until)),
-            (Rule::MembersDiffer, self.members(other, until)),
+            (Rule::StateDiffers, self.differing_states(other, until)),
+            (Rule::StateDiffers, self.differing_keys(other, until)),
+            (Rule::MembersDiffer, self.differing_members(other, until)),
         ];
         let at = other.history.ended;
         findings.extend(after.into_iter().filter_map(|(rule, differs)| {
@@ -77,7 +77,7 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// The first difference before the crash.
-    fn before(&self, other: &RunRecord, until: Time) -> Option<String> {
+    fn difference_before(&self, other: &RunRecord, until: Time) -> Option<String> {
         let (ours, theirs) = (&self.record.history, &other.history);
         let requested = |operation: &&Operation| operation.invoked < until;
         let mut others = theirs.operations.iter().take_while(requested);
@@ -136,7 +136,11 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Finds a member that applies an entry from before the crash and reaches a different state.
-    fn states(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
+    fn differing_states(
+        &self,
+        other: &RunRecord,
+        until: Time,
+    ) -> Option<(String, Vec<MemberIndex>)> {
         let owners = Owners::of(&other.history, Some(&other.internals));
         let again = other.internals.applied.iter().filter(|it| it.at >= until);
         for application in again {
@@ -162,7 +166,7 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Finds a key that differs at the end although no later request touched it.
-    fn keys(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
+    fn differing_keys(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
         let last = self.record.history.restored.len();
         if other.history.restored.len() != last {
             return None;
@@ -199,13 +203,16 @@ impl<'a> Uninterrupted<'a> {
     /// `until`. Also returns the generation whose history has that revision: the cluster itself, or
     /// the source of its snapshot.
     fn floor(&self, other: &RunRecord, generation: usize, until: Time) -> Option<(usize, i64)> {
-        let of_this = self.applied.iter().filter(|(key, it)| key.0 == generation && it.at < until);
+        let of_this =
+            self.applied.iter().filter(|((store, ..), it)| *store == generation && it.at < until);
         let reached = of_this.map(|(_, it)| it.revision).max();
         let Some(before) = generation.checked_sub(1) else { return Some((0, reached?)) };
         let begun = stores::begun_at(&self.record.history, generation);
         if let Some(reached) = reached {
             return Some((generation, reached.max(begun?)));
         }
+        // The restored cluster had applied nothing before the crash, so it must preserve what both
+        // runs' snapshots had of its source.
         let (ours, theirs) =
             (&self.record.history.restored[before], &other.history.restored[before]);
         if ours.bumped > 0 || theirs.bumped > 0 || before > 0 {
@@ -217,7 +224,11 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Compares the final membership, unless a request may have changed it after the crash.
-    fn members(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
+    fn differing_members(
+        &self,
+        other: &RunRecord,
+        until: Time,
+    ) -> Option<(String, Vec<MemberIndex>)> {
         let last = self.record.history.restored.len();
         let changes = |record: &RunRecord| {
             record.history.operations.iter().any(|operation| {
@@ -247,7 +258,7 @@ impl<'a> Uninterrupted<'a> {
 
 /// The generation, the cluster ID and the index of an applied entry.
 fn place(owners: &Owners<'_>, applied: &Applied) -> (usize, u64, u64) {
-    (owners.member(applied.member, applied.at), applied.cluster, applied.index)
+    (owners.store_at(applied.member, applied.at), applied.cluster, applied.index)
 }
 
 fn finding(rule: Rule, explanation: String, members: Vec<MemberIndex>, at: Time) -> Finding {
@@ -281,7 +292,7 @@ fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
     let mut replay = Replay::new(&record.history, internals);
     let mut model = Model::new(&record.history.settings);
     for entry in log {
-        let _ = replay.apply(&mut model, entry);
+        replay.apply(&mut model, entry);
     }
     Some(model)
 }
@@ -290,7 +301,7 @@ fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
 fn configuration(record: &RunRecord, generation: usize) -> Option<(Vec<u64>, Vec<u64>)> {
     let owners = Owners::of(&record.history, Some(&record.internals));
     let facts = record.internals.facts.iter();
-    let facts = facts.filter(|fact| owners.member(fact.member, fact.at) == generation);
+    let facts = facts.filter(|fact| owners.store_at(fact.member, fact.at) == generation);
     let taken_up = facts.filter_map(|fact| match &fact.event {
         RaftEvent::Configured { index, voters, learners }
         | RaftEvent::Loaded { index, voters, learners } => {

@@ -71,11 +71,10 @@ pub(in crate::check) fn check(
             &[Rule::ProgressUnanswered],
             if watch.request_progress_ms > 0 { reports } else { 0 },
         );
-        match history.external {
-            Some(_) => {
-                silent.extend(silences.overdue.into_iter().find(|it| excuse(health, it).is_none()))
-            }
-            None => liveness::check(silences.overdue, health, &mut report),
+        if history.external.is_some() {
+            silent.extend(silences.overdue.into_iter().find(|it| excuse(health, it).is_none()));
+        } else {
+            liveness::check(silences.overdue, health, &mut report);
         }
         if let Some(leaders) = &leaders {
             let slow = slow_reader(health, operation);
@@ -144,11 +143,11 @@ fn report_external(
             counted(silent.len(), "watches")
         ));
     }
-    if events == 0
-        && (has_undelivered
-            || !history.watched.iter().any(|it| it.message.created && !it.message.canceled)
-            || history.watched.iter().any(|it| it.message.canceled))
-    {
+    // Watches without any event prove nothing if events were due, or if watches could not be kept
+    // open.
+    let was_opened = history.watched.iter().any(|it| it.message.created && !it.message.canceled);
+    let was_cancelled = history.watched.iter().any(|it| it.message.canceled);
+    if events == 0 && (has_undelivered || !was_opened || was_cancelled) {
         report.unknown(Unknown::NoAnswers, "the watches, because none of them got an event");
     }
 }

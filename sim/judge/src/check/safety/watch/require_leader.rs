@@ -12,7 +12,7 @@ use detsim_record::{
 };
 
 use crate::check::health::Health;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use detsim_spec::describe;
 
 /// The error that ends a require-leader watch.
@@ -44,7 +44,7 @@ impl<'a> Leaders<'a> {
 
     /// Since when a member's process has had no leader; `None` if it has one or has no recorded
     /// state.
-    fn missed_since(&self, member: MemberIndex, at: Time) -> Option<Time> {
+    fn leaderless_since(&self, member: MemberIndex, at: Time) -> Option<Time> {
         let states = &self.states[member];
         let before = &states[..states.partition_point(|state| state.at <= at)];
         let last = before.last()?;
@@ -54,7 +54,7 @@ impl<'a> Leaders<'a> {
     }
 
     /// Whether a member had a leader throughout `from..=to`.
-    fn had_one(&self, member: MemberIndex, from: Time, to: Time) -> bool {
+    fn had_leader(&self, member: MemberIndex, from: Time, to: Time) -> bool {
         // etcd's server learns of a leader some time after its raft node has logged it.
         let confirms = |status: &&StatusSample| {
             status.member == member && status.at <= from && status.leader != 0
@@ -88,7 +88,7 @@ impl<'a> Leaders<'a> {
                 _ => (operation.invoked.before(bound(operation.invoked)), delay(operation.invoked)),
             };
             let is_needless =
-                !watch.require_leader || self.had_one(member, from, operation.completed);
+                !watch.require_leader || self.had_leader(member, from, operation.completed);
             let exemption = exemption.filter(|_| watch.require_leader);
             if report.is_required(Rule::CancelReason, exemption) && is_needless {
                 let text = "was cancelled for lack of a leader, although its member had a leader or the \
@@ -101,7 +101,7 @@ impl<'a> Leaders<'a> {
             return false;
         }
         let is_overdue = |at: &Time| {
-            self.missed_since(member, *at).is_some_and(|since| since.after(bound(*at)) < *at)
+            self.leaderless_since(member, *at).is_some_and(|since| since.after(bound(*at)) < *at)
         };
         let overdue = received.iter().map(|message| message.at).filter(is_overdue);
         // `None` sorts first, so this picks a message without an exemption if there is one.
@@ -120,6 +120,6 @@ impl<'a> Leaders<'a> {
     fn find(&self, rule: Rule, operation: &Operation, at: Time, what: &str, report: &mut Report) {
         let name = describe::member(self.history, operation.member);
         let text = format!("{operation} on {name} {what}");
-        report.find(rule, Evidence { at, ..Evidence::of(&[operation]) }, text);
+        report.find_timed(rule, operation, at, text);
     }
 }

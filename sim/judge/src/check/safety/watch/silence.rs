@@ -68,6 +68,8 @@ impl<'a> Silences<'a> {
             let pending = format!("the change of {key:?} at revision {mod_revision}");
             let since = health.acknowledged().first(*mod_revision).max(operation.invoked);
             require(Rule::Undelivered, since.max(delivery), silence, &pending);
+            // The watch has received other events since the change, so it is catching up, which
+            // must not take longer than recovery.
             if since < delivery {
                 require(Rule::Undelivered, since, health.history.recovery_within(until), &pending);
             }
@@ -76,6 +78,7 @@ impl<'a> Silences<'a> {
             // A member ignores a progress request while any watcher of the stream is behind. A
             // watcher whose filters drop all events sends nothing while it catches up.
             let catch_up = health.bounds.watch_catch_up(health.acknowledged().by(until) - next);
+            // Two intervals allow for one request that the member has ignored.
             let allowed = silence + catch_up + Duration::from_millis(watch.request_progress_ms) * 2;
             require(
                 Rule::ProgressUnanswered,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use detsim_record::{Call, Command, Committed, Exemption, PerMember, Retention, Rule, Time};
 
 use super::FlagChecker;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
@@ -25,6 +25,7 @@ fn compacts(entry: &Committed) -> Option<i64> {
 }
 
 impl FlagChecker<'_> {
+    /// Checks that automatic compactions come neither too early nor too late.
     pub(super) fn auto_compaction(&self, log: Option<&Progress<'_>>, report: &mut Report) {
         let Some(retention) = self.internals.flags.first().map(|it| it.retention) else { return };
         if self.internals.flags.iter().any(|it| it.retention != retention) {
@@ -41,13 +42,14 @@ impl FlagChecker<'_> {
         };
         for entry in log.own().iter().filter(|entry| entry.op.is_none()) {
             if let Some(revision) = compacts(entry) {
-                self.is_not_early(retention, entry, revision, log, report);
+                self.check_not_early(retention, entry, revision, log, report);
             }
         }
-        self.is_not_missed(retention, log, report);
+        self.check_not_missed(retention, log, report);
     }
 
-    fn is_not_early(
+    /// Checks that an automatic compaction up to `revision` keeps everything within the retention.
+    fn check_not_early(
         &self,
         retention: Retention,
         &Committed { at, index, .. }: &Committed,
@@ -72,13 +74,13 @@ impl FlagChecker<'_> {
                 at.0 / 1_000_000,
                 shown(retention)
             );
-            report.find(Rule::CompactedEarly, Evidence::internal(Vec::new(), at), text);
+            report.find_at(Rule::CompactedEarly, at, text);
         }
     }
 
     /// Checks that the leader has compacted everything that was due, at the end of each span in
     /// which a member had a working leader.
-    fn is_not_missed(&self, retention: Retention, log: &Progress<'_>, report: &mut Report) {
+    fn check_not_missed(&self, retention: Retention, log: &Progress<'_>, report: &mut Report) {
         let bounds = &self.health.bounds;
         let Some((lag, kept)) = bounds.compaction_lag(retention) else { return };
         for member in self.history.members.indices() {

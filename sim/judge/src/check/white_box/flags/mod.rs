@@ -23,7 +23,7 @@ use super::resources::by_process;
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::liveness::{competing_change, slow_reader};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 
 /// Checks the behaviour of all processes against their flags.
@@ -82,6 +82,7 @@ impl FlagChecker<'_> {
         started.iter().rfind(|it| it.member == member)
     }
 
+    /// Whether the member may have started or installed a snapshot in `from..=to`.
     fn has_loaded(&self, member: MemberIndex, from: Time, to: Time) -> bool {
         self.loads
             .iter()
@@ -126,8 +127,7 @@ impl FlagChecker<'_> {
     /// Checks `--snapshot-catchup-entries`: a member must keep that many entries when it compacts
     /// its log.
     fn catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
-        for pair in samples.windows(2) {
-            let (then, now) = (pair[0], pair[1]);
+        for [then, now] in samples.array_windows() {
             if now.log.base <= then.log.base.max(1) || self.has_loaded(now.member, then.at, now.at)
             {
                 continue;
@@ -259,6 +259,7 @@ impl FlagChecker<'_> {
             if self.history.app_of(operation.client).is_some() {
                 continue;
             }
+            // Two intervals with their jitter are 2.2 intervals.
             let bound = Duration::from_millis(flags.progress_interval_ms) * 22 / 10
                 + self.health.bounds.round();
             let ends = received[1..]
@@ -285,11 +286,7 @@ impl FlagChecker<'_> {
                         end.since(last.at).as_millis(),
                         flags.progress_interval_ms
                     );
-                    report.find(
-                        Rule::ProgressMissed,
-                        Evidence { at: due, ..Evidence::of(&[operation]) },
-                        text,
-                    );
+                    report.find_timed(Rule::ProgressMissed, operation, due, text);
                 }
             }
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use detsim_record::{AuthCall, Call, Operation, Outcome, Rule, Time};
 
 use super::FlagChecker;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
 use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
 
@@ -22,6 +22,8 @@ fn is_served(operation: &Operation) -> bool {
 }
 
 impl FlagChecker<'_> {
+    /// Compares each use of a token with its previous use on the same member. Checks nothing in a
+    /// run that may have disabled authentication.
     pub(super) fn token_ttl(&self, report: &mut Report) {
         let operations = &self.history.operations;
         let may_have_effect =
@@ -29,7 +31,9 @@ impl FlagChecker<'_> {
         let changes = operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
         let changes: Vec<&Operation> = changes.filter(may_have_effect).collect();
         // Without authentication, tokens are ignored.
-        if changes.iter().any(|it| matches!(&it.call, Call::Auth(it) if **it == AuthCall::Disable))
+        if changes
+            .iter()
+            .any(|it| matches!(&it.call, Call::Auth(call) if **call == AuthCall::Disable))
         {
             return;
         }
@@ -45,20 +49,20 @@ impl FlagChecker<'_> {
             };
             let login = &operations[login.0 as usize];
             if is_served(operation) {
-                self.has_not_expired(operation, login, last, ttl, report);
+                self.check_not_expired(operation, login, last, ttl, report);
             }
             if let Some(last) = last.filter(|it| is_served(it))
                 && operation.completed.after(CLOCK_RESOLUTION) < last.invoked.after(ttl)
                 && !may_be_revoked(login, operation.completed, &changes)
             {
-                self.is_still_accepted(operation, last, report);
+                self.check_still_accepted(operation, last, report);
             }
         }
     }
 
     /// Checks that a token which the member accepted had not expired. A member starts a token's TTL
     /// when it applies the login, and it applies the login again after a restart.
-    fn has_not_expired(
+    fn check_not_expired(
         &self,
         operation: &Operation,
         login: &Operation,
@@ -91,7 +95,7 @@ impl FlagChecker<'_> {
 
     /// Checks that a member accepts a token that it accepted recently, unless it has restarted or
     /// installed a snapshot, which drops its tokens.
-    fn is_still_accepted(&self, operation: &Operation, last: &Operation, report: &mut Report) {
+    fn check_still_accepted(&self, operation: &Operation, last: &Operation, report: &mut Report) {
         let (member, from, to) = (operation.member, last.invoked, operation.completed);
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == INVALID_TOKEN);
@@ -104,7 +108,7 @@ impl FlagChecker<'_> {
                 "{operation} was refused for an invalid token, though this member had accepted the \
                  token {since} ms earlier"
             );
-            report.find(Rule::TokenDropped, Evidence::of(&[last, operation]), text);
+            report.find_in(Rule::TokenDropped, &[last, operation], text);
         }
     }
 }

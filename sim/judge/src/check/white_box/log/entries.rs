@@ -8,7 +8,7 @@ use detsim_record::{
     ServerProcess,
 };
 
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::attribution::is_same_request;
 use crate::check::support::progress::Progress;
 use detsim_spec::describe;
@@ -33,7 +33,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
                     entry.index,
                     describe::command(&entry.command)
                 );
-                report.find(Rule::UnowedEntry, Evidence::internal(Vec::new(), entry.at), text);
+                report.find_at(Rule::UnowedEntry, entry.at, text);
             }
         }
         reasons.note(&entry.command);
@@ -47,8 +47,9 @@ struct Reasons<'a> {
     unused: Vec<&'a Operation>,
     /// The names that the current members have published, by ID.
     names: BTreeMap<u64, &'a str>,
-    /// The cluster's minor version, and the target version of its latest downgrade.
+    /// The cluster's minor version.
     version: u32,
+    /// The target version of the latest downgrade.
     target: Option<u32>,
 }
 

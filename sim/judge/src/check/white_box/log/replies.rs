@@ -11,7 +11,7 @@ use detsim_record::{
     Operation, Outcome, Release, Reply, Rule,
 };
 
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::concurrency::oldest;
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
@@ -49,17 +49,21 @@ fn claim<'a>(rule: Rule, from: u64, holds: impl Fn(&State<'_>) -> bool + 'a) -> 
     Some(Claim { rule, from, holds: Box::new(holds) })
 }
 
+/// Checks all claims in one pass over the log.
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let Progress { history, internals, .. } = *log;
     let leaders = history.facts().leaderships(&internals.raft);
     let claims = Claims { log, leaders: leaders.iter().map(|led| led.member).collect() };
+    // Each claim, with its operation and the last index whose state the response may show.
     let mut coming: Vec<_> = history
         .operations
         .iter()
         .filter_map(|it| Some((claims.of(it)?, it, log.written(it.completed))))
         .collect();
     coming.sort_by_key(|(claim, ..)| Reverse(claim.from));
-    coming.iter().for_each(|(claim, ..)| report.count(&[claim.rule], 1));
+    for (claim, ..) in &coming {
+        report.count(&[claim.rule], 1);
+    }
     if coming.is_empty() {
         return;
     }
@@ -72,19 +76,25 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         version: None,
         is_downgrading: Some(false),
     };
+    // Replay the log. A claim stays open from its first index until a state satisfies it, and is
+    // reported if its last index passes first.
     let mut open = Vec::new();
     for index in 0.. {
         let next = log.entry(index + 1);
         state.next = next.map(|it| &it.command);
-        open.extend(std::iter::from_fn(|| coming.pop_if(|it| it.0.from <= index)));
+        while let Some(due) = coming.pop_if(|(claim, ..)| claim.from <= index) {
+            open.push(due);
+        }
         open.retain(|(claim, ..)| !(claim.holds)(&state));
-        for (Claim { rule, from, .. }, operation, _) in open.extract_if(.., |it| it.2 <= index) {
+        for (Claim { rule, from, .. }, operation, _) in
+            open.extract_if(.., |(.., last)| *last <= index)
+        {
             let text = format!(
                 "the response to {operation} matches none of the states after the log entries \
                  {from} to {index}; after the last of these entries, {}",
-                state.words(rule, &operation.call)
+                state.describe(rule, &operation.call)
             );
-            report.find(rule, Evidence::of(&[operation]), text);
+            report.find_in(rule, &[operation], text);
         }
 
         let Some(entry) = next.filter(|_| coming.len() + open.len() > 0) else { return };
@@ -93,7 +103,9 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
             Command::Client(Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id })
             | Command::LeaseExpired { id } => {
                 match (state.leases.binary_search(&id), state.model.lease(id)) {
-                    (Ok(at), None) => _ = state.leases.remove(at),
+                    (Ok(at), None) => {
+                        state.leases.remove(at);
+                    }
                     (Err(at), Some(_)) => state.leases.insert(at, id),
                     _ => {}
                 }
@@ -108,7 +120,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
 }
 
 fn lease_ids(model: &Model) -> Vec<i64> {
-    model.leases().map(|it| it.0).collect()
+    model.leases().map(|(id, _)| id).collect()
 }
 
 struct Claims<'a> {
@@ -123,12 +135,14 @@ impl<'a> Claims<'a> {
         match (&operation.call, operation.outcome.as_ref()?) {
             (Call::Http { .. }, _) => {
                 let probe = Probe::of(operation)?;
-                claim(Rule::WrongAlarms, local(), move |it| probe.fits(|alarm| it.has(alarm)))
+                claim(Rule::WrongAlarms, local(), move |it| probe.fits(|alarm| it.has_alarm(alarm)))
             }
             (Call::Range(_) | Call::Put(_) | Call::Txn(_), Outcome::Ok(_)) => None,
             (_, Outcome::Ok(reply)) => self.of_reply(operation, reply),
             (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match (text.as_str(), call) {
-                (CORRUPT, _) => claim(Rule::WrongAlarms, local(), |it| it.has(Alarm::Corrupt)),
+                (CORRUPT, _) => {
+                    claim(Rule::WrongAlarms, local(), |it| it.has_alarm(Alarm::Corrupt))
+                }
                 (NOT_DOWNGRADING, _) => {
                     claim(Rule::FalseError, local(), |it| it.is_downgrading != Some(true))
                 }
@@ -259,7 +273,7 @@ impl<'a> Claims<'a> {
 }
 
 impl State<'_> {
-    fn has(&self, alarm: Alarm) -> bool {
+    fn has_alarm(&self, alarm: Alarm) -> bool {
         self.replay.alarms.iter().any(|it| it.alarm == alarm)
     }
 
@@ -299,7 +313,7 @@ impl State<'_> {
     }
 
     /// Describes the part of the state that a call is about.
-    fn words(&self, rule: Rule, call: &Call) -> String {
+    fn describe(&self, rule: Rule, call: &Call) -> String {
         let State { model, replay, .. } = self;
         let switch = |is_on| if is_on { "enabled" } else { "not enabled" };
         match call {

@@ -22,7 +22,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             let fact = format!(
                 "returned the members {}; after --force-new-cluster at {} ms, there can be at \
                  most {most}",
-                super::log::words(members),
+                super::log::describe_entries(members),
                 forced.0 / 1_000_000
             );
             report.blame(Rule::WrongList, operation, fact);

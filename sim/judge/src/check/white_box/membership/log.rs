@@ -69,9 +69,10 @@ pub struct Rules<'a> {
     pub max_learners: usize,
     /// Indexes of changes that members report as effective. Trusted where the model cannot decide.
     pub configured: &'a BTreeSet<u64>,
-    /// The responses to Status that show when entries were applied, if the log was inferred from
-    /// WALs.
-    pub statuses: Option<&'a [StatusSample]>,
+    /// Whether the log was inferred from WALs, so that its entries have the times of their writing.
+    pub is_inferred: bool,
+    /// The responses to Status, which show by when the entries of an inferred log were applied.
+    pub statuses: &'a [StatusSample],
     /// The peer URLs that the cluster was restored with. Empty if they are not known.
     pub founder_urls: &'a [String],
 }
@@ -79,7 +80,7 @@ pub struct Rules<'a> {
 impl Log {
     /// Replays a log. `Err` describes a gap or an entry that the model does not understand.
     pub(crate) fn replay(entries: &[&Committed], rules: &Rules<'_>) -> Result<Log, String> {
-        let is_inferred = rules.statuses.is_some();
+        let is_inferred = rules.is_inferred;
         let first = Configuration {
             index: 0,
             at: Time::ZERO,
@@ -95,8 +96,8 @@ impl Log {
                 return Err("its log is incomplete".to_owned());
             }
             log.last = entry.index;
-            if let Command::ConfChange { .. } = entry.command {
-                log.entries.extend(entry.op.map(|op| (op, entry.index)));
+            if let (Command::ConfChange { .. }, Some(op)) = (&entry.command, entry.op) {
+                log.entries.insert(op, entry.index);
             }
             let change = match &entry.command {
                 Command::ConfChange { change: Some(change), .. } => {
@@ -112,13 +113,15 @@ impl Log {
             };
             if change.is_some() {
                 let Committed { index, at, .. } = **entry;
-                let members = members.clone();
-                let shows = |status: &&StatusSample| {
-                    status.cluster == entry.cluster && status.applied >= index
-                };
-                let first = |all: &[StatusSample]| all.iter().find(shows).map(|it| it.at);
-                let applied_by = rules.statuses.map_or(at, |all| first(all).unwrap_or(Time::NEVER));
-                log.states.push(Configuration { index, at, applied_by, change, members });
+                let applied_by =
+                    if is_inferred { first_confirmation(entry, rules.statuses) } else { at };
+                log.states.push(Configuration {
+                    index,
+                    at,
+                    applied_by,
+                    change,
+                    members: members.clone(),
+                });
             }
         }
         Ok(log)
@@ -243,21 +246,21 @@ impl Members {
 
     /// Voter ids, in ascending order.
     pub fn voters(&self) -> Vec<u64> {
-        self.with(false)
+        self.ids_in_role(false)
     }
 
     /// Learner ids, in ascending order.
     pub fn learners(&self) -> Vec<u64> {
-        self.with(true)
+        self.ids_in_role(true)
     }
 
-    fn with(&self, is_learner: bool) -> Vec<u64> {
+    fn ids_in_role(&self, is_learner: bool) -> Vec<u64> {
         let which = self.members.iter().filter(|(_, known)| known.is_learner == is_learner);
         which.map(|(id, _)| *id).collect()
     }
 
     /// Whether a reply lists exactly these members, as far as they are known.
-    pub fn are(&self, listed: &[MemberEntry]) -> bool {
+    pub fn matches(&self, listed: &[MemberEntry]) -> bool {
         let are_founders = |urls: &[String]| {
             self.founder_urls.is_empty()
                 || urls.iter().all(|it| is_among(it, &self.founder_urls))
@@ -279,39 +282,47 @@ impl Members {
     }
 
     /// A human-readable description of the list.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let each = |(id, known): (&u64, &Attributes)| {
             let unknown = || "?".to_owned();
             let name = known.name.clone().unwrap_or_else(unknown);
             let urls = [&known.peer_urls, &known.client_urls]
                 .map(|urls| urls.as_ref().map_or_else(unknown, |urls| urls.join(" ")));
-            member(*id, &name, urls, known.is_learner)
+            describe_member(*id, &name, urls, known.is_learner)
         };
-        listed(self.members.iter().map(each))
+        join_or_nobody(self.members.iter().map(each))
     }
 }
 
-/// Compares URLs without their schemes, which a world with TLS replaces.
+/// When a response to Status first showed that the entry was applied. `Time::NEVER` if none did.
+fn first_confirmation(entry: &Committed, statuses: &[StatusSample]) -> Time {
+    let first = statuses.iter().find(|it| it.cluster == entry.cluster && it.applied >= entry.index);
+    first.map_or(Time::NEVER, |it| it.at)
+}
+
+/// Compares URLs by the text after their last slash, which is the host and the port. This is for
+/// URLs from a request or a restore, whose scheme a world with TLS replaces. URLs from the log and
+/// from responses are the servers' own, and are compared exactly.
 fn is_among(url: &str, urls: &[String]) -> bool {
     urls.iter().any(|it| it.rsplit('/').next() == url.rsplit('/').next())
 }
 
-/// Describes a reply's list in the format of `Members::words`.
-pub(super) fn words(entries: &[MemberEntry]) -> String {
-    listed(entries.iter().map(|entry| {
+/// Describes a reply's list in the format of `Members::describe`.
+pub(super) fn describe_entries(entries: &[MemberEntry]) -> String {
+    join_or_nobody(entries.iter().map(|entry| {
         let urls = [&entry.peer_urls, &entry.client_urls].map(|urls| urls.join(" "));
-        member(entry.id, &entry.name, urls, entry.is_learner)
+        describe_member(entry.id, &entry.name, urls, entry.is_learner)
     }))
 }
 
-fn member(id: u64, name: &str, [peers, clients]: [String; 2], is_learner: bool) -> String {
+fn describe_member(id: u64, name: &str, [peers, clients]: [String; 2], is_learner: bool) -> String {
     let role = if is_learner { "learner" } else { "voter" };
     let [name, peers, clients] =
         [name, &peers, &clients].map(|text| if text.is_empty() { "none" } else { text });
     format!("{role} {id:x} ({name}, peers {peers}, clients {clients})")
 }
 
-fn listed(members: impl Iterator<Item = String>) -> String {
+fn join_or_nobody(members: impl Iterator<Item = String>) -> String {
     let members: Vec<String> = members.collect();
     if members.is_empty() { "nobody".to_owned() } else { members.join(", ") }
 }

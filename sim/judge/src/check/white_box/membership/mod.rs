@@ -56,13 +56,16 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             let changes = log.changes().count();
             report.checked(&[Rule::IgnoredChange], changes, "configuration changes replayed");
         }
-        configurations(history, internals, &logs, &mut report);
-        ignored(history, internals, &logs, &mut report);
+        check_configurations(history, internals, &logs, &mut report);
+        check_not_ignored(history, internals, &logs, &mut report);
     }
     let acknowledged = Vec::from_iter(history.operations.iter().filter_map(applied_change));
     let mut judged = 0;
     for operation in &history.operations {
-        if let (Some(text), Some(log), 1) = (error_of(operation), logs.values().next(), logs.len())
+        // An error has no cluster ID, so it can be checked only in a run with one log.
+        if let Some(text) = error_of(operation)
+            && logs.len() == 1
+            && let Some(log) = logs.values().next()
         {
             let of =
                 |member| local_states(history, internals, log, &acknowledged, operation, member);
@@ -83,12 +86,12 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         let local =
             || local_states(history, internals, log, &acknowledged, operation, operation.member);
         if let Body::Status { is_learner, .. } = reply.body {
-            role(operation, reply.header.member_id, is_learner, local(), &mut report);
+            check_role(operation, reply.header.member_id, is_learner, local(), &mut report);
         }
         let Body::Members { added, members } = &reply.body else { continue };
         judged += 1;
         let is_unlinked = is_unattributed(history, internals, operation);
-        listed(log, local(), is_unlinked, operation, *added, members, &mut report);
+        check_list(log, local(), is_unlinked, operation, *added, members, &mut report);
     }
     report.checked(&[Rule::WrongList], judged, "member lists checked against the log");
     report.finish()
@@ -121,12 +124,15 @@ pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report
             })
             .collect();
         let max_learners = history.settings.max_learners;
-        let statuses = internals.is_inferred.then_some(&*internals.statuses);
+        let &Internals { is_inferred, ref statuses, .. } = internals;
         let restored = entries[0].generation.checked_sub(1).and_then(|it| history.restored.get(it));
         let founder_urls = restored.map_or(&[][..], |it| &it.peer_urls);
-        let rules = Rules { max_learners, configured: &configured, statuses, founder_urls };
+        let rules =
+            Rules { max_learners, configured: &configured, is_inferred, statuses, founder_urls };
         match Log::replay(&entries, &rules) {
-            Ok(log) => drop(logs.insert(cluster, log)),
+            Ok(log) => {
+                logs.insert(cluster, log);
+            }
             Err(why) => {
                 report.not_checked(format!("the members of cluster {cluster:x}: {why}"));
             }
@@ -136,7 +142,12 @@ pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report
 }
 
 /// Checks that each member's configuration matches the model's.
-fn configurations(history: &History, internals: &Internals, logs: &Logs, report: &mut Report) {
+fn check_configurations(
+    history: &History,
+    internals: &Internals,
+    logs: &Logs,
+    report: &mut Report,
+) {
     let mut compared = 0;
     for fact in &internals.facts {
         let (index, voters, learners, how) = match &fact.event {
@@ -152,16 +163,16 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
         compared += 1;
         let state = log.after(index);
         let evidence = || Evidence::internal(vec![fact.member], fact.at);
-        let due = (state.members.voters(), state.members.learners());
-        if (voters, learners) != (&due.0, &due.1) {
+        let (due_voters, due_learners) = (state.members.voters(), state.members.learners());
+        if *voters != due_voters || *learners != due_learners {
             let text = format!(
                 "{how} index {index}, {} has voters {} and learners {}; the log implies voters {} \
                  and learners {} since index {}",
                 describe::member(history, fact.member),
                 identities(voters),
                 identities(learners),
-                identities(&due.0),
-                identities(&due.1),
+                identities(&due_voters),
+                identities(&due_learners),
                 state.index
             );
             report.find(Rule::WrongConfiguration, evidence(), text);
@@ -183,7 +194,7 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
 }
 
 /// Checks that a member that applies an effective change updates its configuration.
-fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut Report) {
+fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut Report) {
     let carried: BTreeSet<(u64, MemberIndex, u32, u64)> = internals
         .facts
         .iter()
@@ -243,11 +254,11 @@ fn local_states<'a>(
         history.process_at(member, operation.completed).map_or(Time::ZERO, |it| it.started);
     let before =
         &internals.statuses[..internals.statuses.partition_point(|it| it.at <= operation.invoked)];
-    let told = before.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
+    let reported = before.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
     let applied =
         &internals.applied[..internals.applied.partition_point(|it| it.at < operation.invoked)];
     let applied = applied.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
-    let reached = told.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
+    let reached = reported.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
     let own = acknowledged
         .iter()
         .filter(|(it, _)| it.member == member && started <= it.invoked && it.precedes(operation));
@@ -259,7 +270,7 @@ fn local_states<'a>(
 }
 
 /// Checks that a member knows whether it is a learner.
-fn role(
+fn check_role(
     status: &Operation,
     id: u64,
     is_learner: bool,
@@ -274,7 +285,7 @@ fn role(
 }
 
 /// Checks that a reply's member list is one of the states it may return.
-fn listed(
+fn check_list(
     log: &Log,
     local: &[Configuration],
     is_unlinked: bool,
@@ -298,24 +309,24 @@ fn listed(
         (Call::MemberAdd { .. }, None) => false,
         _ => true,
     };
-    if is_own && states.iter().any(|state| state.members.are(members)) {
+    if is_own && states.iter().any(|state| state.members.matches(members)) {
         return;
     }
     let by_the_log = match states.as_slice() {
         [] => "the log shows no such change during the request".to_owned(),
         [state] => {
-            format!("the log implies {} since index {}", state.members.words(), state.index)
+            format!("the log implies {} since index {}", state.members.describe(), state.index)
         }
         [first, .., last] => format!(
             "according to the log, the members changed from {} at index {} to {} at index {}, \
              and none of these lists matches",
-            first.members.words(),
+            first.members.describe(),
             first.index,
-            last.members.words(),
+            last.members.describe(),
             last.index
         ),
     };
-    let fact = format!("returned the members {}; {by_the_log}", log::words(members));
+    let fact = format!("returned the members {}; {by_the_log}", log::describe_entries(members));
     report.blame(Rule::WrongList, operation, fact);
 }
 
@@ -332,7 +343,7 @@ fn after_its_change<'a>(
         let state = log.after(index);
         return if state.index == index { vec![state] } else { Vec::new() };
     }
-    let predicate = |state: &&Configuration| match (&operation.call, &state.change) {
+    let has_same_effect = |state: &&Configuration| match (&operation.call, &state.change) {
         (Call::MemberPromote { id }, Some(Change::Promote(promoted))) => promoted == id,
         (Call::MemberAdd { .. }, Some(Change::Add(_))) => is_unlinked,
         (Call::MemberRemove { id }, Some(Change::Remove(changed)))
@@ -342,5 +353,5 @@ fn after_its_change<'a>(
         _ => false,
     };
     let reached = log.between(operation.invoked, operation.completed).iter();
-    reached.filter(|state| state.at >= operation.invoked).filter(predicate).collect()
+    reached.filter(|state| state.at >= operation.invoked).filter(has_same_effect).collect()
 }

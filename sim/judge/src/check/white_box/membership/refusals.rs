@@ -15,6 +15,7 @@ pub(super) fn check<'a>(
     states: impl Fn() -> &'a [Configuration],
     report: &mut Report,
 ) {
+    // Any list shows whether the error is about members at all.
     if holds(history, internals, operation, text, &Members::default()).is_none() {
         return;
     }
@@ -34,7 +35,7 @@ pub(super) fn check<'a>(
             .iter()
             .all(|it| holds(history, internals, operation, text, &it.members) == Some(false))
     {
-        let fact = format!("failed with {text:?}, but the log implies {}", last.members.words());
+        let fact = format!("failed with {text:?}, but the log implies {}", last.members.describe());
         report.blame(Rule::FalseError, operation, fact);
     }
 }

@@ -25,17 +25,18 @@ impl LeaderLog<'_> {
         let own = [(self.last + 1, term)];
         let runs = || self.runs.iter().chain(&own);
         let end = self.committed;
-        let term_in = |index: u64| {
-            let run = later.runs.iter().rev().find(|run| run.0 <= index);
-            run.filter(|_| index <= later.last).map(|run| run.1)
+        let later_term_at = |index: u64| {
+            let run = later.runs.iter().rfind(|(first, _)| *first <= index);
+            run.filter(|_| index <= later.last).map(|(_, term)| term)
         };
         // The term is constant within a run, so it is enough to compare at the start of each run of
         // either log, and just past the end of the later log.
-        let bounds = runs().chain(later.runs).map(|run| run.0).chain([later.last + 1, end]);
+        let bounds = runs().chain(later.runs).map(|(first, _)| *first).chain([later.last + 1, end]);
         let mut bounds: Vec<_> = bounds.filter(|index| (1..=end).contains(index)).collect();
         bounds.sort_unstable();
-        let here = |index: u64| runs().rfind(|run| run.0 <= index).map(|run| run.1);
-        bounds.into_iter().find(|&index| here(index) != term_in(index))
+        let own_term_at =
+            |index: u64| runs().rfind(|(first, _)| *first <= index).map(|(_, term)| term);
+        bounds.into_iter().find(|&index| own_term_at(index) != later_term_at(index))
     }
 }
 
@@ -56,9 +57,10 @@ impl Raft<'_> {
             let key = (fact.cluster, term);
             let (index, other, by) = *known.entry(key).or_insert((first, before, fact.member));
             if (index, other) != (first, before) {
-                let earlier = match by == fact.member {
-                    true => "its own earlier log, before a restart or a truncation".to_owned(),
-                    false => format!("the log of {}", self.name(by)),
+                let earlier = if by == fact.member {
+                    "its own earlier log, before a restart or a truncation".to_owned()
+                } else {
+                    format!("the log of {}", self.name(by))
                 };
                 let text = format!(
                     "in the log of {}, term {term} begins at index {first} and follows term \
@@ -80,12 +82,12 @@ impl Raft<'_> {
                     "overwrites its log from index {first}, although its commit index is \
                      {commit}"
                 );
-                self.blame(Rule::CommittedReplaced, fact.member, fact.at, &text);
+                self.blame(Rule::CommittedReplaced, fact.member, fact.at, text);
             }
             if leads {
                 let text =
                     format!("replaces entries {first} to {last} of its log while it is the leader");
-                self.blame(Rule::LeaderAppendOnly, fact.member, fact.at, &text);
+                self.blame(Rule::LeaderAppendOnly, fact.member, fact.at, text);
             }
         }
     }
@@ -106,6 +108,8 @@ impl Raft<'_> {
                         committed: 0,
                         at: fact.at,
                     };
+                    // Compare the new leader's log with that of the last earlier leader that has
+                    // committed anything.
                     let mut earlier = led.range(first_of..(cluster, *term)).rev();
                     let earlier = earlier.find(|(_, led)| led.committed > 0);
                     let missing = earlier.and_then(|(&(_, before), one)| {
@@ -120,6 +124,7 @@ impl Raft<'_> {
                     let Some(own) = led.get_mut(&(cluster, *term)) else { continue };
                     own.committed = own.committed.max(*index);
                     let own = &led[&(cluster, *term)];
+                    // A deposed leader may still commit, so compare with the later leaders too.
                     let mut later = led.range((cluster, *term + 1)..=(cluster, u64::MAX));
                     let missing = later.find_map(|(&(_, after), later)| {
                         let index = own.difference(*term, later)?;
@@ -134,6 +139,8 @@ impl Raft<'_> {
         }
     }
 
+    /// Reports a leader whose log differs at `index` from what the leader of term `before` had
+    /// committed.
     fn incomplete(
         &mut self,
         member: MemberIndex,
@@ -145,6 +152,6 @@ impl Raft<'_> {
             "leads term {term}, but its log differs at index {index} from the entries that \
              the leader of term {before} had committed up to index {committed}"
         );
-        self.blame(Rule::LeaderCompleteness, member, at, &text);
+        self.blame(Rule::LeaderCompleteness, member, at, text);
     }
 }

@@ -121,6 +121,7 @@ fn count_facts(facts: &[RaftFact], report: &mut Report) {
         (&[Rule::CommittedReplaced, Rule::LeaderAppendOnly], "replacements of log entries"),
         (&[Rule::OneChange], "configuration changes that leaders appended"),
     ];
+    // Each number below is the position of the fact's kind in `KINDS`.
     let mut counts = [0; KINDS.len()];
     for fact in facts {
         counts[match fact.event {
@@ -152,7 +153,7 @@ impl Raft<'_> {
     }
 
     /// Reports what a member did wrong. `text` continues a sentence that begins with its name.
-    fn blame(&mut self, rule: Rule, member: MemberIndex, at: Time, text: &str) {
+    fn blame(&mut self, rule: Rule, member: MemberIndex, at: Time, text: String) {
         self.violate(rule, vec![member], at, format!("{} {text}", self.name(member)));
     }
 
@@ -196,7 +197,7 @@ impl Raft<'_> {
                      in that term",
                     vote.candidate, vote.term
                 );
-                self.blame(Rule::VoteOnce, vote.member, vote.at, &text);
+                self.blame(Rule::VoteOnce, vote.member, vote.at, text);
             }
         }
     }
@@ -213,7 +214,7 @@ impl Raft<'_> {
                 ] {
                     if to < from {
                         let text = format!("goes back from {what} {from} to {to}");
-                        self.blame(rule, state.member, state.at, &text);
+                        self.blame(rule, state.member, state.at, text);
                     }
                 }
                 let is_other_vote =
@@ -223,7 +224,7 @@ impl Raft<'_> {
                         "changes its vote in term {} from {:x} to {:x}",
                         state.term, before.vote, state.vote
                     );
-                    self.blame(Rule::VoteOnce, state.member, state.at, &text);
+                    self.blame(Rule::VoteOnce, state.member, state.at, text);
                 }
             }
             if state.commit > state.last_index {
@@ -231,7 +232,7 @@ impl Raft<'_> {
                     "has commit index {}, but its log ends at index {}",
                     state.commit, state.last_index
                 );
-                self.blame(Rule::CommitBeyondLog, state.member, state.at, &text);
+                self.blame(Rule::CommitBeyondLog, state.member, state.at, text);
             }
         }
     }
@@ -255,20 +256,20 @@ impl Raft<'_> {
                 self.violate(Rule::LogMatching, vec![by, applied.member], applied.at, text);
             }
         }
-        let mut before: Option<((u64, u64), u64)> = None;
-        for (&key, &(term, member)) in &terms {
-            if let Some((earlier, earlier_term)) = before
-                && earlier.0 == key.0
-                && term < earlier_term
-            {
+        // The map is sorted by cluster and index, so compare each entry with the next.
+        for (
+            (&(earlier_cluster, earlier_index), &(earlier_term, _)),
+            (&(cluster, index), &(term, member)),
+        ) in terms.iter().zip(terms.iter().skip(1))
+        {
+            if earlier_cluster == cluster && term < earlier_term {
                 let text = format!(
                     "the entry at index {} has term {term}, which is below term {earlier_term} \
                      of the earlier entry at index {}",
-                    key.1, earlier.1
+                    index, earlier_index
                 );
                 self.violate(Rule::LogMatching, vec![member], Time::ZERO, text);
             }
-            before = Some((key, term));
         }
         for entry in &internals.committed {
             let applied = terms.get(&(entry.cluster, entry.index));
@@ -293,7 +294,7 @@ impl Raft<'_> {
             let before = last.insert(process, applied.index).unwrap_or(0);
             if applied.index <= before {
                 let text = format!("applies index {} after index {before}", applied.index);
-                self.blame(Rule::AppliedOrder, applied.member, applied.at, &text);
+                self.blame(Rule::AppliedOrder, applied.member, applied.at, text);
             }
         }
     }

@@ -11,6 +11,7 @@ impl Raft<'_> {
     pub(super) fn votes_durable(&mut self, votes: &[VoteSent]) {
         for vote in votes {
             let Some((term, voted)) = vote.durable else { continue };
+            // A higher term on the disk also keeps the member from voting again in this term.
             if (term, voted) == (vote.term, vote.candidate) || term > vote.term {
                 continue;
             }
@@ -19,7 +20,7 @@ impl Raft<'_> {
                  term {term} and a vote for {voted:x}",
                 vote.candidate, vote.term
             );
-            self.blame(Rule::VoteDurable, vote.member, vote.at, &text);
+            self.blame(Rule::VoteDurable, vote.member, vote.at, text);
         }
     }
 
@@ -35,14 +36,14 @@ impl Raft<'_> {
                         "acknowledges the entries up to index {index} to the leader {to:x} in \
                          term {term}, but has synced its log only up to index {durable}"
                     );
-                    self.blame(Rule::AckDurable, fact.member, fact.at, &text);
+                    self.blame(Rule::AckDurable, fact.member, fact.at, text);
                 }
                 RaftEvent::ReadIndex { index, floor } if index < floor => {
                     let text = format!(
                         "may serve linearizable reads at index {index}, although index \
                          {floor} was already committed when it requested the read index"
                     );
-                    self.blame(Rule::ReadIndex, fact.member, fact.at, &text);
+                    self.blame(Rule::ReadIndex, fact.member, fact.at, text);
                 }
                 _ => {}
             }
@@ -57,8 +58,8 @@ impl Raft<'_> {
                 promised,
                 promised_term,
                 found_term,
-                promised_vote,
-                found_vote,
+                promised_vote: (synced_term, synced_vote),
+                found_vote: (start_term, start_vote),
             } = fact.event
             else {
                 continue;
@@ -72,16 +73,16 @@ impl Raft<'_> {
                     "had synced an entry of term {promised_term} at index {promised}, but \
                      the log that it starts with {found}"
                 );
-                self.blame(Rule::LogLost, fact.member, fact.at, &text);
+                self.blame(Rule::LogLost, fact.member, fact.at, text);
             }
-            let is_other_vote = promised_vote.1 != 0 && found_vote != promised_vote;
-            if found_vote.0 < promised_vote.0 || found_vote.0 == promised_vote.0 && is_other_vote {
+            let is_other_vote = synced_vote != 0 && start_vote != synced_vote;
+            if start_term < synced_term || start_term == synced_term && is_other_vote {
                 let text = format!(
                     "had synced term {} and a vote for {:x}, but it starts in term {} with \
                      a vote for {:x}",
-                    promised_vote.0, promised_vote.1, found_vote.0, found_vote.1
+                    synced_term, synced_vote, start_term, start_vote
                 );
-                self.blame(Rule::VoteLost, fact.member, fact.at, &text);
+                self.blame(Rule::VoteLost, fact.member, fact.at, text);
             }
         }
     }
@@ -95,7 +96,7 @@ impl Raft<'_> {
                 continue;
             };
             let mut broken = |rule: Rule, text: String| {
-                self.blame(rule, fact.member, fact.at, &text);
+                self.blame(rule, fact.member, fact.at, text);
             };
             if let Some(first) = damage.first() {
                 let text = format!("starts from a damaged database: {first}");

@@ -95,7 +95,7 @@ impl Raft<'_> {
                          applied only up to index {applied} and the previous change is at index \
                          {before}"
                     );
-                    self.blame(Rule::OneChange, fact.member, fact.at, &text);
+                    self.blame(Rule::OneChange, fact.member, fact.at, text);
                 }
                 RaftEvent::Elected { term, .. } => {
                     let configured = known.configured.get(&process).copied().unwrap_or_default();
@@ -114,14 +114,16 @@ impl Raft<'_> {
                         }
                     };
                     if !configured.decides(fact.at, counts) {
-                        self.not_decided(configured, fact, *term, *index, *durable, counts);
+                        self.report_commit_without_quorum(
+                            configured, fact, *term, *index, *durable, counts,
+                        );
                     }
                     if entry_term != term {
                         let text = format!(
                             "commits up to index {index} in term {term} by counting replicas, \
                              although the entry at that index is of the older term {entry_term}"
                         );
-                        self.blame(Rule::CommitOldTerm, fact.member, fact.at, &text);
+                        self.blame(Rule::CommitOldTerm, fact.member, fact.at, text);
                     }
                 }
                 _ => {}
@@ -140,8 +142,9 @@ impl Raft<'_> {
         learners: &'a [u64],
     ) {
         let before = known.enter(fact, voters, learners);
-        let both = before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
-        let can_part = majority(before) + majority(voters) <= both;
+        let union = before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
+        // Two majorities can be disjoint if both fit into the union of the voters.
+        let can_part = majority(before) + majority(voters) <= union;
         if !before.is_empty() && !voters.is_empty() && can_part {
             let text = format!(
                 "at index {index}, {} changes its voters from {} to {}; a majority of the old \
@@ -155,7 +158,7 @@ impl Raft<'_> {
         let key = (fact.cluster, index);
         let given = (voters, learners, fact.member);
         let agreed = *known.agreed.entry(key).or_insert(given);
-        self.agree(fact, index, voters, learners, agreed);
+        self.check_agreement(fact, index, voters, learners, agreed);
     }
 
     /// Checks that a loaded database has the configuration of the last change up to its index. That
@@ -171,11 +174,11 @@ impl Raft<'_> {
         known.enter(fact, voters, learners);
         let before = (fact.cluster, 0)..=(fact.cluster, index);
         if let Some((_, agreed)) = known.agreed.range(before).next_back() {
-            self.agree(fact, index, voters, learners, *agreed);
+            self.check_agreement(fact, index, voters, learners, *agreed);
         }
     }
 
-    fn agree(
+    fn check_agreement(
         &mut self,
         fact: &RaftFact,
         index: u64,
@@ -209,7 +212,7 @@ impl Raft<'_> {
         let at = fact.at;
         if !configured.decides(at, |voter| voter == fact.identity || has_voted(votes, voter, at)) {
             let granted: Vec<_> =
-                votes.iter().filter(|vote| vote.1 <= at).map(|vote| vote.0).collect();
+                votes.iter().filter_map(|&(voter, sent)| (sent <= at).then_some(voter)).collect();
             let text = format!(
                 "becomes leader of term {term} without a quorum: it has the votes of {}, \
                  but the voters are {} and the learners are {}",
@@ -217,7 +220,7 @@ impl Raft<'_> {
                 identities(configured.voters),
                 identities(configured.learners)
             );
-            self.blame(Rule::ElectionQuorum, fact.member, at, &text);
+            self.blame(Rule::ElectionQuorum, fact.member, at, text);
         }
         let was_voter = at == configured.until && configured.before.contains(&fact.identity);
         if !was_voter && !configured.voters.contains(&fact.identity) {
@@ -225,11 +228,11 @@ impl Raft<'_> {
                 "becomes leader of term {term}, but is not among the voters {}",
                 identities(configured.voters)
             );
-            self.blame(Rule::LeaderNotVoter, fact.member, at, &text);
+            self.blame(Rule::LeaderNotVoter, fact.member, at, text);
         }
     }
 
-    fn not_decided(
+    fn report_commit_without_quorum(
         &mut self,
         configured: Configured<'_>,
         fact: &RaftFact,
@@ -247,10 +250,10 @@ impl Raft<'_> {
             identities(&held),
             identities(configured.learners)
         );
-        self.blame(Rule::CommitQuorum, fact.member, fact.at, &text);
+        self.blame(Rule::CommitQuorum, fact.member, fact.at, text);
     }
 }
 
 fn has_voted(votes: &[(u64, Time)], voter: u64, at: Time) -> bool {
-    votes.iter().any(|vote| vote.0 == voter && vote.1 <= at)
+    votes.iter().any(|&(by, sent)| by == voter && sent <= at)
 }

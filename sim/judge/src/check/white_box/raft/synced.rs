@@ -40,7 +40,7 @@ impl Cluster<'_> {
             (voters.len() > 1 && count <= voters.len() / 2)
                 .then(|| format!("only {count} of {} voters", voters.len()))
         };
-        let mut earlier = self.voters.iter().rev().filter(|it| it.0 < index);
+        let mut earlier = self.voters.iter().rev().filter(|(changed_at, _)| *changed_at < index);
         let last = earlier.next()?;
         // The initial members apply all changes of term 1 before any election, so the voters before
         // such a change do not count.
@@ -52,6 +52,7 @@ impl Cluster<'_> {
 }
 
 impl Raft<'_> {
+    /// Checks the WALs of each cluster whose log is complete.
     pub(super) fn synced(&mut self, internals: &Internals) {
         self.hard_states(&internals.syncs);
         let logs = logs(self.history, internals, &mut self.report);
@@ -63,11 +64,11 @@ impl Raft<'_> {
             let hosts = states.clone().map(|state| (state.identity, state.member)).collect();
             let mut voters =
                 Vec::from_iter(members.changes().map(|it| (it.index, it.members.voters())));
-            voters.dedup_by(|next, last| next.1 == last.1);
+            voters.dedup_by(|(_, next), (_, last)| next == last);
             let cluster = Cluster { log, voters, syncs, hosts };
             for leader in states.filter(|state| state.role == RaftRole::Leader) {
                 self.votes_synced(&cluster, leader);
-                self.log_is_complete(&cluster, leader);
+                self.check_complete_log(&cluster, leader);
             }
             self.entries_synced(&cluster);
         }
@@ -93,26 +94,25 @@ impl Raft<'_> {
                 continue;
             }
             let (term, vote) = before.vote;
+            let (next_term, next_vote) = next.vote;
+            let (_, last_index) = next.last;
             self.report.count(&[Rule::TermMonotone, Rule::VoteOnce, Rule::CommitMonotone], 1);
-            let (rule, what) = if next.vote.0 < term {
-                (Rule::TermMonotone, format!("term {} after term {term}", next.vote.0))
-            } else if next.vote.0 == term && vote != 0 && next.vote.1 != vote {
+            let (rule, what) = if next_term < term {
+                (Rule::TermMonotone, format!("term {} after term {term}", next_term))
+            } else if next_term == term && vote != 0 && next_vote != vote {
                 (
                     Rule::VoteOnce,
-                    format!(
-                        "a vote for {:x} after a vote for {vote:x} in term {term}",
-                        next.vote.1
-                    ),
+                    format!("a vote for {:x} after a vote for {vote:x} in term {term}", next_vote),
                 )
             } else if next.commit < before.commit && !has_restarted {
                 (
                     Rule::CommitMonotone,
                     format!("commit index {} after {}", next.commit, before.commit),
                 )
-            } else if next.last.1 < before.commit.min(before.last.1) && !has_restarted {
+            } else if last_index < before.commit.min(before.last.1) && !has_restarted {
                 (
                     Rule::CommittedReplaced,
-                    format!("entry {} again, although that entry was committed,", next.last.1),
+                    format!("entry {} again, although that entry was committed,", last_index),
                 )
             } else if longest < Some(next.commit) && before.commit < next.commit {
                 (
@@ -123,10 +123,11 @@ impl Raft<'_> {
                 continue;
             };
             let text = format!("has written {what} to its WAL");
-            self.blame(rule, next.member, next.at, &text);
+            self.blame(rule, next.member, next.at, text);
         }
     }
 
+    /// Checks that a quorum had synced its votes for a leader before that leader took over.
     fn votes_synced(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
         let &RaftState { at, member, term, identity, .. } = leader;
         let has_voted = |host| {
@@ -138,13 +139,13 @@ impl Raft<'_> {
         if let Some(too_few) = cluster.shortfall(first_index, has_voted) {
             let text =
                 format!("becomes leader of term {term}, but {too_few} have synced a vote for it");
-            self.blame(Rule::ElectionQuorum, member, at, &text);
+            self.blame(Rule::ElectionQuorum, member, at, text);
         }
     }
 
     /// Checks that a new leader's WAL has the last entry that any WAL records as committed (Raft
     /// paper, section 5.4.1).
-    fn log_is_complete(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
+    fn check_complete_log(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
         let &RaftState { at, member, term, .. } = leader;
         let earlier = cluster.syncs.iter().take_while(|sync| sync.at <= at);
         let Some(own) = earlier.clone().filter(|sync| sync.member == member).last() else { return };
@@ -164,10 +165,12 @@ impl Raft<'_> {
                  term {last_term}, although entry {} was committed",
                 entry.index
             );
-            self.blame(Rule::LeaderCompleteness, member, at, &text);
+            self.blame(Rule::LeaderCompleteness, member, at, text);
         }
     }
 
+    /// Checks that a quorum had synced each entry before a WAL recorded it as committed, and before
+    /// its put was acknowledged.
     fn entries_synced(&mut self, cluster: &Cluster<'_>) {
         let Cluster { log, syncs, .. } = cluster;
         // For each member, the syncs that took its log further than it had ever been.

@@ -3,7 +3,7 @@
 
 use detsim_record::{Alarm, Call, Command, Committed, Internals, Rule};
 
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 
 /// The entries that raise this alarm without a client's request, each with the ID of the member
 /// that it names.
@@ -14,10 +14,12 @@ pub(super) fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&
     })
 }
 
+/// Reports each CORRUPT alarm that a member raised by itself, unless members `may_differ`.
 pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Report) {
-    let why = match internals.is_inferred {
-        true => "no fault has damaged a member's files",
-        false => "no two members ever differed",
+    let why = if internals.is_inferred {
+        "no fault has damaged a member's files"
+    } else {
+        "no two members ever differed"
     };
     for (entry, member) in raised(&internals.committed, Alarm::Corrupt) {
         report.count(&[Rule::FalseAlarm], 1);
@@ -26,7 +28,7 @@ pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Repo
                 "entry {} raises a CORRUPT alarm for member {member:x}, although {why}",
                 entry.index
             );
-            report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), entry.at), text);
+            report.find_at(Rule::FalseAlarm, entry.at, text);
         }
     }
 }

@@ -32,19 +32,25 @@ pub(super) struct Difference {
 
 /// The first difference between a sample and the model at the same index.
 pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> Option<Difference> {
+    // A process may raise a TTL to its own minimum, so accept the sample's TTL where that explains
+    // it.
     let as_known = |id: i64, granted_s: i64| {
-        let known = sample.leases.binary_search_by_key(&id, |it| it.0).map(|at| sample.leases[at]);
-        known.ok().filter(|it| may_have_ttl(history, granted_s, it.1)).unwrap_or((id, granted_s))
+        let known =
+            sample.leases.binary_search_by_key(&id, |(id, _)| *id).map(|at| sample.leases[at]);
+        known
+            .ok()
+            .filter(|(_, ttl_s)| may_have_ttl(history, granted_s, *ttl_s))
+            .unwrap_or((id, granted_s))
     };
     let leases: Vec<_> = model.leases().map(|(id, lease)| as_known(id, lease.ttl_s)).collect();
     let number = |name: &str, found: i64, expected: i64| {
         (found != expected).then(|| format!("its {name}: {found} instead of {expected}"))
     };
-    let keys = || row(sample.keys.iter(), model.live(), |kv| &kv.key);
+    let keys = || first_differing_row(sample.keys.iter(), model.live(), |kv| &kv.key);
     let rest = number("revision", sample.revision, model.revision())
         .or_else(|| number("compact revision", sample.compact_revision, model.compact_revision()))
         .or_else(|| {
-            let row = row(sample.leases.iter(), leases.iter(), |(id, _)| id)?;
+            let row = first_differing_row(sample.leases.iter(), leases.iter(), |(id, _)| id)?;
             Some(describe_part("leases", row, |(id, ttl_s)| format!("lease {id} of {ttl_s} s")))
         });
     let is_one_bit = rest.is_none() && flipped_bits(sample, model) == Some(1);
@@ -70,7 +76,7 @@ fn flipped_bits(sample: &Sample, model: &Model) -> Option<u32> {
 type Row<'a, T> = (Option<&'a T>, Option<&'a T>);
 
 /// The first differing row of two lists sorted by `key`.
-fn row<'a, T: PartialEq, K: Ord + 'a>(
+fn first_differing_row<'a, T: PartialEq, K: Ord + 'a>(
     mut found: impl Iterator<Item = &'a T>,
     mut expected: impl Iterator<Item = &'a T>,
     key: impl Fn(&'a T) -> &'a K,
@@ -110,17 +116,18 @@ pub(super) fn explain(
     applied: &Applied,
 ) -> String {
     let who = describe::member(history, applied.member);
-    let other = match known.member == applied.member {
-        true => "its own earlier state".to_owned(),
-        false => describe::member(history, known.member),
+    let other = if known.member == applied.member {
+        "its own earlier state".to_owned()
+    } else {
+        describe::member(history, known.member)
     };
-    let since = since(internals, applied);
-    let what = what(history, internals, differences, known, applied);
+    let since = describe_cause(internals, applied);
+    let what = describe_difference(history, internals, differences, known, applied);
     format!("{who} differs from {other} since {since}, in {what}")
 }
 
 /// Describes the event at which a process diverged: a restart, a snapshot or an entry.
-fn since(internals: &Internals, applied: &Applied) -> String {
+fn describe_cause(internals: &Internals, applied: &Applied) -> String {
     let Applied { at, cluster, member, incarnation, index, .. } = *applied;
     let seconds = at.0 as f64 / 1e9;
     let of_process =
@@ -137,7 +144,7 @@ fn since(internals: &Internals, applied: &Applied) -> String {
 }
 
 /// Describes the part of the state that differs, and its first differing row.
-fn what(
+fn describe_difference(
     history: &History,
     internals: &Internals,
     differences: &[Difference],
@@ -163,9 +170,11 @@ fn what(
     let Some((one, other)) = state(applied.member).zip(state(known.member)) else {
         return "a part of the state that was not recorded".to_owned();
     };
-    let members = row(one.members.iter(), other.members.iter(), |it| &it.id);
+    let members = first_differing_row(one.members.iter(), other.members.iter(), |it| &it.id);
     let alarms = || one.alarms.iter().find(|it| !other.alarms.contains(it));
     let lacking = || other.alarms.iter().find(|it| !one.alarms.contains(it));
+    // The two samples may be from different indexes, so a part is comparable only if no entry
+    // between them changes it.
     match members.filter(|_| !has_changed(internals, one, other, is_about_members)) {
         Some(row) => describe_part("members", row, member),
         None if has_changed(internals, one, other, is_about_alarms) => {

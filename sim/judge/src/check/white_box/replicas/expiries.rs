@@ -4,7 +4,7 @@
 use detsim_record::{Command, Committed, Exemption, History, Internals, Rule, Time};
 
 use crate::check::health::{Health, Window};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::attribution::uses_authentication;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::{Replay, enables_auth};
@@ -18,7 +18,9 @@ pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &m
     let entries = Vec::from_iter(&internals.committed);
     if uses_authentication(history) {
         let mut model = Model::of(history);
-        entries.iter().for_each(|entry| drop(replay.apply(&mut model, entry)));
+        for entry in &entries {
+            replay.apply(&mut model, entry);
+        }
     }
     check(history, internals, &entries, &replay.refused_expiries, health, report);
 }
@@ -44,7 +46,7 @@ pub(super) fn check(
                  without credentials, although it knew by then that authentication was enabled",
                 entry.index
             );
-            report.find(Rule::ExpiryRefused, Evidence::internal(Vec::new(), entry.at), text);
+            report.find_at(Rule::ExpiryRefused, entry.at, text);
         }
     }
 }
@@ -64,6 +66,7 @@ fn is_in_flight(
         .leaderships
         .iter()
         .find(|led| led.cluster == expiry.cluster && led.term == expiry.term);
+    // Find when the leader applied the entry that enabled authentication.
     let applied = internals.applied.iter().map(|it| (it.cluster, it.member, it.index, it.at));
     let reported = internals.statuses.iter().map(|it| (it.cluster, it.member, it.applied, it.at));
     let applied = applied.chain(reported).find(|&(cluster, member, index, _)| {
@@ -71,6 +74,8 @@ fn is_in_flight(
             && index >= enable.index
     });
     let applied = applied.map_or(Time::NEVER, |(.., at)| at);
+    // The expiry was proposed after that if it follows a later request in the log, or if it took
+    // longer than a request may without any fault.
     let invoked = |entry: &&Committed| Some(history.operations.get(entry.op?.0 as usize)?.invoked);
     let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > applied);
     // A member that was never started delays nothing.

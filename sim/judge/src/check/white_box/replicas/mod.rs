@@ -36,12 +36,12 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Replicas);
-    hashes(history, health, &mut report);
+    check_hashes(history, health, &mut report);
     match internals {
         Some(internals) => {
             let from_model = against_model(history, internals, health, &mut report);
             let have_differed =
-                digests(history, internals, &from_model.differences, health, &mut report);
+                check_digests(history, internals, &from_model.differences, health, &mut report);
             alarms::corrupt(internals, have_differed, &mut report);
             from_model.report(history, health, &mut report);
         }
@@ -100,7 +100,7 @@ impl Hashed {
 }
 
 /// Checks that HashKV replies for the same revision and compact revision are equal.
-fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
+fn check_hashes(history: &History, health: &Health<'_>, report: &mut Report) {
     let mut first: BTreeMap<(u64, i64, i64), (u32, &Operation)> = BTreeMap::new();
     let mut compared = 0;
     for operation in &history.operations {
@@ -138,7 +138,7 @@ fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
 
 /// Checks that the state after each entry is the same in every process. Returns whether any
 /// diverged.
-fn digests(
+fn check_digests(
     history: &History,
     internals: &Internals,
     differences: &[Difference],
@@ -189,7 +189,9 @@ struct FromModel {
 
 impl FromModel {
     fn report(self, history: &History, health: &Health<'_>, report: &mut Report) {
-        self.revisions.into_iter().for_each(|violation| report.violation(violation));
+        for violation in self.revisions {
+            report.violation(violation);
+        }
         for Difference { member, index, at, what, is_one_bit, .. } in self.differences {
             let exemption = health.bit_rot(member, at, at).filter(|_| is_one_bit);
             if !report.is_required(Rule::ModelDivergence, exemption) {
@@ -229,7 +231,7 @@ fn against_model(
             internals.samples.iter().filter(|sample| sample.cluster == cluster).collect();
         waiting.sort_by_key(|sample| std::cmp::Reverse(sample.index));
         for entry in log {
-            let _ = replay.apply(&mut model, entry);
+            replay.apply(&mut model, entry);
             after.push(model.revision());
             while let Some(sample) = waiting.pop_if(|sample| sample.index <= entry.index) {
                 if sample.index == entry.index {

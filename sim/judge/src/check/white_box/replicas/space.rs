@@ -14,7 +14,7 @@ use detsim_spec::model::Change;
 use detsim_spec::requests::puts;
 
 use super::alarms::raised;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 
 /// bbolt does not split a leaf with this many rows, however large. A commit copies them all.
@@ -45,8 +45,11 @@ struct Space<'a> {
     kept: BTreeMap<&'a Blob, u64>,
     /// The bytes that each of the latest compactions has removed, and that may not be free yet.
     freeing: VecDeque<u64>,
+    /// `LAG` or `REAL_LAG`.
     lag: usize,
+    /// The bytes of all rows that are not free yet.
     used: u64,
+    /// The highest value that `used` has had.
     peak: u64,
     largest_row: u64,
     /// The size of the file that the cluster was restored from.
@@ -86,9 +89,12 @@ impl Space<'_> {
         self.most_visited = self.most_visited.max(self.kept.len() + count);
         let mut removed = 0;
         for change in passed {
-            removed += match change.is_delete {
-                true => bytes(change) + self.kept.remove(&change.kv.key).unwrap_or(0),
-                false => self.kept.insert(&change.kv.key, bytes(change)).unwrap_or(0),
+            // A compaction removes the row that a change supersedes, and the tombstone of a
+            // deletion.
+            removed += if change.is_delete {
+                bytes(change) + self.kept.remove(&change.kv.key).unwrap_or(0)
+            } else {
+                self.kept.insert(&change.kv.key, bytes(change)).unwrap_or(0)
             };
         }
         self.most_kept = self.most_kept.max(self.kept.values().sum());
@@ -138,6 +144,8 @@ fn request_bytes(history: &History, by: Time) -> impl Iterator<Item = u64> {
     sent.map(move |operation| bytes(&operation.call))
 }
 
+/// Checks the NOSPACE alarms against the size of everything that was sent, and then against the
+/// tighter bound of `check_reuse`.
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     // This bound only grows, so it is enough to check the first alarm. Restored clusters are
     // skipped, because their databases do not start empty.
@@ -154,12 +162,13 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
                  can have at most {most} bytes and the quota is {quota} bytes",
                 alarm.index
             );
-            return report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), alarm.at), text);
+            return report.find_at(Rule::FalseAlarm, alarm.at, text);
         }
     }
     check_reuse(log, report);
 }
 
+/// Checks each NOSPACE alarm against the size that the database needs if it reuses freed pages.
 fn check_reuse(log: &Progress<'_>, report: &mut Report) {
     let (history, is_real) = (log.history, log.internals.is_inferred);
     let lag = if is_real { REAL_LAG } else { LAG };
@@ -189,7 +198,7 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
                  {quota} bytes",
                 alarm.index
             );
-            return report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), alarm.at), text);
+            return report.find_at(Rule::FalseAlarm, alarm.at, text);
         }
     }
 }

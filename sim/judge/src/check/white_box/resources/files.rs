@@ -10,42 +10,45 @@ use crate::check::report::Report;
 impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.
     pub(super) fn files(&self, report: &mut Report) {
+        // The first sample that showed the current number of requested purges.
         let mut requested: Option<(&ResourceSample, FileStats)> = None;
         // For each requested purge, the newest snapshot index that the member had at that time.
         let mut known: Vec<(u64, u64)> = Vec::new();
+        // The number of finished purges in the previous sample.
         let mut done = None;
-        for measurements in self.measurements {
-            if measurements.files_max == (0, 0) {
+        for sample in self.measurements {
+            // A limit of 0 turns purging off.
+            if sample.files_max == (0, 0) {
                 return;
             }
-            let files = measurements.files;
+            let files = sample.files;
             report.count(&[Rule::FilesKept], 1);
             match requested {
                 Some((since, before)) if files.requested == before.requested => {
-                    let waited = measurements.clock_ms.saturating_sub(since.clock_ms);
+                    let waited = sample.clock_ms.saturating_sub(since.clock_ms);
                     if u128::from(waited) > (PURGE_INTERVAL + TIMER_DELAY).as_millis() {
                         let text = format!(
                             "has not purged its files for {waited} ms; the purge interval is {} ms",
                             PURGE_INTERVAL.as_millis()
                         );
-                        return self.find(Rule::FilesKept, measurements, &text, report);
+                        return self.find(Rule::FilesKept, sample, &text, report);
                     }
                 }
-                _ => requested = Some((measurements, files)),
+                _ => requested = Some((sample, files)),
             }
-            if done.replace(files.done) != Some(files.done) {
+            // Only a purge that has just finished must have left no excess.
+            if done != Some(files.done) {
+                done = Some(files.done);
                 let snapshot = known.iter().rev().find(|(requested, _)| *requested < files.done);
-                if let Some(text) =
-                    excess(measurements, files, snapshot.map(|(_, snapshot)| *snapshot))
-                {
-                    return self.find(Rule::FilesKept, measurements, &text, report);
+                if let Some(text) = excess(sample, files, snapshot.map(|(_, snapshot)| *snapshot)) {
+                    return self.find(Rule::FilesKept, sample, &text, report);
                 }
             }
             match known.last_mut() {
                 Some((requested, snapshot)) if *requested == files.requested => {
-                    *snapshot = measurements.log.snapshot
+                    *snapshot = sample.log.snapshot
                 }
-                _ => known.push((files.requested, measurements.log.snapshot)),
+                _ => known.push((files.requested, sample.log.snapshot)),
             }
         }
     }
@@ -53,12 +56,8 @@ impl Process<'_> {
 
 /// Describes the files that a purge should have deleted. `snapshot` is the newest snapshot index
 /// when the purge was requested.
-fn excess(
-    measurements: &ResourceSample,
-    files: FileStats,
-    snapshot: Option<u64>,
-) -> Option<String> {
-    let (snapshots_max, segments_max) = measurements.files_max;
+fn excess(sample: &ResourceSample, files: FileStats, snapshot: Option<u64>) -> Option<String> {
+    let (snapshots_max, segments_max) = sample.files_max;
     let kinds = [(files.snapshots, "snapshots"), (files.received, "received snapshot databases")];
     for (count, what) in kinds {
         if snapshots_max > 0 && count > snapshots_max {

@@ -94,8 +94,9 @@ impl Process<'_> {
     /// database's index.
     fn log(&self, report: &mut Report) {
         let mut since: Option<&LogStats> = None;
-        for measurements in self.measurements {
-            let log = &measurements.log;
+        for sample in self.measurements {
+            let log = &sample.log;
+            // A log that is retained for a peer need not be compacted, so start anew after that.
             let was_held = since.is_some_and(|since| since.holds != log.holds);
             if log.is_held || was_held {
                 since = Some(log).filter(|log| !log.is_held);
@@ -117,7 +118,7 @@ impl Process<'_> {
                     log.last,
                     log.catchup_entries
                 );
-                return self.find(Rule::LogKept, measurements, &text, report);
+                return self.find(Rule::LogKept, sample, &text, report);
             }
         }
     }
@@ -132,9 +133,11 @@ impl Process<'_> {
         // A database that has shrunk accepts writes again.
         let of_member = || self.history.sent_to(above.member);
         let defragmented = of_member().filter(|it| it.call == Call::Defragment);
-        let is_smaller =
-            |pair: &&[&ResourceSample]| pair[1].database_bytes < pair[0].database_bytes;
-        let smaller = self.measurements.windows(2).filter(is_smaller).map(|pair| pair[0].at);
+        let smaller = self
+            .measurements
+            .array_windows()
+            .filter(|[then, now]| now.database_bytes < then.database_bytes)
+            .map(|[then, _]| then.at);
         let smaller = smaller.chain(defragmented.map(|it| it.invoked)).min();
         if smaller.is_some_and(|at| at <= above.at) {
             return report.not_checked(

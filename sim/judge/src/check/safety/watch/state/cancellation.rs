@@ -21,12 +21,12 @@ impl WatchState<'_> {
             // A cancellation must not also carry events, or both a reason and a compact revision.
             _ if !message.events.is_empty() || message.fragment => false,
             _ if !reason.is_empty() && message.compact_revision != 0 => false,
-            "" if message.compact_revision != 0 => return self.compacted(message),
+            "" if message.compact_revision != 0 => return self.check_compaction(message),
             "" => {
                 !message.created
                     && (self.operation.completed < self.now || self.may_have_cancelled())
             }
-            EMPTY_RANGE => message.created && self.is_empty(),
+            EMPTY_RANGE => message.created && self.has_empty_range(),
             COMPACTED => message.created && self.watch.start_revision < 0,
             reason => is_auth_error(reason) && uses_authentication(self.history),
         };
@@ -46,7 +46,7 @@ impl WatchState<'_> {
     }
 
     /// Checks that the compaction happened, and that the watch needed a compacted revision.
-    fn compacted(&mut self, message: &WatchMessage) {
+    fn check_compaction(&mut self, message: &WatchMessage) {
         let compacted = message.compact_revision;
         // The revisions that other clients of an external cluster made are left out of the
         // numbering, so the compaction may really be just after `next`.
@@ -61,7 +61,7 @@ impl WatchState<'_> {
             self.violate(Rule::CancelReason, text);
         }
         let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
-        if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > self.now)) {
+        if happened.is_some_and(|earliest| earliest.is_none_or(|at| at > self.now)) {
             let text = format!(
                 "the watch was cancelled because of a compaction at revision {compacted}, which \
                  never happened"

@@ -76,7 +76,7 @@ fn differs_by_guess(timeline: &Timeline, event: &Event, change: &Change) -> bool
 
 /// The other states that a key may have had at `revision`, if the search guessed its last changes.
 /// Undoes those changes one by one, newest first.
-fn earlier<'t>(
+fn states_before_guesses<'t>(
     timeline: &'t Timeline,
     key: &'t Blob,
     mut revision: i64,
@@ -196,7 +196,7 @@ impl<'a> WatchState<'a> {
         if self.last.is_some_and(|(_, is_complete)| !is_complete) && !is_continuation {
             self.violate(Rule::Atomic, "the rest of a fragmented response is missing");
         }
-        self.header(message);
+        self.check_header(message);
         if message.fragment && !self.watch.fragment {
             self.violate(
                 Rule::Atomic,
@@ -204,13 +204,13 @@ impl<'a> WatchState<'a> {
             );
         }
         for event in &message.events {
-            self.event(event);
+            self.check_event(event);
         }
         if !message.events.is_empty() {
-            self.batch_ends(message);
+            self.check_batch_end(message);
         }
         if message.progress {
-            self.progress(message);
+            self.check_progress(message);
         }
         if message.canceled {
             self.cancel(message);
@@ -236,7 +236,7 @@ impl<'a> WatchState<'a> {
                 "the member accepted the watch, although its start revision is negative",
             );
         }
-        if self.is_empty() && !message.canceled {
+        if self.has_empty_range() && !message.canceled {
             self.violate(
                 Rule::NotRefused,
                 "the member accepted the watch, although its key range is empty",
@@ -252,7 +252,7 @@ impl<'a> WatchState<'a> {
     /// that. Such a watch is registered before its `created` response is built, so it may get
     /// events from before that response's revision. It may not get revisions that its member had
     /// already returned.
-    fn begins_earlier(&mut self, revision: i64) {
+    fn move_start_back(&mut self, revision: i64) {
         let is_first = self.watch.start_revision == 0 && self.last.is_none();
         if is_first && revision < self.first && revision > self.known_before() {
             (self.first, self.next) = (revision, revision);
@@ -268,7 +268,7 @@ impl<'a> WatchState<'a> {
 
     /// Checks that a header's revision exists and covers the response's events. It may decrease
     /// only when a watcher catches up in batches.
-    fn header(&mut self, message: &WatchMessage) {
+    fn check_header(&mut self, message: &WatchMessage) {
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
                 let text = format!(
@@ -319,7 +319,8 @@ impl<'a> WatchState<'a> {
         }
     }
 
-    fn event(&mut self, event: &Event) {
+    /// Checks one event against the watch's filters, its earlier events and the timeline.
+    fn check_event(&mut self, event: &Event) {
         self.events += 1;
         let revision = event.kv.mod_revision;
         let is_outside = !Span::new(&self.watch.key, &self.watch.range_end).holds(&event.kv.key);
@@ -333,22 +334,22 @@ impl<'a> WatchState<'a> {
             self.violate(Rule::Filter, text);
             return;
         }
-        self.begins_earlier(revision);
-        self.position(event);
-        self.shape(event);
+        self.move_start_back(revision);
+        self.check_position(event);
+        self.check_shape(event);
         if self.last.is_none_or(|(last, _)| last != revision) {
             self.of_last.clear();
         }
         self.of_last.insert((event.kv.key.clone(), event.is_delete));
         self.last = Some((revision, false));
         if !self.has_diverged && self.timeline.is_some() {
-            self.content(event);
+            self.check_content(event);
         }
     }
 
     /// Checks that an event is in order, is not repeated, is not split from its revision, and is
     /// not covered by an earlier progress notification.
-    fn position(&mut self, event: &Event) {
+    fn check_position(&mut self, event: &Event) {
         let revision = event.kv.mod_revision;
         let (rule, instead) = if revision < self.first {
             (Rule::Resumable, format!("although it starts at revision {}", self.first))
@@ -377,10 +378,10 @@ impl<'a> WatchState<'a> {
     }
 
     /// Checks that an event's fields are consistent.
-    fn shape(&mut self, event: &Event) {
+    fn check_shape(&mut self, event: &Event) {
         let kv = &event.kv;
         let fits = if has_gaps(kv) {
-            self.is_create_fits(event)
+            self.agrees_on_creation(event)
         } else if event.is_delete {
             (kv.create_revision, kv.version, kv.lease) == (0, 0, 0) && kv.value.is_empty()
         } else {
@@ -405,7 +406,7 @@ impl<'a> WatchState<'a> {
     }
 
     /// Whether an imported event, which has no version, is right about whether it creates its key.
-    fn is_create_fits(&self, event: &Event) -> bool {
+    fn agrees_on_creation(&self, event: &Event) -> bool {
         let changes =
             self.timeline.map_or(&[][..], |it| it.model.changes_at(event.kv.mod_revision));
         let change = changes.iter().find(|change| change.kv.key == event.kv.key);
@@ -413,7 +414,7 @@ impl<'a> WatchState<'a> {
     }
 
     /// Checks that the event is the watch's next change in the timeline.
-    fn content(&mut self, event: &Event) {
+    fn check_content(&mut self, event: &Event) {
         let Some(timeline) = self.timeline else { return };
         let revision = event.kv.mod_revision;
         if let Some(skipped) = self.undelivered_before(revision) {
@@ -450,17 +451,15 @@ impl<'a> WatchState<'a> {
             self.has_diverged = true;
             let all = timeline.model.changes_at(revision);
             let instead = expected.map_or_else(|| "nothing".to_owned(), Change::to_string);
-            let (rule, text) = match all.iter().any(is_same) {
-                true => (
-                    Rule::Ordered,
-                    format!("the watch received {} before {instead}", describe_event(event)),
-                ),
-                false => (
-                    Rule::WrongEvent,
-                    format!("the watch received {} instead of {instead}", describe_event(event)),
-                ),
+            let (rule, relation) = if all.iter().any(is_same) {
+                (Rule::Ordered, "before")
+            } else {
+                (Rule::WrongEvent, "instead of")
             };
-            self.violate(rule, text);
+            self.violate(
+                rule,
+                format!("the watch received {} {relation} {instead}", describe_event(event)),
+            );
         }
         if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > self.now)
             && !self.has_diverged
@@ -469,7 +468,7 @@ impl<'a> WatchState<'a> {
                 format!("the watch received {} before that write happened", describe_event(event));
             self.violate(Rule::WrongEvent, text);
         }
-        self.previous(event, timeline);
+        self.check_previous(event, timeline);
     }
 
     /// The first undelivered change below `revision`. Changes that the search has only guessed are
@@ -492,7 +491,7 @@ impl<'a> WatchState<'a> {
 
     /// Checks `prev_kv`. It may be missing only if the key was absent or its previous version may
     /// have been compacted. A new key has none, even if the same transaction has deleted it.
-    fn previous(&mut self, event: &Event, timeline: &Timeline) {
+    fn check_previous(&mut self, event: &Event, timeline: &Timeline) {
         if !self.watch.prev_kv || self.has_diverged {
             return;
         }
@@ -507,7 +506,9 @@ impl<'a> WatchState<'a> {
             // An imported history may lack compactions.
             None => before.is_none() || may_be_compacted || is_canceled || has_gaps(&event.kv),
         };
-        if !fits(before) && (is_new || !earlier(timeline, &event.kv.key, revision - 1).any(fits)) {
+        if !fits(before)
+            && (is_new || !states_before_guesses(timeline, &event.kv.key, revision - 1).any(fits))
+        {
             let show = |kv: Option<&KeyValue>| {
                 kv.map_or_else(|| "nothing".to_owned(), describe::key_value)
             };
@@ -522,7 +523,7 @@ impl<'a> WatchState<'a> {
     }
 
     /// Checks that a response that is not a fragment completes its last revision.
-    fn batch_ends(&mut self, message: &WatchMessage) {
+    fn check_batch_end(&mut self, message: &WatchMessage) {
         let Some((revision, _)) = self.last else { return };
         self.last = Some((revision, !message.fragment));
         if message.fragment || self.has_diverged || self.timeline.is_none() {
@@ -542,7 +543,7 @@ impl<'a> WatchState<'a> {
     }
 
     /// Checks that all events up to a progress notification's revision have been delivered.
-    fn progress(&mut self, message: &WatchMessage) {
+    fn check_progress(&mut self, message: &WatchMessage) {
         let reported = message.revision;
         if !message.events.is_empty() {
             self.violate(Rule::Bookmarkable, "a progress notification contains events");
@@ -558,7 +559,7 @@ impl<'a> WatchState<'a> {
         // section 3.8).
         let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
         if !may_be_overtaken {
-            self.begins_earlier(reported + 1);
+            self.move_start_back(reported + 1);
         }
         if reported + 1 < self.first && !may_be_overtaken {
             let text = format!(
@@ -592,7 +593,7 @@ impl<'a> WatchState<'a> {
         }
     }
 
-    fn is_empty(&self) -> bool {
+    fn has_empty_range(&self) -> bool {
         let Watch { key, range_end, .. } = self.watch;
         !key.is_empty() && Span::new(key, range_end).bounds().is_none()
     }

@@ -124,7 +124,8 @@ impl AppSwarm<'_> {
         stream: &mut Stream,
     ) -> Vec<(&'static str, Fault)> {
         let fault = |before: String, after: String| Fault { before: before + "\n", after };
-        let gap = stream.pick(&["20ms", "100ms", "1s"]);
+        // A controller retries within milliseconds. After a longer gap, it has finished its writes.
+        let gap = stream.pick(&["2ms", "20ms"]);
         // The nemesis must already wait when the step begins.
         let lost = |then| Fault {
             before: format!(

@@ -34,8 +34,9 @@ impl Cluster<'_> {
     /// 4.1).
     fn shortfall(&self, index: u64, counts: impl Fn(MemberIndex) -> bool) -> Option<String> {
         let shortfall = |(_, voters): &(u64, Vec<u64>)| {
-            let count =
-                self.hosts.iter().filter(|(id, host)| voters.contains(id) && counts(*host)).count();
+            // A voter that has run on two hosts still has one vote.
+            let hosts = self.hosts.iter().filter(|(id, host)| voters.contains(id) && counts(*host));
+            let count = BTreeSet::from_iter(hosts.map(|(id, _)| id)).len();
             // A single voter sends no messages, so only a crash can show that it synced too late.
             (voters.len() > 1 && count <= voters.len() / 2)
                 .then(|| format!("only {count} of {} voters", voters.len()))

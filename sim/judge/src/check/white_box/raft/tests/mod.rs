@@ -243,6 +243,14 @@ fn real_servers_must_sync_on_a_quorum_before_they_lead_or_acknowledge() {
 }
 
 #[test]
+fn a_voter_that_has_run_on_two_hosts_counts_once() {
+    let mut script = elected_with(1, true, [0, 0]);
+    script.internals.raft[0].identity = script.internals.raft[1].identity;
+    let findings = check(&script.history, Some(&script.internals)).findings;
+    assert!(findings.iter().any(|finding| finding.rule == "commit-quorum"), "{findings:?}");
+}
+
+#[test]
 fn the_syncs_of_a_learner_count_for_no_quorum() {
     assert_eq!(with_syncs_of(3, true, [0, 0]), ["election-quorum", "commit-quorum"]);
 }

@@ -2,64 +2,85 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
+use toml::{Spanned, Value};
+
 use super::{Findings, Tree};
 
 const DOCUMENT: &str = "ARCHITECTURE.md";
 const HEADING: &str = "## The crate graph";
 
 /// One crate's use of another.
-#[derive(Clone, Copy)]
-struct Edge<'a> {
-    to: &'a str,
+#[derive(PartialEq)]
+struct Edge {
+    to: String,
     is_for_tests: bool,
 }
 
 /// A line of the drawing.
-struct Row<'a> {
+struct Row {
     line: usize,
-    edges: Vec<Edge<'a>>,
+    edges: Vec<Edge>,
 }
 
-struct Manifest<'a> {
+/// The parts of a `Cargo.toml`, or of one of its `[target]` tables, that the graph depends on.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Manifest {
+    package: toml::Table,
+    workspace: Option<Value>,
+    dependencies: Dependencies,
+    build_dependencies: Dependencies,
+    dev_dependencies: Dependencies,
+    target: BTreeMap<String, Manifest>,
+}
+
+type Dependencies = BTreeMap<Spanned<String>, Value>;
+
+/// A crate of the workspace.
+struct Crate<'a> {
+    /// The path of its manifest.
     path: &'a str,
-    /// Each dependency with its line.
-    edges: Vec<(usize, Edge<'a>)>,
+    /// Each dependency, with its line in the manifest.
+    edges: Vec<(usize, Edge)>,
 }
 
-/// Reports each difference between the drawing and the manifests, and each misplaced crate.
+/// Reports each difference between the drawing and the manifests, and each crate that lies in the
+/// directory of a crate that uses it.
 pub fn check(tree: &Tree, findings: &mut Findings) {
+    let crates = crates(tree, findings);
+    let rows = drawing(tree.text(DOCUMENT));
     let mut report = |path: &str, line, message| findings.add(path, line, "graph", message);
-    let rows = tree.texts.get(DOCUMENT).map(|source| drawing(&source.text)).unwrap_or_default();
-    let manifests = tree.ending("/Cargo.toml");
-    let crates: BTreeMap<_, _> =
-        manifests.filter_map(|(path, source)| manifest(path, &source.text)).collect();
-    for (name, row) in rows.iter().filter(|(name, _)| !crates.contains_key(*name)) {
+    for (name, row) in rows.iter().filter(|(name, _)| !crates.contains_key(**name)) {
         report(DOCUMENT, row.line, format!("`{name}` is not a crate: remove its line"));
     }
-    for (name, Manifest { path, edges }) in &crates {
-        let Some(row) = rows.get(name) else {
+    for (name, Crate { path, edges }) in &crates {
+        let Some(row) = rows.get(name.as_str()) else {
             report(path, 0, format!("add `{name}` to the crate graph in {DOCUMENT}"));
             continue;
         };
-        for Edge { to, is_for_tests } in &row.edges {
-            if !edges.iter().any(|(_, edge)| edge.to == *to && edge.is_for_tests == *is_for_tests) {
-                report(
-                    DOCUMENT,
-                    row.line,
-                    format!("`{name}` does not use `{to}`: remove that edge"),
-                );
+
+        // Each edge of the drawing must be a dependency.
+        for drawn in &row.edges {
+            if !edges.iter().any(|(_, edge)| edge == drawn) {
+                let message = format!("`{name}` does not use `{}`: remove that edge", drawn.to);
+                report(DOCUMENT, row.line, message);
             }
         }
-        let below = below(&rows, name);
+
+        // The drawing must lead to each dependency on one of our crates, directly or not.
+        let mut used = below(&rows, name);
         for (line, Edge { to, is_for_tests }) in edges {
             let is_drawn = *is_for_tests && row.edges.iter().any(|edge| edge.to == *to);
-            if crates.contains_key(to) && !below.contains(to) && !is_drawn {
+            if crates.contains_key(to) && !used.contains(to) && !is_drawn {
                 let what = format!("the crate graph in {DOCUMENT} does not lead to `{to}`");
                 report(path, *line, format!("{what}: move what both need to a lower crate"));
             }
         }
-        let used = below.iter().copied().chain(row.edges.iter().map(|edge| edge.to));
-        for inner in BTreeSet::from_iter(used).into_iter().filter_map(|to| crates.get(to)) {
+
+        // A crate in the directory of its user would look like a private part of that user.
+        used.extend(row.edges.iter().map(|edge| &edge.to));
+        for inner in used.into_iter().filter_map(|to| crates.get(to)) {
             if inner.path.starts_with(path.trim_end_matches("Cargo.toml")) {
                 let message = format!("`{name}` uses this crate: move it out of that directory");
                 report(inner.path, 0, message);
@@ -69,7 +90,7 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
 }
 
 /// Reads lines such as `a -> b, c, (d)`, where only the tests of `a` use `d`. `#` begins a caption.
-fn drawing(document: &str) -> BTreeMap<&str, Row<'_>> {
+fn drawing(document: &str) -> BTreeMap<&str, Row> {
     let section = (1..).zip(document.lines()).skip_while(|(_, text)| *text != HEADING);
     let block = section.skip_while(|(_, text)| !text.starts_with("```")).skip(1);
     let mut rows = BTreeMap::new();
@@ -77,7 +98,7 @@ fn drawing(document: &str) -> BTreeMap<&str, Row<'_>> {
         let mut words = text.split([' ', ',']).filter(|word| !["", "->"].contains(word));
         let Some(name) = words.next().filter(|word| *word != "#") else { continue };
         let edges = words.map(|word| Edge {
-            to: word.trim_matches(['(', ')']),
+            to: word.trim_matches(['(', ')']).to_owned(),
             is_for_tests: word.starts_with('('),
         });
         rows.insert(name, Row { line, edges: edges.collect() });
@@ -85,33 +106,50 @@ fn drawing(document: &str) -> BTreeMap<&str, Row<'_>> {
     rows
 }
 
-/// A crate's name and dependencies, unless it is a workspace of its own.
-fn manifest<'a>(path: &'a str, text: &'a str) -> Option<(&'a str, Manifest<'a>)> {
-    let mut name = None;
-    let mut section = "";
-    let mut edges = Vec::new();
-    for (line, text) in (1..).zip(text.lines()) {
-        let key = text.split(['=', '.', ' ']).next()?;
-        match section {
-            _ if text == "[workspace]" => return None,
-            _ if text.starts_with('[') => section = text,
-            "[package]" if key == "name" => name = text.split('"').nth(1),
-            _ if section.ends_with("dependencies]") => {
-                edges.push((line, Edge { to: key, is_for_tests: section.contains("dev-") }));
+/// The crates of the workspace, by name. Reports each manifest that cannot be parsed.
+fn crates<'a>(tree: &'a Tree, findings: &mut Findings) -> BTreeMap<String, Crate<'a>> {
+    let mut crates = BTreeMap::new();
+    for (path, source) in tree.ending("/Cargo.toml") {
+        match toml::from_str::<Manifest>(&source.text) {
+            Err(error) => findings.add(path, 0, "graph", error.message()),
+            // A manifest with its own `[workspace]` is not a member of ours.
+            Ok(manifest) if manifest.workspace.is_some() => {}
+            Ok(manifest) => {
+                let name = manifest.package.get("name").and_then(Value::as_str).unwrap_or(path);
+                crates.insert(name.to_owned(), Crate { path, edges: manifest.edges(&source.text) });
             }
-            _ => {}
         }
     }
-    Some((name?, Manifest { path, edges }))
+    crates
+}
+
+impl Manifest {
+    /// The dependencies for all targets, each with its line in the manifest's `text`.
+    fn edges(&self, text: &str) -> Vec<(usize, Edge)> {
+        let mut edges = Vec::from_iter(self.target.values().flat_map(|target| target.edges(text)));
+        for (table, is_for_tests) in [
+            (&self.dependencies, false),
+            (&self.build_dependencies, false),
+            (&self.dev_dependencies, true),
+        ] {
+            for (key, value) in table {
+                // A renamed dependency has its real name in `package`.
+                let to = value.get("package").and_then(Value::as_str).unwrap_or(key.get_ref());
+                let line = text[..key.span().end].lines().count();
+                edges.push((line, Edge { to: to.to_owned(), is_for_tests }));
+            }
+        }
+        edges
+    }
 }
 
 /// The crates to which the drawing leads from `name`, without the edges of tests.
-fn below<'a>(rows: &BTreeMap<&'a str, Row<'a>>, name: &'a str) -> BTreeSet<&'a str> {
+fn below<'a>(rows: &'a BTreeMap<&str, Row>, name: &'a String) -> BTreeSet<&'a String> {
     let mut reached = BTreeSet::new();
     let mut pending = vec![name];
     while let Some(user) = pending.pop() {
-        let edges = rows.get(user).into_iter().flat_map(|row| &row.edges);
-        let used = edges.filter(|edge| !edge.is_for_tests).map(|edge| edge.to);
+        let edges = rows.get(user.as_str()).into_iter().flat_map(|row| &row.edges);
+        let used = edges.filter(|edge| !edge.is_for_tests).map(|edge| &edge.to);
         pending.extend(used.filter(|to| reached.insert(*to)));
     }
     reached

@@ -60,6 +60,11 @@ impl Tree {
         }
     }
 
+    /// The text of a file, which is empty if the file is missing or binary.
+    pub fn text(&self, path: &str) -> &str {
+        self.texts.get(path).map_or("", |source| &source.text)
+    }
+
     /// Text files whose path ends with `end`.
     pub fn ending<'a>(&'a self, end: &'a str) -> impl Iterator<Item = (&'a str, &'a Source)> {
         self.texts

@@ -27,6 +27,8 @@ use crate::stop::Stop;
 
 /// How long workloads continue past the recovery deadline.
 const PAST_DEADLINE: Duration = Duration::from_secs(2);
+/// The least time that a probe gets to succeed, even if the recovery deadline is closer.
+const PROBE_GRACE: Duration = Duration::from_secs(2);
 /// The longest that workloads continue after the cluster has recovered.
 const OBSERVATION_MAX: Duration = Duration::from_secs(12);
 /// The pause before a new member whose join has failed is started again.
@@ -46,6 +48,7 @@ pub fn probe_read() -> Call {
     Call::Range(Range::get(Blob::text(PROBE)))
 }
 
+/// Whether a request was refused because the client is not logged in or lacks a permission.
 pub fn is_denial(outcome: &Outcome) -> bool {
     const DENIALS: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user name is empty"];
     matches!(outcome, Outcome::Fail(text) if DENIALS.contains(&text.as_str()))
@@ -70,40 +73,15 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     // Recovery begins when the last restart has happened.
     await_stopped(runner, &runner.cluster.servers())?;
     let within = within.unwrap_or(runner.options.recovery()) + runner.cluster.recovery_delay;
-    let until = runner.deadline(within);
-    runner.pass_until(until, &mut |runner| runner.requested.is_empty())?;
+    let deadline = runner.deadline(within);
+    runner.pass_until(deadline, &mut |runner| runner.requested.is_empty())?;
     // A slow request, such as a physical compaction, must leave the probes time to succeed.
-    let until = until.max(runner.deadline(PAST_DEADLINE));
+    let until = deadline.max(runner.deadline(PROBE_GRACE));
+
     runner.history.survivors.clear();
     let mut clusters = runner.cluster.clusters();
     for cluster in &mut clusters {
-        let has_leader = await_agreement(runner, cluster, until)?;
-        exclude_foreign_hosts(runner, cluster);
-        // A removal that timed out may have been committed after the last member list was read.
-        let is_unsure =
-            |member: &Member| member.was_removed_while_joining() && member.is_in_configuration();
-        runner.cluster.has_unresolved_change |=
-            has_leader && cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
-        if has_leader && runner.cluster.has_unresolved_change {
-            resolve_configuration(runner, until)?;
-        }
-        runner.find_accepted_damage();
-        let survivors = survivors_of(runner, cluster);
-        runner.history.survivors.extend(survivors.iter().flatten());
-        let failure = if has_leader {
-            probe(runner, cluster, until)?
-        } else {
-            Some("the running members do not agree on a leader".to_owned())
-        };
-        if let Some(failure) = failure {
-            // The probe may have triggered a fault that was not healed, such as a disk error.
-            let survivors = match runner.history.healed {
-                Some(_) => survivors,
-                None => survivors.and(survivors_of(runner, cluster)),
-            };
-            let survivors = unreachable_voter(runner, cluster).map_or(survivors, Err);
-            return Err(not_recovered(runner, &failure, within, survivors));
-        }
+        await_recovery(runner, cluster, until, within)?;
     }
     // Members that were removed in the meantime, or have failed to join, need not recover.
     let has_failed_to_join =
@@ -112,8 +90,62 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     runner.history.survivors.retain(|member| stays(&runner.cluster[*member]));
     run_past_deadline(runner, &clusters)?;
     settle(runner)?;
+    compare_members(runner, &clusters, within)?;
+    note_quiet_period(runner);
+    runner.execution.met.push(format!("recovery within {}", show_duration(within)));
+    Ok(())
+}
+
+/// Waits until one cluster has a leader and serves, and adds the members that must serve to
+/// `History::survivors`. Hosts that belong to another cluster are removed from `cluster`. `within`
+/// is only for the message of a failure.
+fn await_recovery(
+    runner: &mut Runner<'_>,
+    cluster: &mut Vec<MemberIndex>,
+    until: Time,
+    within: Duration,
+) -> Result<(), Stop> {
+    let has_leader = await_agreement(runner, cluster, until)?;
+    exclude_foreign_hosts(runner, cluster);
+    if has_leader {
+        // A removal that timed out may have been committed after the last member list was read.
+        let is_unsure =
+            |member: &Member| member.was_removed_while_joining() && member.is_in_configuration();
+        runner.cluster.has_unresolved_change |=
+            cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
+        resolve_configuration(runner, until)?;
+    }
+    runner.find_accepted_damage();
+    let mut survivors = survivors_of(runner, cluster);
+    runner.history.survivors.extend(survivors.iter().flatten());
+
+    let failure = if has_leader {
+        probe(runner, cluster, until)?
+    } else {
+        Some("the running members do not agree on a leader".to_owned())
+    };
+    let Some(failure) = failure else { return Ok(()) };
+
+    // The failure is a finding only if recovery was possible. Without a `heal`, the probe itself
+    // may have triggered a fault, such as a disk error, so the survivors are determined again.
+    if survivors.is_ok() && runner.history.healed.is_none() {
+        survivors = survivors_of(runner, cluster);
+    }
+    if let Some(why) = unreachable_voter(runner, cluster) {
+        survivors = Err(why);
+    }
+    Err(not_recovered(runner, &failure, within, survivors))
+}
+
+/// Waits until the members of each cluster have applied the same entries. Then asks for their
+/// hashes and audits them, so that the checkers can compare their data.
+fn compare_members(
+    runner: &mut Runner<'_>,
+    clusters: &[Vec<MemberIndex>],
+    within: Duration,
+) -> Result<(), Stop> {
     let until = runner.deadline(within);
-    for cluster in &clusters {
+    for cluster in clusters {
         let has_caught_up =
             runner.pass_until(until, &mut |runner| is_caught_up(runner, cluster))?;
         if !has_caught_up && !reports_caught_up(runner, cluster)? {
@@ -121,24 +153,26 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
             return Err(not_recovered(runner, failure, within, survivors_of(runner, cluster)));
         }
     }
-    for cluster in &clusters {
+    for cluster in clusters {
         request_hashes(runner, cluster)?;
         if runner.options.audits() {
             let mut survivors = runner.history.survivors.clone();
             survivors.retain(|it| cluster.contains(it));
             audit_all(runner, &survivors)?;
+            // Give the members time to apply the audit's own writes. Catching up was already
+            // required above, so a timeout is no failure here.
             runner.pass_until(until, &mut |runner| is_caught_up(runner, cluster))?;
         }
     }
-    note_quiet_period(runner);
-    runner.execution.met.push(format!("recovery within {}", show_duration(within)));
     Ok(())
 }
 
 /// Audits members that have applied the same entries. Then revokes some leases and reads the keys
 /// again, because nothing else shows which keys a follower has attached to a lease.
 fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
-    members.iter().for_each(|member| audit::begin(runner, *member));
+    for member in members {
+        audit::begin(runner, *member);
+    }
     runner.pass_until(Time::NEVER, &mut |it| it.audits.iter().all(audit::Audits::is_idle))?;
     let timeout = probe_timeout(runner);
     let Some(&first) = members.first() else { return Ok(()) };
@@ -146,6 +180,8 @@ fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Sto
         Outcome::Ok(Reply { body: Body::LeaseLeases { ids }, .. }) => BTreeSet::from_iter(ids),
         _ => BTreeSet::new(),
     };
+    // Revoke only every second lease, so that the reads below see both keys that must be gone and
+    // keys that must remain.
     for &id in leases.iter().skip(1).step_by(2).take(REVOKED_MAX) {
         runner.ask(first, Call::LeaseRevoke { id }, timeout)?;
     }
@@ -188,6 +224,7 @@ fn await_agreement(
     Ok(false)
 }
 
+/// Whether a new member is down and waits to be started, so that it can join the cluster.
 fn has_yet_to_join(member: &Member) -> bool {
     member.has_new_identity() && member.restart == Restart::ByHeal && !member.is_up()
 }
@@ -202,7 +239,8 @@ fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberI
         .filter(|_| running * 2 <= voters().count())
 }
 
-/// Describes a voter that the probes cannot reach because of a fault, if there is one.
+/// Describes a voter that the probes cannot reach, if a fault blocks a link between the clients and
+/// a voter. `is_partitioned` covers the links between members.
 fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<String> {
     let blocks =
         |fault: ActiveFault| matches!(fault.kind, FaultKind::Partition | FaultKind::Certificate);
@@ -275,7 +313,7 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
     }
     if !left.is_zero() {
         for cluster in clusters {
-            probe(runner, cluster, until.after(PAST_DEADLINE))?;
+            probe(runner, cluster, until.after(PROBE_GRACE))?;
         }
     }
     Ok(())
@@ -310,19 +348,20 @@ pub fn survivors_of(
     let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
     let facts = runner.history.facts();
     let now = runner.world.now();
-    let healthy = |member: &MemberIndex| {
+    let can_serve = |member: &MemberIndex| {
         !is_impaired(facts, *member, now) && runner.cluster[*member].disk.is_intact()
     };
-    let healthy: Vec<MemberIndex> = voters.iter().copied().filter(healthy).collect();
+    let healthy: Vec<MemberIndex> = voters.iter().copied().filter(can_serve).collect();
     let connected =
         largest_connected(&healthy, |one, other| !is_partitioned(facts, one, other, now));
-    // A restored cluster also counts on founders that never entered it, or went to another.
+    // The quorum of a restored cluster also counts the founders that never entered it, or that have
+    // moved to another cluster.
     let generation =
         cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
     let restored = generation.checked_sub(1).map(|at| &runner.history.restored[at]);
     let absent = restored.map_or(0, |restored| {
         let founders = restored.entered.iter().take(restored.founders as usize);
-        restored.founders as usize - founders.filter(|founder| cluster.contains(&founder.0)).count()
+        restored.founders as usize - founders.filter(|(host, ..)| cluster.contains(host)).count()
     });
     if connected.len() > (voters.len() + absent) / 2 {
         return Ok(connected);
@@ -338,7 +377,7 @@ pub fn survivors_of(
 /// How long a probe waits for its response before it is sent again. A timeout is needed because a
 /// member that loses power never responds.
 pub fn probe_timeout(runner: &Runner<'_>) -> Duration {
-    runner.time_limit((PAST_DEADLINE + runner.election() * 3).max(recovery_bound(runner) / 2))
+    runner.time_limit((PROBE_GRACE + runner.election() * 3).max(recovery_bound(runner) / 2))
 }
 
 /// Sends a probe once, and waits for it no longer than `until`.
@@ -349,6 +388,8 @@ fn attempt(
     until: Time,
 ) -> Result<Ended, Stop> {
     let left = until.since(runner.world.now()).max(Duration::from_millis(1));
+    // With a distant deadline, wait for half of the remaining time: a slow cluster can then answer,
+    // and a lost request can still be sent again.
     runner.ask(member, call, left.min(probe_timeout(runner).max(left / 2)))
 }
 
@@ -439,7 +480,8 @@ pub fn is_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
     true
 }
 
-/// The errors with which a learner refuses a request that needs the root role.
+/// Parts of the errors with which a learner refuses a request that needs the root role. Unlike
+/// `is_denial`, this includes the errors that no permission of the user would prevent.
 const NO_LOGIN: [&str; 4] =
     ["not supported for learner", "user name is empty", LOGGED_OUT, "permission denied"];
 
@@ -500,7 +542,8 @@ fn running_members(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIn
     cluster.iter().copied().filter(runs).collect()
 }
 
-/// Whether a member does not run, is stopping, or has a fault that slows it down.
+/// Whether a member does not run, is stopping, or has a fault that slows it down. Such a member is
+/// not counted on for a quorum, although it is still probed if `Cluster::is_healthy` holds.
 fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
     use FaultKind::{Disk, Hang, Pause, Processor, Stall};
     let Processes { shutdowns, downtimes, .. } = &facts.processes;

@@ -7,7 +7,7 @@ use detsim_language::performance::{Limit, PerformanceExpectation, RequestClass};
 use detsim_language::value::{Value, show_duration};
 use detsim_measure::{NEVER, Requests, WHOLE};
 use detsim_record::words::measured as show;
-use detsim_record::{History, Observed, OpId, Outage, PerformanceResult, Time};
+use detsim_record::{History, Observed, OpId, Outage, PerformanceResult, Rule, Time};
 
 use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
 use crate::run::runner::Runner;
@@ -19,8 +19,8 @@ const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd
 
 /// The result of measuring one performance expectation.
 struct Measured {
-    /// The name of the violated rule, if the measured value is not within the limit.
-    broken: Option<&'static str>,
+    /// The violated rule, if the measured value is not within the limit.
+    broken: Option<Rule>,
     /// The measured value in words, such as "the latency was 3 ms".
     text: String,
     /// See `PerformanceResult::badness`.
@@ -32,12 +32,7 @@ struct Measured {
 }
 
 impl Measured {
-    fn new(
-        rule: &'static str,
-        is_within: bool,
-        badness: impl TryInto<i64>,
-        text: String,
-    ) -> Measured {
+    fn new(rule: Rule, is_within: bool, badness: impl TryInto<i64>, text: String) -> Measured {
         let badness = badness.try_into().unwrap_or(i64::MAX);
         Measured {
             broken: (!is_within).then_some(rule),
@@ -50,24 +45,29 @@ impl Measured {
 
     /// Adds the offered and the served rate to the text. If the cluster did not keep up with the
     /// load, the expectation fails, because the latency then says little.
-    fn under(mut self, load: &Requests) -> Measured {
+    fn under_load(mut self, load: &Requests) -> Measured {
         if let Some((offered, achieved)) = load.offered().zip(load.achieved()) {
             let only = if load.falls_short() { "only " } else { "" };
             let achieved = achieved.min(offered);
             self.text +=
                 &format!("; {only}{achieved:.0}/s of the offered {offered:.0}/s were served");
         }
-        Measured { broken: self.broken.or(load.falls_short().then_some("shortfall")), ..self }
+        Measured {
+            broken: self.broken.or(load.falls_short().then_some(Rule::ExpectShortfall)),
+            ..self
+        }
     }
 }
 
+/// Measures a percentile of the latency of `requests`. `samples` are the individual requests, of
+/// which the slow one nearest to the percentile becomes the evidence.
 fn latency(
-    of: &Requests,
+    requests: &Requests,
     samples: &[&Sample<'_>],
     percentile: u32,
     below: Duration,
 ) -> Option<Measured> {
-    let latency = of.latencies.at(percentile)?;
+    let latency = requests.latencies.at(percentile)?;
     let limit = below.as_nanos() as u64;
     let slow = samples.iter().filter(|it| it.latency >= limit);
     let mut text = match latency {
@@ -78,13 +78,16 @@ fn latency(
         text += &format!(
             "; {} of {} took {} or more",
             slow.clone().count(),
-            of.count(),
+            requests.count(),
             show_duration(below)
         );
     }
     let nearest = slow.min_by_key(|it| it.latency.abs_diff(latency));
     let evidence = nearest.map(|it| (it.operation.id, it.due.after(below)));
-    Some(Measured { evidence, ..Measured::new("latency", latency < limit, latency, text) })
+    Some(Measured {
+        evidence,
+        ..Measured::new(Rule::ExpectLatency, latency < limit, latency, text)
+    })
 }
 
 /// Measures the quantity that a limit applies to. Returns `None` if no such request has ended.
@@ -97,27 +100,32 @@ fn measure(
     now: Time,
 ) -> Option<Measured> {
     let samples = samples(history, unsent, now);
-    let requests =
+    let of_class =
         |class| Some(requests(history, &samples, class, period)).filter(|it| it.ended > 0);
     // Watchers have no rate of their own, so the load for them is that of the writers.
     let load = |class, own| {
-        if class == RequestClass::Watch { requests(RequestClass::Write) } else { Some(own) }
+        if class == RequestClass::Watch { of_class(RequestClass::Write) } else { Some(own) }
     };
     Some(match limit {
         Limit::Latency { percentile, of, below } => {
             let own = Vec::from_iter(samples.iter().filter(|it| it.is_in(of, period)));
-            let measured = requests(of)?;
-            latency(&measured, &own, percentile, below)?.under(&load(of, measured)?)
+            let measured = of_class(of)?;
+            latency(&measured, &own, percentile, below)?.under_load(&load(of, measured)?)
         }
         Limit::Deviation { of, below } => {
-            let measured = requests(of)?;
+            let measured = of_class(of)?;
             let deviation = measured.latencies.deviation()?;
             let text = match deviation {
                 NEVER => "a request got no answer".to_owned(),
                 _ => format!("the standard deviation was {}", show(deviation)),
             };
-            Measured::new("latency", u128::from(deviation) < below.as_nanos(), deviation, text)
-                .under(&load(of, measured)?)
+            Measured::new(
+                Rule::ExpectLatency,
+                u128::from(deviation) < below.as_nanos(),
+                deviation,
+                text,
+            )
+            .under_load(&load(of, measured)?)
         }
         Limit::Outage { below } => {
             let all = cluster_outages(history, &(period.start..now));
@@ -131,33 +139,32 @@ fn measure(
             Measured {
                 evidence,
                 is_open,
-                ..Measured::new("outage", lasts < below, lasts.as_nanos(), text)
+                ..Measured::new(Rule::ExpectOutage, lasts < below, lasts.as_nanos(), text)
             }
         }
         Limit::Errors { of, below } => {
-            let requests = requests(of)?;
+            let requests = of_class(of)?;
             let share = requests.errors()?;
-            let Requests { failed, ended, .. } = requests.clone();
+            let Requests { failed, ended, .. } = requests;
             let text = format!("{failed} of {ended} did not succeed, or {}", Value::Percent(share));
             // Requests that are stuck have not failed yet, but too many of them must not pass as a
-            // low error rate.
-            match (Requests { served: ended, ..requests.clone() }).falls_short() {
-                true => Measured::new(
-                    "shortfall",
-                    false,
-                    NEVER,
-                    format!("{text}; {} more had no answer yet", requests.count() - ended),
-                ),
-                false => Measured::new("errors", share < below || failed == 0, share, text),
+            // low error rate. So the test for a shortfall is applied with every response counted as
+            // served.
+            let answered = Requests { served: ended, ..requests.clone() };
+            if answered.falls_short() {
+                let text = format!("{text}; {} more had no answer yet", requests.count() - ended);
+                Measured::new(Rule::ExpectShortfall, false, NEVER, text)
+            } else {
+                Measured::new(Rule::ExpectErrors, share < below || failed == 0, share, text)
             }
         }
         Limit::Throughput { of, above } => {
-            let requests = requests(of)?;
+            let requests = of_class(of)?;
             let achieved = requests.achieved()?;
             let offered = requests.offered()?;
             let text =
                 format!("{:.0}/s of the offered {offered:.0}/s were served", achieved.min(offered));
-            Measured::new("throughput", achieved > above as f64, -achieved as i64, text)
+            Measured::new(Rule::ExpectThroughput, achieved > above as f64, -achieved as i64, text)
         }
     })
 }
@@ -178,8 +185,9 @@ pub fn expect_performance(
 ) -> Result<(), Stop> {
     let now = runner.world.now();
     let mut period = period(&runner.history, now);
-    period.start =
-        expectation.last.map_or(period.start, |last| period.end.before(last).max(period.start));
+    if let Some(last) = expectation.last {
+        period.start = period.end.before(last).max(period.start);
+    }
     // Overdue requests count too. The history lists them only when the clients stop, because they
     // may still be sent.
     let unsent = Vec::from_iter(runner.traffic.unsent(now));
@@ -187,7 +195,7 @@ pub fn expect_performance(
     let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
         let why = "no request of this kind was answered in the measured period. A measurement needs a \
              `workload`, a `run`, and a cluster that serves requests";
-        Measured::new("unmeasured", false, NEVER, why.to_owned())
+        Measured::new(Rule::ExpectUnmeasured, false, NEVER, why.to_owned())
     });
     if matches!(
         expectation.limit,
@@ -195,9 +203,9 @@ pub fn expect_performance(
     ) {
         runner.omissions.reports_percentiles();
     }
+    let runs_etcd = runner.world.releases().iter().any(Option::is_some);
     let execution = &mut runner.execution;
-    if execution.performance.is_empty() && runner.world.releases().iter().flatten().next().is_none()
-    {
+    if execution.performance.is_empty() && !runs_etcd {
         execution.limits.push(NOT_ETCD.to_owned());
     }
     let result = PerformanceResult {
@@ -217,5 +225,5 @@ pub fn expect_performance(
     };
     let what = format!("`expect {expectation}` does not hold: {text}");
     let shown = evidence.map(|(op, at)| (op, at.min(now)));
-    Err(runner.observe_in(Observed::Unmet(rule.to_owned()), what, shown))
+    Err(runner.observe_in(Observed::Unmet(rule.name().to_owned()), what, shown))
 }

@@ -33,6 +33,13 @@ use crate::stop::Stop;
 /// units.
 const KUBELET_UNITS: [&str; 3] = ["kubelet", "containerd", "crio"];
 
+/// How often a supervisor checks its member. This bounds how late it notices an exit or runs a
+/// probe.
+const POLL: Duration = Duration::from_millis(50);
+/// How often a supervisor checks a member that it starts from the host's files. The interval is
+/// shorter, so that changes to those files are noticed soon.
+const POLL_FILES: Duration = Duration::from_millis(5);
+
 /// The supervisors of all hosts.
 #[derive(Debug, Default)]
 pub struct Supervisors {
@@ -118,8 +125,7 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
         runner.supervisors.services.iter_mut().find(|(_, service)| service.next_at <= now)
     {
         let is_kubelet = service.policy.kind == Kind::Kubelet;
-        service.next_at =
-            now.after(Duration::from_millis(if service.loaded.has_files() { 5 } else { 50 }));
+        service.next_at = now.after(if service.loaded.has_files() { POLL_FILES } else { POLL });
         if service.loaded.is_gone() {
             // Without its unit or manifest, the member does not even start at the next boot.
             runner.cluster[member].restart = Restart::ByScript;
@@ -132,15 +138,18 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
         if is_kubelet && files::reload(runner, member)? {
             let is_gone = runner.supervisors.service(member).loaded.is_gone();
             jobs::begin(runner, member, if is_gone { Verb::Stop } else { Verb::Restart }, None)?;
-        } else if probes::have_failed(runner, member) || is_restart_due(runner, member) {
+        } else if probes::have_failed(runner, member) || poll_restart_timer(runner, member) {
+            // A restart after a failed probe happens at once. It does not use the timer, and does
+            // not count toward the back-off.
             jobs::begin(runner, member, Verb::Restart, None)?;
         }
     }
     Ok(())
 }
 
-/// Whether a member has ended without being asked to, and its restart delay has passed.
-fn is_restart_due(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
+/// Starts the restart timer of a member that has ended without being asked to. Returns true when
+/// the timer expires, and then counts the restart toward the policy's back-off and start limit.
+fn poll_restart_timer(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
     let host = &runner.cluster[member];
     let now = runner.world.now();
     let exit =
@@ -156,6 +165,10 @@ fn is_restart_due(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
         return false;
     }
     let has_failed = exit.is_none_or(|exit| exit.code != 0);
-    restart_at.get_or_insert_with(|| policy.restart_at(now, has_failed, restarts));
-    restart_at.take_if(|at| *at <= now).inspect(|_| restarts.push(now)).is_some()
+    if now < *restart_at.get_or_insert_with(|| policy.restart_at(now, has_failed, restarts)) {
+        return false;
+    }
+    *restart_at = None;
+    restarts.push(now);
+    true
 }

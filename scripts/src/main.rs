@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     let has_passed = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["jobs", ref arguments @ ..] => ci::run(root, arguments),
         ["ignored", jobs] => tree().and_then(|tree| print_ignored(&tree, jobs)),
-        ["tidy"] => tree().map(|tree| is_tidy(&tree)),
+        ["tidy"] => tree().map(|tree| run_tidy(&tree)),
         _ => Err(USAGE.to_owned()),
     };
     match has_passed {
@@ -32,6 +32,7 @@ fn main() -> ExitCode {
     }
 }
 
+/// Prints the filters that select the ignored tests of these comma-separated jobs.
 fn print_ignored(tree: &Tree, jobs: &str) -> Result<bool, String> {
     let filters = tidy::ignored::filters(tree, jobs);
     if filters.is_empty() {
@@ -41,7 +42,8 @@ fn print_ignored(tree: &Tree, jobs: &str) -> Result<bool, String> {
     Ok(true)
 }
 
-fn is_tidy(tree: &Tree) -> bool {
+/// Prints the violations of the style rules. Returns whether there were none.
+fn run_tidy(tree: &Tree) -> bool {
     let findings = tidy::check(tree);
     for finding in &findings {
         println!("{finding}");

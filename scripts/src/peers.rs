@@ -2,7 +2,8 @@
 //!
 //! A plain `cargo test` uses none of them, so it does the same on every machine. A test that needs
 //! one is marked as ignored, with the job of `.ci/jobs.toml` that installs the program and runs the
-//! test. A test that is also of use without etcd asks `is_compared`.
+//! test. A test that is also of use without etcd calls `is_compared` to find out whether to
+//! compare.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -55,7 +56,8 @@ pub fn go_program(name: &str) -> PathBuf {
     installed(&format!("{name}/build.sh"), &[], "")
 }
 
-/// The path that a script prints after `prefix`, when it may build nothing.
+/// Finds an installed program. `script` runs with `--no-build`, and prints the program's path after
+/// `prefix`.
 fn installed(script: &str, arguments: &[&str], prefix: &str) -> PathBuf {
     assert!(is_compared(), "this test needs etcd: mark it as ignored, as CONTRIBUTING.md says");
     let mut find = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));

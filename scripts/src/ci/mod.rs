@@ -31,12 +31,12 @@ The exit code is 0 if all passed, 1 if one failed or could not run here, and 2 f
 /// If an argument is unknown, or the table or the results cannot be read.
 pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
     let mut is_parallel = false;
-    let mut is_only_named = false;
+    let mut prints_names = false;
     let mut words = Vec::new();
     for argument in arguments {
         match *argument {
             "--parallel" => is_parallel = true,
-            "--names" => is_only_named = true,
+            "--names" => prints_names = true,
             "--help" | "-h" => {
                 println!("{USAGE}");
                 return Ok(true);
@@ -54,7 +54,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
         return Ok(true);
     }
     let jobs = select(root, &table, &words)?;
-    if is_only_named {
+    if prints_names {
         println!("{}", serde_json::Value::from_iter(jobs.iter().map(|job| job.name.as_str())));
         return Ok(true);
     }
@@ -84,6 +84,7 @@ fn select<'a>(root: &Path, table: &'a Table, words: &[&str]) -> Result<Vec<&'a J
     Ok(table.jobs.iter().filter(is_named).collect())
 }
 
+/// The table that `.ci/full` prints without arguments: each job with its last result.
 fn list(root: &Path, table: &Table) -> Result<String, String> {
     let results = results::read(root)?;
     let mut text = format!("  {:<17} {:<30} what it checks\n", "job", "result   time commit");
@@ -133,11 +134,14 @@ fn run_jobs(
     Ok(summarize(&ended.concat(), Tally::of(&test_results.concat())))
 }
 
+/// Prints each job's result and the count of tests. Returns whether all jobs passed.
 fn summarize(ended: &[JobResult], tests: Tally) -> bool {
     println!();
     for result in ended {
         println!("{:<17} {}", result.job, result.columns());
-        result.causes.iter().for_each(|cause| println!("    {cause}"));
+        for cause in &result.causes {
+            println!("    {cause}");
+        }
     }
     if tests != Tally::default() {
         println!("\n{} passed, {} failed, {} skipped", tests.passed, tests.failed, tests.ignored);

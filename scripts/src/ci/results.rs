@@ -35,11 +35,11 @@ pub enum Outcome {
 pub struct JobResult {
     /// The job's name.
     pub job: String,
-    /// How it ended.
+    /// How the job ended.
     pub result: Outcome,
-    /// The commit at which it began.
+    /// The commit that was checked out when the job began, with a `+` if there were local changes.
     pub commit: String,
-    /// The wall-clock time of its steps.
+    /// The wall-clock time of the job's steps.
     pub seconds: u64,
     /// The steps that failed, or the need that was not met.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -64,6 +64,7 @@ impl JobResult {
     }
 }
 
+/// The output of a git command, or `None` if the command fails.
 fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).current_dir(root).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
@@ -104,13 +105,14 @@ pub fn read(root: &Path) -> Result<Vec<JobResult>, String> {
 ///
 /// If the file cannot be read, parsed or written.
 pub fn record(root: &Path, result: &JobResult) -> Result<(), String> {
-    let named = |error| format!("{PATH}: {error}");
-    let file = File::options().append(true).create(true).open(root.join(PATH)).map_err(named)?;
-    file.lock().map_err(named)?;
+    let with_path = |error| format!("{PATH}: {error}");
+    let file =
+        File::options().append(true).create(true).open(root.join(PATH)).map_err(with_path)?;
+    file.lock().map_err(with_path)?;
     let mut results = read(root)?;
     results.retain(|other| other.job != result.job);
     let at = results.partition_point(|other| other.job < result.job);
     results.insert(at, result.clone());
     let line = |result| serde_json::to_string(result).expect("it is plain data") + "\n";
-    std::fs::write(root.join(PATH), results.iter().map(line).collect::<String>()).map_err(named)
+    std::fs::write(root.join(PATH), results.iter().map(line).collect::<String>()).map_err(with_path)
 }

@@ -1,4 +1,4 @@
-//! The table of jobs, `.ci/jobs.toml`. Its head describes the fields.
+//! The table of jobs, `.ci/jobs.toml`. The comment at the top of that file describes the fields.
 
 use serde::Deserialize;
 
@@ -17,7 +17,7 @@ pub struct Table {
     pub jobs: Vec<Job>,
 }
 
-/// A check that runs alone.
+/// A check that can run independently of the other jobs.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Job {
@@ -36,6 +36,8 @@ pub struct Job {
     /// Whether the job can fail for lack of CPU time.
     #[serde(default)]
     pub realtime: bool,
+    /// If this is not empty, the entry stands for one job per value, with the value in place of
+    /// `{}`.
     #[serde(default)]
     each: Vec<String>,
 }
@@ -62,11 +64,12 @@ impl Table {
 }
 
 impl Job {
+    /// The jobs that this entry of the table stands for: see `each`.
     fn expand(self) -> Vec<Job> {
         if self.each.is_empty() {
             return vec![self];
         }
-        let with = |value: &String| {
+        let job_for = |value: &String| {
             let mut job = Job { each: Vec::new(), ..self.clone() };
             let texts = [&mut job.name, &mut job.about].into_iter();
             for text in texts.chain(&mut job.needs).chain(&mut job.steps) {
@@ -74,6 +77,6 @@ impl Job {
             }
             job
         };
-        self.each.iter().map(with).collect()
+        self.each.iter().map(job_for).collect()
     }
 }

@@ -17,7 +17,7 @@ const COMMENT_MARKS: [&str; 4] = ["//!", "///", "//", "#"];
 
 /// Checks every text file.
 pub fn check(tree: &Tree, findings: &mut Findings) {
-    let bugs = tree.texts.get(BUGS).map_or("", |source| &source.text);
+    let bugs = tree.text(BUGS);
     for (path, source) in tree.texts.iter().filter(|(path, _)| !path.starts_with(SELF)) {
         let (lines, words): (Vec<usize>, Vec<&str>) = words(&source.text).unzip();
         for (at, word) in words.iter().enumerate() {
@@ -28,7 +28,9 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
             // Links have a rule of their own.
             let is_link = word.contains("://") || path.ends_with(".md") && word.contains("](");
             if let Some((name, heading)) = document(word).filter(|_| !is_link) {
-                missing(tree, name, heading, &words[at + 1..]).into_iter().for_each(push);
+                for message in missing(tree, name, heading, &words[at + 1..]) {
+                    push(message);
+                }
             }
         }
     }
@@ -69,9 +71,8 @@ fn missing(tree: &Tree, name: &str, heading: Option<&str>, next: &[&str]) -> Vec
     }
     let headings = || texts.iter().flat_map(|text| headings(text));
     let has_section = |number: &str| {
-        headings()
-            .filter_map(|it| it.split(' ').nth(1))
-            .any(|it| it.trim_end_matches('.') == number)
+        let mut numbers = headings().filter_map(|heading| heading.split(' ').nth(1));
+        numbers.any(|found| found.trim_end_matches('.') == number)
     };
     let sections = sections(next).into_iter().filter(|number| !has_section(number));
     let heading = heading.filter(|heading| !headings().any(|it| anchor(it) == *heading));

@@ -11,6 +11,7 @@ struct Ban {
     within: &'static [&'static str],
     /// The beginnings or ends of paths that are exempt.
     except: &'static [&'static str],
+    /// The advice that a finding gives.
     instead: &'static str,
 }
 
@@ -18,7 +19,7 @@ const EVERYWHERE: &[&str] = &[""];
 
 /// Code that may use real time: the production shell, the process world, the command line's
 /// progress output, the scripts, and their tests. Other simulators put their clocks behind the same
-/// types; there clippy holds each use to a reason.
+/// types; in their crates, clippy requires a reason for each use.
 const REAL: &[&str] = &[
     "server/shell/",
     "server/os/",
@@ -194,8 +195,8 @@ pub fn has_word(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();
         let after = line[at + word.len()..].chars().next();
-        let open = !word.starts_with(is_name) || !before.is_some_and(is_name);
-        let closed = !word.ends_with(is_name) || !after.is_some_and(is_name);
-        open && closed
+        let extends_left = word.starts_with(is_name) && before.is_some_and(is_name);
+        let extends_right = word.ends_with(is_name) && after.is_some_and(is_name);
+        !extends_left && !extends_right
     })
 }

@@ -14,9 +14,10 @@ struct Habit {
     /// A word that each occurrence contains.
     word: &'static str,
     /// Whether the text before and after that word makes it an occurrence.
-    is_between: fn(&str, &str) -> bool,
+    is_occurrence: fn(&str, &str) -> bool,
     /// A pattern for `grep -E` that finds the occurrences.
     pattern: &'static str,
+    /// The advice that a finding gives.
     instead: &'static str,
 }
 
@@ -24,7 +25,7 @@ const HABITS: [Habit; 2] = [
     Habit {
         rule: "unnamed-value",
         word: "it",
-        is_between: is_unnamed_value,
+        is_occurrence: is_unnamed_value,
         pattern: r"for &?it in|\|&?it(\| \{|: )",
         instead: "in a loop, a block or a typed closure, replace `it` by a name that says what \
                   the value is",
@@ -32,7 +33,7 @@ const HABITS: [Habit; 2] = [
     Habit {
         rule: "tuple-binding",
         word: "let",
-        is_between: is_tuple_binding,
+        is_occurrence: is_tuple_binding,
         pattern: r"let \(.*\) =( \(|$)",
         instead: "give each value its own `let`, and join conditions with `&&`",
     },
@@ -40,7 +41,7 @@ const HABITS: [Habit; 2] = [
 
 /// Compares each habit's count with its limit, which is zero unless the file gives one.
 pub fn check(tree: &Tree, findings: &mut Findings) {
-    let limits = tree.texts.get(LIMITS).map_or("", |source| &source.text);
+    let limits = tree.text(LIMITS);
     for habit in &HABITS {
         let Habit { rule, pattern, instead, .. } = *habit;
         let limit = limits
@@ -65,12 +66,13 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
 impl Habit {
     /// The occurrences in a file's text, or none if a program wrote the file.
     fn count(&self, text: &str) -> usize {
+        // Code generators put their marker into the first lines.
         let opening = &text[..text.floor_char_boundary(300)];
         if opening.contains("@generated") {
             return 0;
         }
         text.match_indices(self.word)
-            .filter(|(at, word)| (self.is_between)(&text[..*at], &text[at + word.len()..]))
+            .filter(|(at, word)| (self.is_occurrence)(&text[..*at], &text[at + word.len()..]))
             .count()
     }
 }

@@ -4,18 +4,15 @@ use super::{Findings, Tree};
 
 /// Reports undocumented dependencies.
 pub fn check(tree: &Tree, findings: &mut Findings) {
-    let (Some(manifest), Some(document)) =
-        (tree.texts.get("Cargo.toml"), tree.texts.get("docs/dependencies.md"))
-    else {
-        return;
-    };
-    let mut is_inside = false;
-    for (at, line) in manifest.text.lines().enumerate() {
+    let document = tree.text("docs/dependencies.md");
+    let mut is_in_section = false;
+    for (at, line) in tree.text("Cargo.toml").lines().enumerate() {
         if line.starts_with('[') {
-            is_inside = line == "[workspace.dependencies]";
-        } else if is_inside && !line.contains("path =") {
+            is_in_section = line == "[workspace.dependencies]";
+        } else if is_in_section && !line.contains("path =") {
+            // Our own crates have a `path`, and need no justification.
             let name = line.split(['=', ' ']).next().unwrap_or_default();
-            if !name.is_empty() && !document.text.contains(&format!("`{name}`")) {
+            if !name.is_empty() && !document.contains(&format!("`{name}`")) {
                 let message =
                     format!("`{name}`: give its reason in docs/dependencies.md, or remove it");
                 findings.add("Cargo.toml", at + 1, "dependency", message);

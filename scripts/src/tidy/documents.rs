@@ -10,7 +10,7 @@ const INDEX: &str = "docs/README.md";
 
 /// Checks every Markdown file.
 pub fn check(tree: &Tree, findings: &mut Findings) {
-    let index = tree.texts.get(INDEX).map_or("", |source| &source.text);
+    let index = tree.text(INDEX);
     for (path, source) in tree.ending(".md") {
         let lines = source.text.lines().count();
         if path == README && lines > README_LINES_MAX {
@@ -63,7 +63,7 @@ fn exists(tree: &Tree, from: &str, target: &str) -> bool {
         let directory = format!("{path}/");
         return tree.sizes.keys().any(|it| *it == path || it.starts_with(&directory));
     }
-    let text = tree.texts.get(&path).map_or("", |source| &source.text);
+    let text = tree.text(&path);
     headings(text).any(|line| anchor(line) == heading)
 }
 
@@ -72,10 +72,10 @@ fn resolve(from: &str, relative: &str) -> String {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
     for part in relative.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            _ => parts.push(part),
+        if part == ".." {
+            parts.pop();
+        } else if !matches!(part, "" | ".") {
+            parts.push(part);
         }
     }
     parts.join("/")

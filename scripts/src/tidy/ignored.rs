@@ -7,12 +7,13 @@ use crate::ci::table::{self, Table};
 struct Ignored<'a> {
     path: &'a str,
     line: usize,
-    /// The job that its reason ends with, or nothing.
+    /// The job that the attribute's reason names at its end; empty if it names none.
     job: &'a str,
     /// The filter that selects the test: its name, or its module's name if a macro generates it.
     filter: String,
 }
 
+/// Finds every ignored test.
 fn all(tree: &Tree) -> Vec<Ignored<'_>> {
     let mut found = Vec::new();
     for (path, source) in tree.ending(".rs") {
@@ -49,7 +50,7 @@ fn runs_its_tests(table: &Table, name: &str) -> bool {
     lists.any(|jobs| jobs.split(',').any(|job| job == name))
 }
 
-/// Reports the ignored tests that no job runs, or that a wrong one would.
+/// Reports each ignored test that no job runs, and each that another job's filter would select too.
 pub(super) fn check(tree: &Tree, findings: &mut Findings) {
     let mut report = |path: &str, line, message| findings.add(path, line, "ignored-test", message);
     let table = match tree.texts.get(table::PATH).map(|source| Table::parse(&source.text)) {
@@ -59,6 +60,7 @@ pub(super) fn check(tree: &Tree, findings: &mut Findings) {
     };
     let tests = all(tree);
     for test in &tests {
+        // Cargo matches filters as substrings of the tests' names.
         let selects =
             |other: &&Ignored<'_>| other.job != test.job && test.filter.contains(&other.filter);
         if let Some(Ignored { job, filter, .. }) = tests.iter().find(selects) {

@@ -1,6 +1,6 @@
 //! Module layering within a crate or a directory: a module may use only those listed before it, so
-//! no two of them import each other. In a crate without such a list, any order will do, but there
-//! must be one. Tests are exempt.
+//! no two of them import each other. In a crate without such a list, the modules only have to be
+//! free of cycles. Tests are exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,7 +163,7 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
     }
 }
 
-/// Reports each use of a crate's top-level module by one that it uses in turn, however indirectly.
+/// Reports each import between a crate's top-level modules that is part of a cycle.
 pub fn check_cycles(tree: &Tree, findings: &mut Findings) {
     for (root, _) in tree.ending("/src/lib.rs") {
         let imports = imports(tree, root.trim_end_matches("lib.rs"));
@@ -183,13 +183,14 @@ pub fn check_cycles(tree: &Tree, findings: &mut Findings) {
     }
 }
 
-/// For each module of a directory and each other one that it uses: the first file and line that do.
+/// Maps each pair of a module and a module that it uses to the file and line of the first such use.
 fn imports<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<(&'a str, &'a str), (&'a str, usize)> {
     let reexported = reexported(tree, directory);
     let modules = BTreeSet::from_iter(files(tree, directory).map(|(module, ..)| module));
     let mut imports = BTreeMap::new();
     for (module, path, code) in files(tree, directory) {
         for (line, name) in uses(code, &prefixes(directory, &path[directory.len()..])) {
+            // A name that the root re-exports stands for the module that defines it.
             let used = *reexported.get(name).filter(|_| !modules.contains(name)).unwrap_or(&name);
             if used != module {
                 imports.entry((module, used)).or_insert((path, line));
@@ -199,7 +200,7 @@ fn imports<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<(&'a str, &'a str), 
     imports
 }
 
-/// The module, path and code of each file below a directory, but for its root and its tests.
+/// The module, path and code of each file below a directory, except its root and its tests.
 fn files<'a>(tree: &'a Tree, directory: &str) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
     tree.ending(".rs").filter_map(move |(path, source)| {
         let file = path.strip_prefix(directory)?;
@@ -255,6 +256,7 @@ fn heads(text: &str) -> Vec<&str> {
     heads
 }
 
+/// The identifiers in a text.
 fn names(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|name| !name.is_empty())
 }
@@ -268,10 +270,12 @@ fn reexported<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<&'a str, &'a str>
         let mut names = names(paths).filter(|name| !matches!(*name, "self" | "crate"));
         if let Some(module) = names.next() {
             modules.extend(names.map(|name| (name, module)));
-            let all =
-                files(tree, directory).filter(|file| paths.ends_with('*') && file.0 == module);
-            modules
-                .extend(all.flat_map(|(.., code)| public_items(code)).map(|name| (name, module)));
+            // A glob re-exports all public items of its module.
+            for (owner, _, code) in files(tree, directory) {
+                if paths.ends_with('*') && owner == module {
+                    modules.extend(public_items(code).map(|name| (name, module)));
+                }
+            }
         }
     }
     modules

@@ -4,15 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Findings, Tree};
 
+/// The size of the largest file that may be committed.
 const BLOB_BYTES_MAX: u64 = 512 * 1024;
+/// The most files and subdirectories that a directory may have.
 const ENTRIES_MAX: usize = 22;
+/// A Rust file with more lines than this must give a reason in its header.
 const LINES_LONG: usize = 600;
 const LINES_MAX: usize = 1500;
 
 /// Names too vague to be useful.
-const EMPTY_NAMES: [&str; 8] =
+const VAGUE_NAMES: [&str; 8] =
     ["util", "utils", "common", "helper", "helpers", "manager", "managers", "misc"];
 
+/// The only directories at the root.
 const DIRECTORIES: &[&str] = &[
     "server",
     "sim",
@@ -42,15 +46,15 @@ const ROOT_FILES: [&str; 8] = [
 /// Checks every path.
 pub fn check(tree: &Tree, findings: &mut Findings) {
     for (path, bytes) in &tree.sizes {
-        location(path, findings);
-        name(path, findings);
+        check_location(path, findings);
+        check_name(path, findings);
         if *bytes > BLOB_BYTES_MAX {
             let message =
                 format!("{bytes} bytes, {BLOB_BYTES_MAX} are allowed: make it when needed");
             findings.add(path, 0, "blob", message);
         }
     }
-    crowded(tree, findings);
+    check_directory_sizes(tree, findings);
     for (path, source) in tree.ending(".rs") {
         let lines = source.text.lines().count();
         let header: String =
@@ -70,7 +74,7 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
 
 /// Reports directories that have too many files and subdirectories, besides the README that lists
 /// them.
-fn crowded(tree: &Tree, findings: &mut Findings) {
+fn check_directory_sizes(tree: &Tree, findings: &mut Findings) {
     let mut directories: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for path in tree.sizes.keys() {
         for (at, _) in path.match_indices('/') {
@@ -89,7 +93,7 @@ fn crowded(tree: &Tree, findings: &mut Findings) {
     }
 }
 
-fn location(path: &str, findings: &mut Findings) {
+fn check_location(path: &str, findings: &mut Findings) {
     let message = match path.split_once('/') {
         Some((directory, _)) if DIRECTORIES.contains(&directory) => return,
         Some((directory, _)) => {
@@ -101,10 +105,10 @@ fn location(path: &str, findings: &mut Findings) {
     findings.add(path, 0, "place", message);
 }
 
-fn name(path: &str, findings: &mut Findings) {
+fn check_name(path: &str, findings: &mut Findings) {
     let stems = path.split('/').map(|part| part.split('.').next().unwrap_or_default());
     for stem in stems {
-        if let Some(word) = stem.split(['_', '-']).find(|word| EMPTY_NAMES.contains(word)) {
+        if let Some(word) = stem.split(['_', '-']).find(|word| VAGUE_NAMES.contains(word)) {
             let message = format!("`{word}` is too vague: name the concept");
             findings.add(path, 0, "name", message);
         }

@@ -19,6 +19,7 @@ struct Masker<'a> {
 }
 
 impl Masker<'_> {
+    /// Consumes one comment, literal or other character. `next` is the first character of `rest`.
     fn step(&mut self, next: char) {
         if !matches!(next, '/' | '"' | '\'' | 'b' | 'c' | 'r') {
             // No comment or literal begins with another character.
@@ -57,19 +58,22 @@ impl Masker<'_> {
         self.keep(1);
     }
 
+    /// Copies the next `bytes` bytes to the output unchanged.
     fn keep(&mut self, bytes: usize) {
         let (kept, rest) = self.rest.split_at(bytes.min(self.rest.len()));
         self.out.push_str(kept);
         self.rest = rest;
     }
 
-    fn blank(&mut self, bytes: usize, with: char) {
+    /// Replaces each character in the next `bytes` bytes by `filler`, but keeps line breaks.
+    fn blank(&mut self, bytes: usize, filler: char) {
         let (blanked, rest) = self.rest.split_at(bytes);
-        self.out.extend(blanked.chars().map(|c| if c == '\n' { c } else { with }));
+        self.out.extend(blanked.chars().map(|c| if c == '\n' { c } else { filler }));
         self.rest = rest;
     }
 }
 
+/// The offset just past the block comment that `text` begins with. Block comments nest.
 fn block_comment_end(text: &str) -> usize {
     let mut depth = 0;
     let mut at = 0;

@@ -43,9 +43,9 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
     let roots: BTreeSet<&str> =
         tree.sizes.keys().filter_map(|path| Some(path.split_once('/')?.0)).collect();
     let is_path = |word: &str| {
-        let firsts = if word.contains('-') { &roots } else { &directories };
+        let first_parts = if word.contains('-') { &roots } else { &directories };
         let is_source = [".rs", ".sh"].iter().any(|end| word.ends_with(end) && word != *end);
-        is_source || word.split_once('/').is_some_and(|(first, _)| firsts.contains(first))
+        is_source || word.split_once('/').is_some_and(|(first, _)| first_parts.contains(first))
     };
     let is_foreign =
         |word: &str| FOREIGN.iter().any(|it| format!("{word}/").starts_with(&format!("{it}/")));
@@ -74,7 +74,8 @@ fn names(path: &str) -> impl Iterator<Item = &str> {
         .flat_map(|whole| whole.match_indices('/').map(|(at, _)| &whole[at + 1..]).chain([whole]))
 }
 
-/// The name of a scenario in a directory within its group, which leaves that directory out.
+/// The name by which users refer to a scenario in a subdirectory of its group: `group/name`,
+/// without the subdirectory.
 fn scenario(path: &str) -> Option<String> {
     let (group, rest) = path.strip_prefix("scenarios/")?.split_once('/')?;
     Some(format!("{group}/{}", rest.strip_suffix(".scenario")?.rsplit_once('/')?.1))
@@ -89,7 +90,8 @@ fn commentary<'a>(path: &str, source: &'a Source) -> Vec<(usize, &'a str)> {
     (1..).zip(source.text.lines()).filter(|(_, line)| is_comment(line)).collect()
 }
 
-/// The first word between each pair of backticks, unless it has a wildcard or the like.
+/// The first word between each pair of backticks, unless it has a character that our paths never
+/// contain, such as a wildcard.
 fn quoted(line: &str) -> impl Iterator<Item = &str> {
     let words = line.split('`').skip(1).step_by(2).filter_map(|span| span.split(' ').next());
     let words = words.map(|word| word.trim_start_matches("../").trim_end_matches('/'));

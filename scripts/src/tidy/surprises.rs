@@ -11,12 +11,12 @@ const LIST: &str = "findings/README.md";
 const SHARED: &str = "findings/lib.sh";
 
 /// The required header fields.
-const ANSWERS: [&str; 3] = ["# Expected: ", "# Instead: ", "# Why it matters: "];
+const HEADER_FIELDS: [&str; 3] = ["# Expected: ", "# Instead: ", "# Why it matters: "];
 
 /// Checks the scripts and their index.
 pub fn check(tree: &Tree, findings: &mut Findings) {
     let mut report = |path: &str, message| findings.add(path, 0, "surprise", message);
-    let list = tree.texts.get(LIST).map_or("", |source| &source.text);
+    let list = tree.text(LIST);
     for path in tree.sizes.keys().filter(|path| ![LIST, SHARED].contains(&path.as_str())) {
         let Some(name) = path.strip_prefix(DIRECTORY) else { continue };
         if !name.ends_with(".sh") {
@@ -26,18 +26,18 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
         if !list.contains(&format!("({name})")) {
             report(path, format!("list it in {LIST}"));
         }
-        let text = tree.texts.get(path).map_or("", |source| &source.text);
+        let text = tree.text(path);
         let depth = name.matches('/').count();
-        let source = format!("source \"$(dirname \"$0\")/{}lib.sh\"", "../".repeat(depth));
+        let source_line = format!("source \"$(dirname \"$0\")/{}lib.sh\"", "../".repeat(depth));
         if depth == 0 {
             report(path, "move it into the directory of its subject".to_owned());
-        } else if !text.lines().any(|line| line == source) {
-            report(path, format!("get its temporary directory with `{source}`"));
+        } else if !text.lines().any(|line| line == source_line) {
+            report(path, format!("get its temporary directory with `{source_line}`"));
         }
         let header: Vec<&str> = text.lines().take_while(|line| line.starts_with('#')).collect();
-        for answer in ANSWERS {
-            if !header.iter().any(|line| line.starts_with(answer)) {
-                report(path, format!("say it in the header: `{}`", answer.trim_end()));
+        for field in HEADER_FIELDS {
+            if !header.iter().any(|line| line.starts_with(field)) {
+                report(path, format!("say it in the header: `{}`", field.trim_end()));
             }
         }
     }

@@ -6,6 +6,7 @@ use super::tree::Source;
 use super::{Findings, Tree};
 
 const WIDTH: usize = 100;
+/// The most lines that a Rust file's `//!` header may have, not counting examples.
 const HEADER_MAX: usize = 15;
 
 /// The rules' own directory, whose fixture contains deliberate violations.
@@ -18,26 +19,26 @@ const MACHINE_PATHS: [&str; 4] = ["/home/", "/root/", "/work/", "/Users/"];
 pub fn check(tree: &Tree, findings: &mut Findings) {
     for (path, source) in &tree.texts {
         if path.ends_with(".rs") {
-            header(path, source, findings);
+            check_header(path, source, findings);
         }
         let is_of_ci = path.starts_with(".ci/") && !path.ends_with(".jsonl");
         if path.ends_with(".rs") || path.ends_with(".sh") || is_of_ci {
-            width(path, source, findings);
+            check_width(path, source, findings);
         }
         if path.ends_with(".md") {
-            title(path, source, findings);
+            check_title(path, source, findings);
         }
         if !path.starts_with(SELF) && path != "Cargo.lock" {
-            blanks(path, source, findings);
-            machine_paths(path, source, findings);
+            check_blanks(path, source, findings);
+            check_machine_paths(path, source, findings);
         }
     }
 }
 
-fn header(path: &str, source: &Source, findings: &mut Findings) {
+fn check_header(path: &str, source: &Source, findings: &mut Findings) {
     let header: Vec<&str> =
         source.text.lines().take_while(|line| line.starts_with("//!")).collect();
-    // Every other part is an example, which a test runs.
+    // Splitting at the code fences yields prose and examples in turn. Only the prose counts.
     let lines: usize =
         header.split(|line| line.starts_with("//! ```")).step_by(2).map(<[_]>::len).sum();
     if lines == 0 {
@@ -52,7 +53,7 @@ fn header(path: &str, source: &Source, findings: &mut Findings) {
 
 /// Checks line width. Unbreakable text is exempt: the contents of Rust string literals, and any
 /// line with a URL.
-fn width(path: &str, source: &Source, findings: &mut Findings) {
+fn check_width(path: &str, source: &Source, findings: &mut Findings) {
     let code: Vec<&str> = source.code.lines().collect();
     for (at, line) in source.text.lines().enumerate() {
         let wide = line.chars().count();
@@ -64,7 +65,7 @@ fn width(path: &str, source: &Source, findings: &mut Findings) {
     }
 }
 
-fn title(path: &str, source: &Source, findings: &mut Findings) {
+fn check_title(path: &str, source: &Source, findings: &mut Findings) {
     let lines = prose(&source.text).filter(|(_, line)| line.starts_with("# "));
     let titles = Vec::from_iter(lines.map(|(number, _)| number));
     if titles.first() != Some(&1) {
@@ -75,7 +76,7 @@ fn title(path: &str, source: &Source, findings: &mut Findings) {
     }
 }
 
-fn blanks(path: &str, source: &Source, findings: &mut Findings) {
+fn check_blanks(path: &str, source: &Source, findings: &mut Findings) {
     for (at, line) in source.text.lines().enumerate() {
         if line.ends_with([' ', '\t', '\r']) {
             findings.add(path, at + 1, "blanks", "remove the blanks at the end of the line");
@@ -87,7 +88,7 @@ fn blanks(path: &str, source: &Source, findings: &mut Findings) {
     }
 }
 
-fn machine_paths(path: &str, source: &Source, findings: &mut Findings) {
+fn check_machine_paths(path: &str, source: &Source, findings: &mut Findings) {
     for (at, line) in source.text.lines().enumerate() {
         let found = MACHINE_PATHS.iter().find(|machine| {
             // Ignore a match in the middle of a longer path or URL.

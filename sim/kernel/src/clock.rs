@@ -41,7 +41,8 @@ impl Add<Duration> for Monotonic {
     }
 }
 
-/// Saturates, because guests ask for timeouts that stand for "never".
+/// Adds a duration to nanoseconds. It saturates, because guests ask for timeouts that stand for
+/// "never".
 fn later(nanos: u64, duration: Duration) -> u64 {
     nanos.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
 }
@@ -99,13 +100,13 @@ const STILL_PPM: i32 = -1_000_000;
 pub(crate) struct Clocks {
     /// Virtual time of the last change of rate.
     since: u64,
-    /// The monotonic reading at that time.
+    /// The monotonic clock's reading at `since`.
     reading: u64,
-    /// The wall reading at that time.
+    /// The wall clock's reading at `since`.
     wall: i64,
     /// Parts per million by which the monotonic clock runs faster.
     drift_ppm: i32,
-    /// The same for the wall clock.
+    /// Parts per million by which the wall clock runs faster.
     wall_ppm: i32,
 }
 
@@ -127,8 +128,11 @@ impl Default for Clocks {
 impl Clocks {
     /// Both clocks at a virtual time.
     pub fn at(&self, time: u64) -> Reading {
-        let wall = Wall(self.wall + passed(self.since, time, self.wall_ppm) as i64);
-        Reading { monotonic: Monotonic(self.monotonic(time)), wall }
+        Reading { monotonic: Monotonic(self.monotonic(time)), wall: Wall(self.wall(time)) }
+    }
+
+    fn wall(&self, time: u64) -> i64 {
+        self.wall + passed(self.since, time, self.wall_ppm) as i64
     }
 
     fn monotonic(&self, time: u64) -> u64 {
@@ -139,14 +143,17 @@ impl Clocks {
     /// has, `Time::NEVER` if it is frozen.
     pub fn when(&self, reading: u64, now: u64) -> Time {
         let ahead = reading.saturating_sub(self.reading);
-        let passed = if ahead == 0 {
+        if ahead == 0 {
             return Time(now);
-        } else if self.drift_ppm == STILL_PPM {
+        }
+        if self.drift_ppm == STILL_PPM {
             return Time::NEVER;
-        } else if self.drift_ppm == 0 {
+        }
+        let passed = if self.drift_ppm == 0 {
             ahead
         } else {
             let rate = MILLION + i128::from(self.drift_ppm);
+            // Round up, so that the clock has really reached the reading.
             let passed = (i128::from(ahead) * MILLION + rate - 1) / rate;
             u64::try_from(passed).unwrap_or(u64::MAX)
         };
@@ -155,7 +162,7 @@ impl Clocks {
 
     /// By how much the wall clock is ahead of virtual time, or behind it.
     pub fn wall_error_ns(&self, time: u64) -> i64 {
-        self.wall + passed(self.since, time, self.wall_ppm) as i64 - EPOCH_NS - time as i64
+        self.wall(time) - EPOCH_NS - time as i64
     }
 
     /// Applies a fault at a virtual time. Rates are kept between 0.5 and 1.5 times real time.
@@ -163,18 +170,21 @@ impl Clocks {
         let clamp = |ppm: i32| ppm.clamp(-DRIFT_PPM_MAX, DRIFT_PPM_MAX);
         match fault {
             ClockFault::JumpWall { by_ms } => self.wall += by_ms * 1_000_000,
-            ClockFault::Drift { ppm } => self.run(time, clamp(ppm), clamp(ppm)),
-            ClockFault::DriftWall { ppm } => self.run(time, self.drift_ppm, clamp(ppm)),
-            ClockFault::Freeze => self.run(time, STILL_PPM, STILL_PPM),
-            ClockFault::FreezeWall => self.run(time, self.drift_ppm, STILL_PPM),
+            ClockFault::Drift { ppm } => self.set_drifts(time, clamp(ppm), clamp(ppm)),
+            ClockFault::DriftWall { ppm } => self.set_drifts(time, self.drift_ppm, clamp(ppm)),
+            ClockFault::Freeze => self.set_drifts(time, STILL_PPM, STILL_PPM),
+            ClockFault::FreezeWall => self.set_drifts(time, self.drift_ppm, STILL_PPM),
         }
     }
 
-    fn run(&mut self, time: u64, drift_ppm: i32, wall_ppm: i32) {
+    /// Changes the rates of both clocks from `time` on, without changing their readings at that
+    /// time.
+    fn set_drifts(&mut self, time: u64, drift_ppm: i32, wall_ppm: i32) {
         self.reading = self.monotonic(time);
-        self.wall += passed(self.since, time, self.wall_ppm) as i64;
+        self.wall = self.wall(time);
         self.since = time;
-        (self.drift_ppm, self.wall_ppm) = (drift_ppm, wall_ppm);
+        self.drift_ppm = drift_ppm;
+        self.wall_ppm = wall_ppm;
     }
 }
 

@@ -44,35 +44,13 @@ pub enum FaultEffect {
     ByteHeld,
     /// A byte is delayed by a degraded link.
     ByteSlowed,
-    /// One microsecond of wall clock error.
+    /// One microsecond of wall clock error. This must stay the last variant: see `COUNT`.
     WallClockError,
 }
 
 impl FaultEffect {
-    /// All effects.
-    pub const ALL: [FaultEffect; 21] = [
-        FaultEffect::MessageHeld,
-        FaultEffect::MessageLost,
-        FaultEffect::ConnectUnanswered,
-        FaultEffect::MessageRepeated,
-        FaultEffect::MessageDoubled,
-        FaultEffect::MessageOvertaken,
-        FaultEffect::MessageSlowed,
-        FaultEffect::ConnectionBroken,
-        FaultEffect::EventHeld,
-        FaultEffect::StepSlowed,
-        FaultEffect::ThreadStalled,
-        FaultEffect::OperationSlowed,
-        FaultEffect::OperationHung,
-        FaultEffect::OperationRefused,
-        FaultEffect::OperationFailed,
-        FaultEffect::SyncFaked,
-        FaultEffect::WriteLost,
-        FaultEffect::Damage,
-        FaultEffect::ByteHeld,
-        FaultEffect::ByteSlowed,
-        FaultEffect::WallClockError,
-    ];
+    /// The number of effects. It relies on `WallClockError` being the last variant.
+    const COUNT: usize = FaultEffect::WallClockError as usize + 1;
 
     /// The label for a count of this effect.
     pub const fn name(self) -> &'static str {
@@ -104,7 +82,7 @@ impl FaultEffect {
 
 /// The count of each effect so far. The wall clock error may also decrease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EffectCounts([i64; FaultEffect::ALL.len()]);
+pub struct EffectCounts([i64; FaultEffect::COUNT]);
 
 impl EffectCounts {
     /// Counts one occurrence.
@@ -128,7 +106,9 @@ impl std::ops::Add for EffectCounts {
     type Output = EffectCounts;
 
     fn add(mut self, other: EffectCounts) -> EffectCounts {
-        self.0.iter_mut().zip(other.0).for_each(|(one, other)| *one += other);
+        for (sum, count) in self.0.iter_mut().zip(other.0) {
+            *sum += count;
+        }
         self
     }
 }

@@ -156,7 +156,9 @@ impl<M, T> Kernel<M, T> {
     /// Changes a host's clocks. The deadlines of its processes follow them.
     pub fn skew_clocks(&mut self, id: HostId, fault: ClockFault) {
         self.hosts[id.0].clocks.apply(self.now, fault);
-        self.processes_with(id).into_iter().for_each(|it| self.arm(it));
+        for process in self.processes_with(id) {
+            self.arm(process);
+        }
     }
 
     /// Whether a host has power.
@@ -228,6 +230,7 @@ impl<M, T> Kernel<M, T> {
         let host = &mut self.hosts[id.0];
         let step_ns = host.step_ns;
         let process = host.process();
+        // The 2 counts the event that `next` returned, and the one that would be added now.
         if process.waiting.is_empty() || (process.batched + 2) * step_ns > BATCH_NS {
             return None;
         }
@@ -279,6 +282,7 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
+    /// Handles `Scheduled::Runnable`: returns the oldest waiting event, if the process is free.
     pub(crate) fn run_waiting(&mut self, id: HostId) -> Option<Event<M, T>> {
         let process = self.hosts[id.0].process.as_mut()?;
         process.runnable_at.take_if(|at| *at == self.now)?;
@@ -310,6 +314,7 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
+    /// Handles `Scheduled::Deadline`: returns the event, unless the entry is stale or too early.
     pub(crate) fn deadline(&mut self, id: HostId) -> Option<Event<M, T>> {
         let process = self.hosts[id.0].process.as_mut().filter(|it| it.armed_at == self.now)?;
         process.armed_at = u64::MAX;

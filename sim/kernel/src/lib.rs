@@ -5,8 +5,8 @@
 //! kernel, as a process does with `epoll_wait` and system calls. Other methods inject faults.
 //!
 //! A run is a function of the seed and the calls. Time moves only in `next`. Simultaneous events
-//! happen in the order in which they were scheduled. Every link and disk has its own random stream,
-//! so traffic on one does not change the random choices of another.
+//! handle_entry in the order in which they were scheduled. Every link and disk has its own random
+//! stream, so traffic on one does not change the random choices of another.
 //!
 //! ```
 //! use detsim_kernel::net::LinkQuality;
@@ -110,18 +110,19 @@ enum Scheduled<M, T> {
     Segment(SocketId, Segment<M>),
     /// A segment reaches the host of a socket after crossing the external network (the carrier).
     Carried(SocketId, Segment<M>),
-    /// A socket sends or repeats its SYN; the first was sent at this time.
+    /// A socket sends or repeats its SYN. The number is the time of its first SYN.
     Syn(SocketId, u64),
     /// An acknowledgement makes room in a socket's congestion window.
     Flush(SocketId),
     /// A socket may have to probe its connection, or to give it up.
     Timeout(SocketId),
+    /// The deadline of a process may have been reached.
     Deadline(HostId),
-    /// A task of this incarnation of a process.
+    /// A task is due. It is dropped unless the process with this incarnation number still runs.
     Task(HostId, u32, T),
     /// A disk lane may be done.
     Disk(HostId, usize),
-    /// This incarnation of a process may have reached its crash point.
+    /// The process with this incarnation number may have reached its crash point.
     Crash(HostId, u32),
     /// A process may take the events that wait for it.
     Runnable(HostId),
@@ -141,7 +142,7 @@ pub struct Kernel<M, T> {
     streams: Streams,
     now: u64,
     /// The number of events at the current instant.
-    at_once: u32,
+    events_at_once: u32,
     queue: Queue<Scheduled<M, T>>,
     hosts: Vec<Host<M, T>>,
     network: Network<M>,
@@ -157,7 +158,7 @@ impl<M, T> Kernel<M, T> {
             settings,
             streams,
             now: 0,
-            at_once: 0,
+            events_at_once: 0,
             queue: Queue::default(),
             hosts: Vec::new(),
         }
@@ -195,7 +196,9 @@ impl<M, T> Kernel<M, T> {
         let mut hasher = TraceHasher::default();
         hasher.write_u64(self.now);
         hasher.write_u64(self.trace.hash());
-        self.hosts.iter().for_each(|host| hasher.write_u64(host.storage.disk.trace_hash()));
+        for host in &self.hosts {
+            hasher.write_u64(host.storage.disk.trace_hash());
+        }
         hasher.finish()
     }
 
@@ -206,10 +209,10 @@ impl<M, T> Kernel<M, T> {
     /// After a million events at one instant.
     pub fn next(&mut self, until: Time) -> Option<(HostId, Event<M, T>)> {
         while let Some((at, scheduled)) = self.queue.pop_until(until.0) {
-            self.at_once = if at == self.now { self.at_once + 1 } else { 0 };
-            assert!(self.at_once < EVENTS_AT_ONCE_MAX, "time stands still at {at} ns");
+            self.events_at_once = if at == self.now { self.events_at_once + 1 } else { 0 };
+            assert!(self.events_at_once < EVENTS_AT_ONCE_MAX, "time stands still at {at} ns");
             self.now = at;
-            if let Some((host, event)) = self.happen(scheduled) {
+            if let Some((host, event)) = self.handle_entry(scheduled) {
                 self.trace.event(at, host.0);
                 return Some((host, event));
             }
@@ -218,7 +221,9 @@ impl<M, T> Kernel<M, T> {
         None
     }
 
-    fn happen(&mut self, scheduled: Scheduled<M, T>) -> Option<(HostId, Event<M, T>)> {
+    /// Handles an entry of the queue that is due. Returns the resulting event if a process can take
+    /// it now.
+    fn handle_entry(&mut self, scheduled: Scheduled<M, T>) -> Option<(HostId, Event<M, T>)> {
         let (host, event) = match scheduled {
             Scheduled::Segment(socket, segment) => {
                 let segment = self.hand_to_carrier(socket, segment)?;

@@ -16,8 +16,9 @@ const SOON_NS: u64 = 25_000_000;
 /// Events ordered by time.
 #[derive(Debug)]
 pub struct Queue<E> {
-    /// The time in the upper half; below it the sequence number, then the slot.
-    /// Most events are soon due. Timeouts have the second heap, so that the first stays shallow.
+    /// Two heaps of keys. A key has the event's time in its upper 64 bits, then the sequence
+    /// number, then the slot. The first heap has the events that are due within `SOON_NS`. Timeouts
+    /// go to the second, so that the first stays shallow.
     keys: [BinaryHeap<Reverse<u128>>; 2],
     slots: Vec<Option<E>>,
     free: Vec<u32>,
@@ -63,6 +64,8 @@ impl<E> Queue<E> {
     /// Takes the next event if it happens at `until` or before, with its time.
     pub fn pop_until(&mut self, until: u64) -> Option<(u64, E)> {
         let [soon, later] = &mut self.keys;
+        // The keys are reversed, so the greater one is due earlier. An empty heap's `None` is the
+        // least.
         let keys = if soon.peek() > later.peek() { soon } else { later };
         let Reverse(key) = *keys.peek()?;
         let at = (key >> 64) as u64;
@@ -85,11 +88,13 @@ impl<E> Queue<E> {
         let hastened = self.keys.iter_mut().flat_map(BinaryHeap::drain).map(|Reverse(key)| {
             let slot = (key as u64 & ((1 << SLOT_BITS) - 1)) as usize;
             let is_late = (key >> 64) as u64 > by;
-            match is_late && slots[slot].as_ref().is_some_and(&test) {
-                true => Reverse((u128::from(by) << 64) | u128::from(key as u64)),
-                false => Reverse(key),
+            if is_late && slots[slot].as_ref().is_some_and(&test) {
+                Reverse((u128::from(by) << 64) | u128::from(key as u64))
+            } else {
+                Reverse(key)
             }
         });
+        // Either heap may hold any key. The split affects only the speed.
         self.keys[1] = hastened.collect::<Vec<_>>().into();
     }
 

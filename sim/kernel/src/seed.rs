@@ -82,7 +82,7 @@ impl Streams {
         root[8..16].copy_from_slice(&self.seed.to_le_bytes());
         root[16..].copy_from_slice(&fnv_128(name.as_bytes()).to_le_bytes());
         let branches = Arc::clone(&self.branches);
-        Stream::new(root, RandomSource::of(name).map(|chance| (branches, chance)))
+        Stream::new(root, RandomSource::of(name).map(|source| (branches, source)))
     }
 
     /// Reseeds all streams of these sources, including existing ones. The new sequences depend on
@@ -90,6 +90,7 @@ impl Streams {
     pub fn branch(&self, number: u64, kinds: &[RandomSource]) {
         for kind in kinds {
             let path = [self.branches.of(*kind).to_le_bytes(), number.to_le_bytes()].concat();
+            // Zero means that the source has never branched.
             let next = (fnv_128(&path) as u64).max(1);
             self.branches.0[*kind as usize].store(next, Ordering::Relaxed);
         }
@@ -105,13 +106,13 @@ pub struct Stream {
     /// The branch for which `rng` is seeded.
     branch: u64,
     /// The run's current branches, and this stream's source.
-    chance: Option<(Arc<Branches>, RandomSource)>,
+    source: Option<(Arc<Branches>, RandomSource)>,
 }
 
 impl Stream {
-    fn new(root: [u8; 32], chance: Option<(Arc<Branches>, RandomSource)>) -> Stream {
-        let mut stream = Stream { rng: ChaCha8Rng::from_seed(root), root, branch: 0, chance };
-        stream.follow();
+    fn new(root: [u8; 32], source: Option<(Arc<Branches>, RandomSource)>) -> Stream {
+        let mut stream = Stream { rng: ChaCha8Rng::from_seed(root), root, branch: 0, source };
+        stream.follow_branch();
         stream
     }
 
@@ -119,25 +120,27 @@ impl Stream {
     pub fn split(&mut self) -> Stream {
         let mut root = [0; 32];
         self.fill_bytes(&mut root);
-        Stream::new(root, self.chance.clone())
+        Stream::new(root, self.source.clone())
     }
 
     /// A sibling stream: the same key with another ChaCha stream number.
     pub fn beside(&self, number: u64) -> Stream {
         let mut other = self.clone();
-        other.follow();
+        other.follow_branch();
         other.rng.set_stream(number);
         other
     }
 
     /// Reseeds the stream if its source has branched.
-    fn follow(&mut self) {
-        let Some((branches, chance)) = &self.chance else { return };
-        let branch = branches.of(*chance);
+    fn follow_branch(&mut self) {
+        let Some((branches, source)) = &self.source else { return };
+        let branch = branches.of(*source);
         if branch != self.branch {
             self.branch = branch;
             let mut key = self.root;
-            key.iter_mut().zip(branch.to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
+            for (byte, other) in key.iter_mut().zip(branch.to_le_bytes()) {
+                *byte ^= other;
+            }
             self.rng = ChaCha8Rng::from_seed(key);
         }
     }
@@ -145,17 +148,17 @@ impl Stream {
 
 impl RngCore for Stream {
     fn next_u32(&mut self) -> u32 {
-        self.follow();
+        self.follow_branch();
         self.rng.next_u32()
     }
 
     fn next_u64(&mut self) -> u64 {
-        self.follow();
+        self.follow_branch();
         self.rng.next_u64()
     }
 
     fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        self.follow();
+        self.follow_branch();
         self.rng.fill_bytes(bytes);
     }
 }
@@ -236,14 +239,13 @@ pub trait Draw: RngCore {
         Self: Sized,
     {
         let mut at = self.below(from.iter().map(|(weight, _)| weight).sum());
-        let chosen = from.iter().find(|(weight, _)| match at.checked_sub(*weight) {
-            Some(rest) => {
-                at = rest;
-                false
+        for (weight, item) in from {
+            if at < *weight {
+                return item;
             }
-            None => true,
-        });
-        &chosen.expect("a draw is below the sum of the weights").1
+            at -= weight;
+        }
+        unreachable!("a draw is below the sum of the weights")
     }
 
     /// A uniform random permutation.

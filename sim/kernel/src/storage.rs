@@ -27,11 +27,11 @@ pub struct CrashPoint {
     pub kinds: &'static [OperationKind],
     /// Which matching operation triggers the crash: 1 is the next one.
     pub count: u32,
-    /// Before, within or after it.
+    /// Whether the crash happens before, within or after that operation.
     pub side: Side,
     /// The machine also loses power. Its other processes end without an event.
     pub cuts_power: bool,
-    /// That power loss is as after `Fault::NamesOnly`.
+    /// The power loss keeps all names and no unsynced data, as after `Fault::NamesOnly`.
     pub names_only: bool,
 }
 
@@ -121,12 +121,15 @@ impl<M, T> Kernel<M, T> {
         self.await_lane(id, lane);
     }
 
+    /// Schedules a `Scheduled::Disk` for when the lane's operations are expected to end.
     fn await_lane(&mut self, id: HostId, lane: usize) {
         let storage = &mut self.hosts[id.0].storage;
         let at = *storage.due[lane].insert(storage.disk.completion_in(lane).0.max(self.now));
         self.queue.push(at, Scheduled::Disk(id, lane));
     }
 
+    /// Handles `Scheduled::Disk`: returns the event, unless the entry is stale, the disk hangs, or
+    /// another lane has delayed the operations.
     pub(crate) fn disk_done(&mut self, id: HostId, lane: usize) -> Option<Event<M, T>> {
         let storage = &mut self.hosts[id.0].storage;
         if storage.due[lane] != Some(self.now) || storage.disk.is_hung() {
@@ -140,6 +143,8 @@ impl<M, T> Kernel<M, T> {
         Some(Event::DiskDone(lane))
     }
 
+    /// Handles `Scheduled::Crash`: ends the process, unless the entry is stale or the operation was
+    /// delayed.
     pub(crate) fn crash(&mut self, id: HostId, incarnation: u32) -> Option<(HostId, Event<M, T>)> {
         let storage = &self.hosts[id.0].storage;
         if !self.runs(id, incarnation) || !storage.is_crashing {
@@ -169,7 +174,8 @@ impl<M, T> Kernel<M, T> {
     pub fn set_crash_point(&mut self, id: HostId, point: Option<CrashPoint>) {
         let storage = &mut self.hosts[id.0].storage;
         storage.disk.await_operation(point.map(|it| (it.kinds, it.count)));
-        (storage.crash_point, storage.is_crashing) = (point, false);
+        storage.crash_point = point;
+        storage.is_crashing = false;
     }
 
     /// Hangs a disk: nothing completes until `recover_disk`.

@@ -137,7 +137,7 @@ pub fn first_difference<'a>(
 }
 
 /// Seconds with nanoseconds.
-fn seconds(time: u64) -> String {
+pub(crate) fn seconds(time: u64) -> String {
     format!("{:4}.{:09}", time / 1_000_000_000, time % 1_000_000_000)
 }
 

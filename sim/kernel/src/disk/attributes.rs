@@ -24,7 +24,7 @@ pub struct Attributes {
 }
 
 impl Disk {
-    /// Reads or changes the attributes of an inode. Not a disk operation.
+    /// Reads or changes the attributes of an inode. This takes no simulated time and cannot fail.
     pub fn with_attributes<T>(&self, inode: u64, act: impl FnOnce(&mut Attributes) -> T) -> T {
         act(lock(&self.state).attributes.entry(inode as InodeNumber).or_default())
     }

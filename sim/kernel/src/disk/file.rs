@@ -11,7 +11,9 @@ use super::{Pages, digest, lock};
 #[derive(Debug)]
 pub struct File {
     pub(super) disk: Disk,
+    /// The file's inode.
     pub(super) node: InodeNumber,
+    /// Tells this handle apart from the file's other handles, so that it can own the lock.
     pub(super) handle: u64,
 }
 
@@ -120,6 +122,7 @@ impl File {
             Ok((!state.faults.next_read).then(|| pages.clone()))
         });
         let pages = pages.ok()??;
+        // The bytes are discarded. Reading them only charges the time to the disk.
         let mut buffer = vec![0; READAHEAD_BYTES];
         for offset in (0..len).step_by(READAHEAD_BYTES) {
             self.read_at(offset, &mut buffer).ok()?;
@@ -130,7 +133,7 @@ impl File {
 
 impl Drop for File {
     fn drop(&mut self) {
-        // A handle may be dropped by a panic in the middle of an operation.
+        // `try_lock` avoids a deadlock if a panic drops the handle in the middle of an operation.
         if let Ok(mut state) = self.disk.state.try_lock()
             && state.epoch == self.disk.epoch
         {

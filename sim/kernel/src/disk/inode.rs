@@ -14,7 +14,9 @@ use super::power::Survival;
 use super::timing::Shift;
 use crate::seed::{Draw, Stream};
 
+/// The number of bytes that the device writes atomically.
 pub const SECTOR: u64 = 512;
+/// A journal with more entries than this drops its durable prefix, even if the rest is not durable.
 const JOURNAL_MAX: usize = 4096;
 /// How much room for overwritten bytes an empty journal keeps.
 const UNDO_KEPT: usize = 256 << 10;
@@ -30,10 +32,11 @@ struct Change {
 
 #[derive(Clone, Debug)]
 enum ChangeKind {
-    /// `Inode::undo` holds the overwritten bytes, or the written bytes while the write is undone.
-    /// A write into a hole gets room there only when it is first undone.
+    /// `undo` is the position in `Inode::undo` of the overwritten bytes, or of the written bytes
+    /// while the write is undone. A write into a hole gets room there only when it is first undone.
     Write { offset: u64, len: usize, undo: Option<usize> },
-    /// `taken` is empty while undone.
+    /// `taken` holds the pages that a truncation has removed. It is `None` while the change is
+    /// undone.
     SetLen { len: u64, taken: Option<Taken> },
 }
 
@@ -50,6 +53,7 @@ struct Latent {
 pub(super) struct Inode {
     pages: Pages,
     journal: Vec<Change>,
+    /// The bytes that the journal's writes have overwritten.
     undo: Vec<u8>,
     /// Syncs that may be in flight: their end times, and how many journal entries they cover.
     syncs: Vec<(u64, usize)>,
@@ -74,11 +78,13 @@ pub(super) enum Delivery {
     },
 }
 
+/// The numbers of the sectors that a write touches.
 fn sectors(offset: u64, len: usize) -> std::ops::Range<u64> {
     offset / SECTOR..(offset + len as u64).div_ceil(SECTOR)
 }
 
-/// The bytes that a write keeps at `at` in `undo`; zeros are added for a hole.
+/// The bytes that a write has saved at the position `at` of `undo`. For a write into a hole, this
+/// first appends zeros and stores their position in `at`.
 fn saved<'a>(undo: &'a mut Vec<u8>, at: &mut Option<usize>, len: usize) -> &'a mut [u8] {
     let at = *at.get_or_insert_with(|| {
         undo.resize(undo.len() + len, 0);
@@ -122,12 +128,16 @@ impl Inode {
         }
     }
 
+    /// Drops the journal's prefix that is durable by `now`, and rebases the positions in what
+    /// remains.
     fn prune_part(&mut self, now: u64) {
         let ended = self.syncs.iter().filter(|(end, _)| *end <= now);
         let Some(covered) = ended.map(|(_, covered)| *covered).max() else { return };
         self.journal.drain(..covered);
         self.syncs.retain(|(end, _)| *end > now);
-        self.syncs.iter_mut().for_each(|(_, upto)| *upto -= covered);
+        for (_, later_covered) in &mut self.syncs {
+            *later_covered -= covered;
+        }
         let kept = self.journal.iter().filter_map(|change| match change.kind {
             ChangeKind::Write { undo, .. } => undo,
             ChangeKind::SetLen { .. } => None,
@@ -150,7 +160,9 @@ impl Inode {
             self.latent.retain(|latent| !touched.contains(&latent.sector));
         }
         if delivery != Delivery::Faithful {
-            touched.clone().for_each(|sector| self.keep_latent(sector, sector, end));
+            for sector in touched.clone() {
+                self.keep_latent(sector, sector, end);
+            }
         }
         let undo = (!self.pages.is_hole(offset, data.len())).then_some(self.undo.len());
         if undo.is_some() {
@@ -174,6 +186,7 @@ impl Inode {
         self.latent.push(Latent { end, sector, content });
     }
 
+    /// Truncates or extends the file; the device completes the change at `end`.
     pub fn set_len(&mut self, len: u64, now: u64, end: u64) {
         self.prune(now);
         let len_before = self.len();
@@ -190,6 +203,7 @@ impl Inode {
         })
     }
 
+    /// Makes all changes so far durable at `end`.
     pub fn sync(&mut self, now: u64, end: u64) {
         self.prune(now);
         if !self.journal.is_empty() {
@@ -265,13 +279,15 @@ impl Inode {
         let ends = self.journal.iter_mut().map(|change| &mut change.end);
         let ends = ends.chain(self.syncs.iter_mut().map(|(end, _)| end));
         let latent = self.latent.iter_mut().map(|latent| &mut latent.end);
-        ends.chain(latent).for_each(|end| shift.apply(end));
+        for end in ends.chain(latent) {
+            shift.apply(end);
+        }
     }
 
     /// Simulates a power loss at `at`.
     pub fn lose_power(&mut self, at: u64, survival: Survival, rng: &mut Stream) {
         self.roll_back(at);
-        let durable = self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0);
+        let durable = self.durable_len();
         for change in (durable..self.journal.len()).rev() {
             self.undo_change(change);
         }
@@ -309,12 +325,15 @@ impl Inode {
             let surviving = touched.zip(survivors).filter(|(_, survives)| *survives);
             kept.extend(surviving.map(|(sector, _)| (sector, at)));
         }
-        let lengths = survival.lengths(&persistences, rng);
+        // The changes before this position in the journal keep their effect on the file's length.
+        let lengths_kept = survival.lengths(&persistences, rng);
         let mut journal = std::mem::take(&mut self.journal);
+        // The lowest length of a truncation that was lost. Later writes from there on are lost with
+        // it.
         let mut lost_from = u64::MAX;
         for (at, change) in journal.iter_mut().enumerate() {
             match &mut change.kind {
-                ChangeKind::SetLen { len, .. } if at < lengths => {
+                ChangeKind::SetLen { len, .. } if at < lengths_kept => {
                     self.pages.set_len(*len);
                 }
                 ChangeKind::SetLen { len, .. } => {
@@ -333,7 +352,7 @@ impl Inode {
                             self.pages.write(from, &data[part]);
                         }
                     }
-                    if at < lengths {
+                    if at < lengths_kept {
                         self.pages.grow(*offset + *len as u64);
                     }
                 }
@@ -351,8 +370,12 @@ impl Inode {
 
     /// The end times of the changes that a power loss may undo.
     pub fn volatile_ends(&self) -> impl Iterator<Item = u64> {
-        let durable = self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0);
-        self.journal[durable..].iter().map(|change| change.end)
+        self.journal[self.durable_len()..].iter().map(|change| change.end)
+    }
+
+    /// How many entries at the start of the journal are covered by a sync.
+    fn durable_len(&self) -> usize {
+        self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0)
     }
 
     /// The offset just past the last nonzero byte.

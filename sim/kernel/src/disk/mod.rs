@@ -107,6 +107,7 @@ fn lock<T>(cell: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Clone, Debug)]
 pub struct Disk {
     state: Arc<Mutex<State>>,
+    /// The handle works only while this equals `State::epoch`, which rises when a process ends.
     epoch: u64,
     /// The user of the disk that this handle belongs to. Each user has its own lanes: see `share`.
     user: usize,
@@ -352,7 +353,7 @@ impl Disk {
         state.find_file(path).map_or(0, |node| state.file(node).read(offset, buffer))
     }
 
-    /// Reads exactly so many bytes of an inode, which need not have a name. Not a disk operation.
+    /// Reads exactly `length` bytes of an inode, which need not have a name. Not a disk operation.
     pub fn peek_inode(&self, inode: u64, offset: u64, length: u64) -> Option<Vec<u8>> {
         let state = lock(&self.state);
         let file = state.files.get(&(inode as InodeNumber))?;
@@ -391,14 +392,12 @@ impl Disk {
         true
     }
 
-    /// Lists a directory as a process would see it now. For checkers: not a disk operation.
+    /// Lists a directory in sorted order, as a process would see it now. For checkers: not a disk
+    /// operation.
     pub fn names(&self, dir: &str) -> Vec<String> {
         let state = lock(&self.state);
         let Ok(node) = state.names.find(dir) else { return Vec::new() };
-        let mut names: Vec<_> =
-            state.names.entries(node).map(|(name, _)| name.to_owned()).collect();
-        names.sort_unstable();
-        names
+        state.names.entries(node).map(|(name, _)| name.to_owned()).collect()
     }
 
     /// Reads a file as a process would see it now. For checkers: not a disk operation.
@@ -414,6 +413,7 @@ impl Disk {
         Ok(bytes)
     }
 
+    /// Performs a process's operation, unless that process has ended.
     fn run<T>(&self, operation: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = lock(&self.state);
         if state.epoch != self.epoch {
@@ -453,7 +453,7 @@ impl Disk {
     ///
     /// # Errors
     ///
-    /// If a file is in the way, or one is missing and the disk is full or read-only.
+    /// If a file is in the way, or a directory is missing and the disk is full or read-only.
     pub fn create_dir_all(&self, path: &str) -> io::Result<()> {
         self.run(|state| state.create_dir_all(path))
     }

@@ -1,4 +1,4 @@
-//! Describes a disk that works as it should: how long its syncs take, and what limits it.
+//! Describes a disk without faults: how long its syncs take, and what limits it.
 //!
 //! Such a disk is like a cloud volume below Linux's page cache. Reads and writes reach only the
 //! cache. A sync takes a latency, plus the time to transfer the pages that were written. The
@@ -60,6 +60,7 @@ impl SyncTime {
     }
 }
 
+/// The duration at `share` of a distribution, which is given as in `SyncTime::Percentiles`.
 fn interpolate(points: &[(u32, u64)], share: u32) -> u64 {
     let after = points.partition_point(|(at, _)| *at <= share);
     match (after.checked_sub(1).map(|at| points[at]), points.get(after)) {
@@ -111,11 +112,11 @@ pub struct DiskUsage {
 pub struct DiskModel {
     /// How long a sync takes if no limit holds it up.
     pub sync: Option<SyncTime>,
-    /// The most bytes that it writes in a second; more than 0.
+    /// The most bytes that the disk writes in a second; more than 0.
     pub bandwidth: Option<u64>,
-    /// The most write requests that it serves in a second; more than 0.
+    /// The most write requests that the disk serves in a second; more than 0.
     pub iops: Option<u64>,
-    /// How it enforces these limits.
+    /// How the disk enforces `bandwidth` and `iops`.
     pub throttle: Option<Throttling>,
     /// How many requests the sync of one small write takes; more than 0.
     pub requests_per_sync: Option<u64>,
@@ -161,14 +162,19 @@ impl Writeback {
     /// page needs no such metadata.
     pub fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
         let mut begins_page = false;
-        let writes =
-            writes.inspect(|(at, len)| begins_page |= at.next_multiple_of(PAGE_BYTES) < at + len);
-        let pages = writes.map(|(at, len)| (at / PAGE_BYTES, (at + len).div_ceil(PAGE_BYTES)));
-        let mut pages: Vec<(u64, u64)> = pages.collect();
+        // Each element is the first page of a write, and the page after its last.
+        let mut pages = Vec::new();
+        for (at, len) in writes {
+            begins_page |= at.next_multiple_of(PAGE_BYTES) < at + len;
+            pages.push((at / PAGE_BYTES, (at + len).div_ceil(PAGE_BYTES)));
+        }
         pages.sort_unstable();
-        pages.dedup_by(|next, run| {
-            let is_adjacent = next.0 <= run.1;
-            run.1 = if is_adjacent { run.1.max(next.1) } else { run.1 };
+        // Merge the ranges that touch or overlap.
+        pages.dedup_by(|(first, end), (_, run_end)| {
+            let is_adjacent = first <= run_end;
+            if is_adjacent {
+                *run_end = u64::max(*run_end, *end);
+            }
             is_adjacent
         });
         let runs = || pages.iter().map(|(first, end)| (end - first) * PAGE_BYTES);
@@ -195,11 +201,13 @@ pub(super) struct Throttle {
 impl Throttle {
     /// When a writeback that is ready at `now` has passed these limits.
     pub fn admit(&mut self, now: u64, sent: Writeback, limits: &DiskModel) -> u64 {
-        let takes = |amount: u64, per_second: Option<u64>| {
-            per_second.map_or(0, |it| (u128::from(amount) * 1_000_000_000 / u128::from(it)) as u64)
+        let time_for = |amount: u64, per_second: Option<u64>| {
+            per_second
+                .map_or(0, |rate| (u128::from(amount) * 1_000_000_000 / u128::from(rate)) as u64)
         };
-        let iops_ns = takes(sent.requests + limits.sync_requests() - 1, limits.iops);
-        let bandwidth_ns = takes(sent.bytes, limits.bandwidth);
+        // `sync_requests` already includes one request for the file's pages.
+        let iops_ns = time_for(sent.requests + limits.sync_requests() - 1, limits.iops);
+        let bandwidth_ns = time_for(sent.bytes, limits.bandwidth);
         self.iops_ns += iops_ns;
         self.bandwidth_ns += bandwidth_ns;
         self.bytes += sent.bytes;
@@ -208,11 +216,12 @@ impl Throttle {
             Throttling::Smooth => {
                 self.paid_at = self.paid_at.max(now.saturating_sub(SLICE_NS)) + iops_ns;
                 self.written_at = self.written_at.max(now) + bandwidth_ns;
-                let included_ns = takes(SMALL_SYNC_BYTES, limits.bandwidth);
+                let included_ns = time_for(SMALL_SYNC_BYTES, limits.bandwidth);
                 now.max(self.paid_at).max(self.written_at.saturating_sub(included_ns))
             }
             Throttling::BlkThrottle => {
                 self.paid_at = self.paid_at.max(now - now % SLICE_NS) + iops_ns.max(bandwidth_ns);
+                // The writeback passes at the start of the slice in which its allowance is paid.
                 now.max(self.paid_at.saturating_sub(1) / SLICE_NS * SLICE_NS)
             }
         }

@@ -17,6 +17,8 @@ pub(super) type InodeNumber = usize;
 /// The root directory.
 pub(super) const ROOT: InodeNumber = 0;
 
+/// The change of one directory entry, from `before` to `after`. `None` means that the name is
+/// absent.
 #[derive(Clone, Debug)]
 struct Edit {
     dir: InodeNumber,
@@ -25,8 +27,10 @@ struct Edit {
     after: Option<InodeNumber>,
 }
 
+/// An atomic operation on names. A rename has two edits, and every other operation has one.
 #[derive(Clone, Debug)]
 struct Change {
+    /// When the device completes the operation.
     end: u64,
     /// When the sync that covers this change ends; `u64::MAX` if there is none.
     durable: u64,
@@ -59,10 +63,12 @@ impl Names {
     pub fn find_parent<'a>(&self, path: &'a str) -> io::Result<(InodeNumber, &'a str)> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let dir = self.find(parent)?;
-        match self.is_dir(dir) {
-            true if !name.is_empty() => Ok((dir, name)),
-            true => Err(ErrorKind::InvalidInput.into()),
-            false => Err(ErrorKind::NotADirectory.into()),
+        if !self.is_dir(dir) {
+            Err(ErrorKind::NotADirectory.into())
+        } else if name.is_empty() {
+            Err(ErrorKind::InvalidInput.into())
+        } else {
+            Ok((dir, name))
         }
     }
 
@@ -135,7 +141,8 @@ impl Names {
         }
     }
 
-    /// If a file's creation is not durable yet, makes it and all changes before `end` durable then.
+    /// If a file's creation is not durable by `end`, commits all changes up to `end`, as a journal
+    /// does.
     pub fn commit_creation(&mut self, file: InodeNumber, end: u64) {
         let creates =
             |change: &Change| matches!(&*change.edits, [edit] if edit.after == Some(file));
@@ -144,10 +151,12 @@ impl Names {
         }
     }
 
-    /// Makes all changes before `end` durable then.
+    /// Makes all changes that are complete by `end` durable at that time.
     pub fn commit(&mut self, end: u64) {
         let earlier = self.changes.iter_mut().take_while(|change| change.end <= end);
-        earlier.for_each(|change| change.durable = change.durable.min(end));
+        for change in earlier {
+            change.durable = change.durable.min(end);
+        }
     }
 
     /// Makes all names durable at `end`.
@@ -166,8 +175,7 @@ impl Names {
 
     /// Undoes the operations that had not completed by `at`.
     pub fn roll_back(&mut self, at: u64) {
-        while self.changes.last().is_some_and(|change| change.end > at) {
-            let change = self.changes.pop().expect("there is a last one");
+        while let Some(change) = self.changes.pop_if(|change| change.end > at) {
             self.undo(&change);
         }
         for change in &mut self.changes {
@@ -204,6 +212,7 @@ impl Names {
         for change in changes.iter().rev() {
             self.undo(change);
         }
+        // Redo the changes that survive. Once a change is lost, so are all later ones to its names.
         let mut lost: BTreeSet<(InodeNumber, &str)> = BTreeSet::new();
         let mut has_lost_removal = false;
         for change in &changes {
@@ -241,6 +250,7 @@ impl Names {
     }
 }
 
+/// Points the name of an edit at `target`, or removes the name if `target` is `None`.
 fn put(
     dirs: &mut BTreeMap<InodeNumber, BTreeMap<String, InodeNumber>>,
     edit: &Edit,

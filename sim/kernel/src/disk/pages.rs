@@ -13,6 +13,7 @@ const PAGE: usize = 4096;
 
 #[derive(Clone, Debug)]
 enum Page {
+    /// Every byte of the page has this value. A hole is a page of zeros.
     Repeated(u8),
     /// The same bytes as the base has at this offset.
     Base,
@@ -111,6 +112,7 @@ impl Pages {
             let part = &data[done..done + size];
             if self.base_page(page).is_some_and(|base| base == part) {
                 *self.page_mut(page) = Page::Base;
+            // A slice equals itself shifted by one byte only if all its bytes are the same.
             } else if size == PAGE && part[1..] == part[..PAGE - 1] {
                 *self.page_mut(page) = Page::Repeated(part[0]);
             } else {
@@ -145,7 +147,7 @@ impl Pages {
         self.base.get(page * PAGE..)?.first_chunk()
     }
 
-    /// A page's bytes, which nothing shares from now on.
+    /// A page's bytes for writing. A page that is shared or has no buffer gets its own copy first.
     fn bytes_mut(&mut self, page: usize) -> &mut [u8; PAGE] {
         if !matches!(self.page(page), Page::Bytes(_)) {
             let mut bytes = [0; PAGE];
@@ -201,9 +203,6 @@ impl Pages {
         });
         ends.next().unwrap_or(0)
     }
-}
-
-impl Pages {
     /// The bytes of a range. Bytes shared with the base image are not copied.
     pub fn share(&self, range: Range<usize>) -> Bytes {
         let offset = range.start as u64;

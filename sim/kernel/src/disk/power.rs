@@ -17,20 +17,20 @@ pub(super) enum Survival {
     Prefix(u64),
     /// Each change survives or is lost independently.
     Changes,
-    /// Each sector in any of its states since the last sync.
+    /// Each sector independently keeps any of the states that it had since the last sync.
     Sectors,
 }
 
 /// The effect of a power loss on one unsynced change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Persistence {
-    /// All of it survives.
+    /// The whole change survives.
     Kept,
-    /// None of it survives.
+    /// No part of the change survives.
     Lost,
-    /// A random subset of its sectors survives.
+    /// A random subset of the change's sectors survives.
     Torn,
-    /// A prefix of its sectors survives.
+    /// A prefix of the change's sectors survives.
     Begun,
 }
 
@@ -52,7 +52,7 @@ impl Survival {
         }
     }
 
-    /// The fate of a change that was done at `end`.
+    /// What becomes of the change that the device completed at `end`.
     pub fn of(self, end: u64, rng: &mut Stream) -> Persistence {
         match self {
             Survival::Nothing => Persistence::Lost,
@@ -76,6 +76,7 @@ impl Survival {
         match self {
             Survival::Nothing | Survival::Everything => ordered,
             Survival::Until(_) | Survival::Prefix(_) => {
+                // The change in progress may or may not have updated the length.
                 (ordered + rng.below(2) as usize).min(persistences.len())
             }
             Survival::Changes | Survival::Sectors => {

@@ -14,6 +14,7 @@ use super::power::Survival;
 use super::timing::{DiskTimes, Kind, Queue, Shift, Slot};
 use super::{Attributes, Lines};
 use crate::seed::{Draw, Stream, Streams};
+use crate::trace::seconds;
 
 /// The factor by which operations in flight speed up when a slow device recovers.
 const RECOVERY_SPEEDUP: u64 = 100;
@@ -28,10 +29,11 @@ const WRITEBACK_NS: u64 = 35_000_000_000;
 /// One of the concurrent users of a disk: a host's own process, or a sidecar.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct User {
-    /// Watch for its nth operation of these kinds from now; `seen` gets the start and end times.
+    /// The kinds of operations that `Disk::await_operation` counts, and how many are still to come.
     pub awaited: Option<(&'static [Kind], u32)>,
+    /// The start and end times of the awaited operation, once it has been issued.
     pub seen: Option<(u64, u64)>,
-    /// The number of its operations other than file reads.
+    /// The number of this user's operations other than file reads.
     pub changes: u64,
 }
 
@@ -77,7 +79,7 @@ pub(super) struct State {
     pub writes_back: bool,
     pub names: Names,
     pub has_journal: bool,
-    /// How long reads beside the lanes have taken, while they are metered.
+    /// How long calls of `File::read_beside` have taken. It is `None` outside `Disk::meter`.
     pub metered_ns: Option<u64>,
     /// The content with which new files share their pages.
     pub base: Bytes,
@@ -90,12 +92,30 @@ pub(super) struct State {
     handles: u64,
 
     pub syncs: u64,
+    /// The hash of all operations so far.
     pub trace: u64,
     /// The member index and the sink for the human-readable trace.
     pub trace_sink: Option<(usize, Lines)>,
 }
 
-/// Operation names for the human-readable trace, indexed by trace code.
+/// The code of each operation in the trace. Trace hashes depend on these numbers.
+#[derive(Clone, Copy)]
+enum Code {
+    Open = 1,
+    Create,
+    MakeDir,
+    Rename,
+    Remove,
+    RemoveDir,
+    List,
+    SyncDir,
+    Read,
+    Write,
+    SetLen,
+    Sync,
+}
+
+/// Operation names for the human-readable trace, indexed by `Code`.
 const NAMES: [&str; 13] = [
     "",
     "open",
@@ -135,16 +155,14 @@ fn mix(hash: u64, word: u64) -> u64 {
 
 /// Formats an operation for the trace: its name, then its path or its offset, size and digest.
 fn line(index: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) -> String {
-    let seconds = |at: u64| format!("{:4}.{:09}", at / 1_000_000_000, at % 1_000_000_000);
     let (code, rest) = what.split_first().expect("an operation has a code");
-    let content = match *code {
-        1..=8 => format!("{:?}", String::from_utf8_lossy(content)),
-        _ => format!("file and place {rest:?}, {} bytes {:016x}", content.len(), digest(content)),
+    let content = if rest.is_empty() {
+        format!("{:?}", String::from_utf8_lossy(content))
+    } else {
+        format!("file and place {rest:?}, {} bytes {:016x}", content.len(), digest(content))
     };
     let name = NAMES[*code as usize];
-    let begun = seconds(begun);
-    let end = seconds(end);
-    format!("{begun} {index} disk {name} {content} until {}", end.trim_start())
+    format!("{} {index} disk {name} {content} until {}", seconds(begun), seconds(end).trim_start())
 }
 
 impl State {
@@ -182,6 +200,7 @@ impl State {
             fault_counts: self.fault_counts,
             has_journal: self.has_journal,
             writes_back: self.writes_back,
+            // Only the host's own process is reset. Sidecars keep their state.
             users: [&[User::default()], &self.users[1..]].concat(),
             trace: self.trace.rotate_left(1),
             trace_sink: self.trace_sink.take(),
@@ -201,7 +220,8 @@ impl State {
         self.users.len() - 1
     }
 
-    /// Queues and traces an operation; returns its end time.
+    /// Queues and traces an operation, and returns its end time. `what` is its `Code`, followed by
+    /// the inode and the position if it acts on an open file. `content` is its data or its path.
     fn operation(&mut self, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
         self.operation_after(0, kind, what, content)
     }
@@ -239,8 +259,8 @@ impl State {
         Err(io::Error::other("input/output error"))
     }
 
-    fn name_operation(&mut self, code: u64, path: &str) -> u64 {
-        self.operation(Kind::Metadata, &[code], path.as_bytes())
+    fn name_operation(&mut self, code: Code, path: &str) -> u64 {
+        self.operation(Kind::Metadata, &[code as u64], path.as_bytes())
     }
 
     fn require_writable(&mut self) -> io::Result<()> {
@@ -272,7 +292,7 @@ impl State {
     /// Opens a file; returns it and the new handle's number.
     pub fn open(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
         let node = self.find_file(path)?;
-        self.name_operation(1, path);
+        self.name_operation(Code::Open, path);
         self.require_writable()?;
         Ok((node, self.add_handle(node)))
     }
@@ -290,12 +310,12 @@ impl State {
             return Err(ErrorKind::AlreadyExists.into());
         }
         self.require_space()?;
-        Ok((dir, name, self.name_operation(2, path)))
+        Ok((dir, name, self.name_operation(Code::Create, path)))
     }
 
     pub fn create(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
         let (dir, name, end) = self.new_name(path)?;
-        self.collect();
+        self.free_unreachable();
         let node = self.new_node();
         self.files.insert(node, Inode::over(self.base.clone()));
         self.names.set(dir, name, Some(node), end);
@@ -311,7 +331,7 @@ impl State {
                 Some(_) => return Err(ErrorKind::AlreadyExists.into()),
                 None => {
                     self.require_space()?;
-                    let end = self.name_operation(3, path);
+                    let end = self.name_operation(Code::MakeDir, path);
                     let node = self.new_node();
                     self.names.add_dir(node);
                     self.names.set(dir, name, Some(node), end);
@@ -344,10 +364,10 @@ impl State {
     }
 
     pub fn sync_all(&mut self) -> io::Result<()> {
-        let dirty = self.files.iter().filter(|(_, it)| it.volatile_ends().next().is_some());
-        Vec::from_iter(dirty.map(|(node, _)| *node))
-            .into_iter()
-            .try_for_each(|it| self.sync(it))?;
+        let dirty = self.files.iter().filter(|(_, file)| file.volatile_ends().next().is_some());
+        for node in Vec::from_iter(dirty.map(|(node, _)| *node)) {
+            self.sync(node)?;
+        }
         self.sync_dir("")?;
         if !self.faults.names_lie {
             self.names.commit(self.queue.free_at());
@@ -375,7 +395,7 @@ impl State {
             }
         }
         self.require_writable()?;
-        let end = self.name_operation(4, from);
+        let end = self.name_operation(Code::Rename, from);
         self.trace = mix(self.trace, digest(to.as_bytes()));
         self.names.rename(from_parent, to_parent, end);
         Ok(())
@@ -385,7 +405,7 @@ impl State {
         self.find_file(path)?;
         self.require_writable()?;
         let (dir, name) = self.names.find_parent(path)?;
-        let end = self.name_operation(5, path);
+        let end = self.name_operation(Code::Remove, path);
         self.names.set(dir, name, None, end);
         Ok(())
     }
@@ -409,7 +429,7 @@ impl State {
         self.require_writable()?;
         if node != ROOT {
             let (dir, name) = self.names.find_parent(path)?;
-            let end = self.name_operation(6, path);
+            let end = self.name_operation(Code::RemoveDir, path);
             self.names.set(dir, name, None, end);
         }
         Ok(())
@@ -420,14 +440,14 @@ impl State {
         if !self.names.is_dir(node) {
             return Err(ErrorKind::NotADirectory.into());
         }
-        self.name_operation(7, path);
+        self.name_operation(Code::List, path);
         Ok(self.names.entries(node).map(|(name, _)| name.to_owned()).collect())
     }
 
     pub fn sync_dir(&mut self, path: &str) -> io::Result<()> {
         let node = self.names.find(path)?;
         let waits = self.queue.throttle(|| Writeback::LEAST);
-        let end = self.operation_after(waits, Kind::Sync, &[8], path.as_bytes());
+        let end = self.operation_after(waits, Kind::Sync, &[Code::SyncDir as u64], path.as_bytes());
         self.require_writable()?;
         if std::mem::take(&mut self.faults.next_sync) {
             return self.fail();
@@ -441,7 +461,7 @@ impl State {
 
     pub fn read(&mut self, node: InodeNumber, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let size = self.file(node).read(offset, buffer);
-        self.operation(Kind::Read, &[9, node as u64, offset], &buffer[..size]);
+        self.operation(Kind::Read, &[Code::Read as u64, node as u64, offset], &buffer[..size]);
         self.end_read(size)
     }
 
@@ -468,18 +488,19 @@ impl State {
         if offset.checked_add(data.len() as u64).is_none_or(|end| end > LENGTH_MAX) {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        let end = self.operation(Kind::Write, &[10, node as u64, offset], data);
+        let end = self.operation(Kind::Write, &[Code::Write as u64, node as u64, offset], data);
         self.require_space()?;
         if std::mem::take(&mut self.faults.next_write) {
             return self.fail();
         }
-        let delivery = self.delivery(node, offset);
+        let delivery = self.take_delivery(node, offset);
         let now = self.queue.now();
         self.file_mut(node).write(offset, data, delivery, now, end);
         Ok(())
     }
 
-    fn delivery(&mut self, node: InodeNumber, offset: u64) -> Delivery {
+    /// Decides whether the next write reaches its place, and uses up the fault that prevents that.
+    fn take_delivery(&mut self, node: InodeNumber, offset: u64) -> Delivery {
         let is_lost = self.faults.lost_write || self.faults.misdirected_write;
         self.fault_counts.lost += u64::from(is_lost);
         if std::mem::take(&mut self.faults.lost_write) {
@@ -488,10 +509,9 @@ impl State {
         if !std::mem::take(&mut self.faults.misdirected_write) {
             return Delivery::Faithful;
         }
-        let sectors = self.file(node).len().max(offset).div_ceil(SECTOR);
-        match sectors {
+        match self.file(node).len().max(offset).div_ceil(SECTOR) {
             0 => Delivery::Lost,
-            _ => Delivery::Misdirected { to_sector: self.fault_rng.below(sectors) },
+            sectors => Delivery::Misdirected { to_sector: self.fault_rng.below(sectors) },
         }
     }
 
@@ -499,10 +519,11 @@ impl State {
         if len > LENGTH_MAX {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        let end = self.operation(Kind::Metadata, &[11, node as u64, len], &[]);
-        match len > self.file(node).len() {
-            true => self.require_space()?,
-            false => self.require_writable()?,
+        let end = self.operation(Kind::Metadata, &[Code::SetLen as u64, node as u64, len], &[]);
+        if len > self.file(node).len() {
+            self.require_space()?;
+        } else {
+            self.require_writable()?;
         }
         let now = self.queue.now();
         self.file_mut(node).set_len(len, now, end);
@@ -511,7 +532,7 @@ impl State {
 
     pub fn sync(&mut self, node: InodeNumber) -> io::Result<()> {
         let waits = self.queue.throttle(|| Writeback::of(self.files[&node].unsynced()));
-        let end = self.operation_after(waits, Kind::Sync, &[12, node as u64], &[]);
+        let end = self.operation_after(waits, Kind::Sync, &[Code::Sync as u64, node as u64], &[]);
         self.require_writable()?;
         let now = self.queue.now();
         if std::mem::take(&mut self.faults.next_sync) {
@@ -549,7 +570,7 @@ impl State {
     }
 
     /// Frees nodes that have no name or handle, and cannot regain a name in a rollback.
-    fn collect(&mut self) {
+    fn free_unreachable(&mut self) {
         if !self.names.prune(self.queue.now()) {
             return;
         }
@@ -572,13 +593,17 @@ impl State {
         self.epoch += 1;
         self.queue.clear(at);
         self.faults.hung_since = self.faults.hung_since.map(|since| since.max(at));
-        self.files.values_mut().for_each(Inode::close_handles);
+        for file in self.files.values_mut() {
+            file.close_handles();
+        }
     }
 
     pub fn kill(&mut self, at: u64) {
         let done = self.effective(at);
         self.names.roll_back(done);
-        self.files.values_mut().for_each(|file| file.roll_back(done));
+        for file in self.files.values_mut() {
+            file.roll_back(done);
+        }
         self.end_process(at);
     }
 
@@ -591,7 +616,9 @@ impl State {
         }
         if self.writes_back && !self.faults.syncs_lie {
             let expired = done.saturating_sub(WRITEBACK_NS);
-            self.files.values_mut().for_each(|file| file.write_back(expired));
+            for file in self.files.values_mut() {
+                file.write_back(expired);
+            }
         }
         let mut ends: Vec<u64> = self.names.volatile_ends().collect();
         ends.extend(self.files.values().flat_map(Inode::volatile_ends));
@@ -599,9 +626,10 @@ impl State {
         // kind of loss.
         let changes: u64 = self.users.iter().map(|user| user.changes).sum();
         let mut rng = self.fault_rng.beside(changes + 1);
-        let [names, data] = match std::mem::take(&mut self.faults.names_only) {
-            true => [Survival::Everything, Survival::Nothing],
-            false => [Survival::draw(&ends, &mut rng); 2],
+        let [names, data] = if std::mem::take(&mut self.faults.names_only) {
+            [Survival::Everything, Survival::Nothing]
+        } else {
+            [Survival::draw(&ends, &mut rng); 2]
         };
         self.names.lose_power(done, self.has_journal, names, &mut rng);
         for file in self.files.values_mut() {
@@ -609,6 +637,7 @@ impl State {
         }
     }
 
+    /// Ends lasting faults. Returns for how many nanoseconds the device was hung.
     pub fn recover(&mut self, now: u64) -> u64 {
         let was_slow = self.queue.recover();
         self.faults.full = false;
@@ -617,15 +646,16 @@ impl State {
         self.faults.next_write = false;
         self.faults.next_sync = false;
         self.end_faked_syncs(now);
-        let hung = self.faults.hung_since.take().map(|since| (since, now.saturating_sub(since)));
-        if let Some((since, by)) = hung {
-            self.shift_all(Shift::Later { since, by });
+        let mut hung_ns = 0;
+        if let Some(since) = self.faults.hung_since.take() {
+            hung_ns = now.saturating_sub(since);
+            self.shift_all(Shift::Later { since, by: hung_ns });
         }
         if was_slow {
             // Operations in flight were scheduled entirely at the slow speed.
             self.shift_all(Shift::Sooner { since: now, times: RECOVERY_SPEEDUP });
         }
-        hung.map_or(0, |(_, by)| by)
+        hung_ns
     }
 
     fn shift_all(&mut self, shift: Shift) {
@@ -633,9 +663,12 @@ impl State {
         self.shift(shift);
     }
 
+    /// Moves the end times that are stored outside the queue.
     fn shift(&mut self, shift: Shift) {
         self.names.shift(shift);
-        self.files.values_mut().for_each(|file| file.shift(shift));
+        for file in self.files.values_mut() {
+            file.shift(shift);
+        }
         for (begins, ends) in self.users.iter_mut().flat_map(|user| &mut user.seen) {
             // Also shift an operation that begins exactly at `since`.
             *begins += 1;
@@ -648,14 +681,15 @@ impl State {
     /// Ends the faults `SyncsLie` and `NamesLie`, and makes all changes that they left volatile
     /// durable.
     fn end_faked_syncs(&mut self, now: u64) {
+        let end = self.queue.free_at().max(now);
         if std::mem::take(&mut self.faults.names_lie) {
-            let end = self.queue.free_at().max(now);
             self.names.sync_all(end);
         }
         if std::mem::take(&mut self.faults.syncs_lie) {
-            let end = self.queue.free_at().max(now);
             let begun = self.queue.now();
-            self.files.values_mut().for_each(|file| file.sync(begun, end));
+            for file in self.files.values_mut() {
+                file.sync(begun, end);
+            }
         }
     }
 
@@ -666,7 +700,9 @@ impl State {
         self.files.clone_from(&other.files);
         self.attributes.clone_from(&other.attributes);
         self.last_node = other.last_node;
-        self.files.values_mut().for_each(Inode::close_handles);
+        for file in self.files.values_mut() {
+            file.close_handles();
+        }
         self.epoch += 1;
         self.trace = mix(self.trace, other.trace);
     }
@@ -681,7 +717,9 @@ impl State {
             self.trace = mix(self.trace, digest(name.as_bytes()));
         }
         self.names.sync_all(end);
-        self.files.values_mut().for_each(|file| file.sync(begun, end));
+        for file in self.files.values_mut() {
+            file.sync(begun, end);
+        }
         self.epoch += 1;
     }
 }

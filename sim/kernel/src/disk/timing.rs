@@ -29,9 +29,10 @@ impl OperationTime {
     }
 
     pub(super) fn draw(self, bytes: usize, rng: &mut Stream) -> u64 {
-        let base = match self.max_ns > self.min_ns {
-            true => rng.within(self.min_ns..=self.max_ns),
-            false => self.min_ns,
+        let base = if self.max_ns > self.min_ns {
+            rng.within(self.min_ns..=self.max_ns)
+        } else {
+            self.min_ns
         };
         rng.with_tail(base, self.tail_per_10k) + self.ns_per_kib * bytes.div_ceil(1024) as u64
     }
@@ -120,7 +121,7 @@ pub(super) struct Queue {
 pub(super) struct Slot {
     pub begun: u64,
     pub end: u64,
-    /// The delay that it imposes on the other lane's operations.
+    /// The delay that the operation imposes on the operations of other lanes.
     pub delays: Option<Shift>,
 }
 
@@ -172,7 +173,7 @@ impl Queue {
         self.lane / LANES
     }
 
-    /// Makes lanes for so many users.
+    /// Creates the lanes for this number of users.
     pub fn serve(&mut self, users: usize) {
         self.lanes.resize(users * LANES, Lane::default());
     }
@@ -244,8 +245,9 @@ impl Queue {
         DiskUsage { sync_ns: sync.median_ns(), iops_ns, bandwidth_ns, bytes, syncs }
     }
 
-    /// Queues an operation after the one that each other lane has in flight when it is issued. It
-    /// takes `waits_ns` longer than it would.
+    /// Chooses an operation's duration, adds `waits_ns` to it, and queues the operation. Unless
+    /// lanes may overlap, it begins after the operation that each other lane has in flight, and
+    /// delays the rest of those lanes.
     pub fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
         let time = match kind {
             Kind::Read => self.times.read,
@@ -254,7 +256,7 @@ impl Queue {
             Kind::Metadata => self.times.metadata,
         };
         let usual = self.model.as_ref().and_then(|it| it.sync.as_ref());
-        let mut takes = waits_ns
+        let mut duration_ns = waits_ns
             + match usual.filter(|_| kind == Kind::Sync && self.sync_fault.is_none()) {
                 Some(usual) => usual.draw(&mut self.rng),
                 None => time.draw(bytes, &mut self.rng),
@@ -262,8 +264,10 @@ impl Queue {
         if let Some(per_second) = self.bandwidth_fault
             && matches!(kind, Kind::Read | Kind::Write)
         {
-            takes += (bytes as u64).saturating_mul(1_000_000_000) / per_second;
+            duration_ns += (bytes as u64).saturating_mul(1_000_000_000) / per_second;
         }
+        // Find the start time. A modelled disk serves its lanes concurrently, unless a fault slows
+        // the whole device down.
         let requested = self.lanes[self.lane].busy_until;
         let is_faulty = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
         let overlaps = (self.model.is_some() || self.iops_fault.is_some()) && !is_faulty;
@@ -274,13 +278,14 @@ impl Queue {
             begun = pending.first().map_or(begun, |end| begun.max(*end));
             overtakes |= pending.len() > 1;
         }
-        let delays = overtakes.then_some(Shift::Later { since: begun, by: takes });
+        let delays = overtakes.then_some(Shift::Later { since: begun, by: duration_ns });
         if let Some(shift) = delays {
             self.shift(shift);
         }
-        let end = begun + takes;
+        let end = begun + duration_ns;
         let lane = &mut self.lanes[self.lane];
-        (lane.busy_until, lane.last_end) = (end, end);
+        lane.busy_until = end;
+        lane.last_end = end;
         lane.ends.push(end);
         Slot { begun, end, delays }
     }
@@ -288,7 +293,9 @@ impl Queue {
     pub fn shift(&mut self, shift: Shift) {
         for lane in &mut self.lanes {
             let moments = [&mut lane.busy_until, &mut lane.last_end];
-            moments.into_iter().chain(&mut lane.ends).for_each(|moment| shift.apply(moment));
+            for moment in moments.into_iter().chain(&mut lane.ends) {
+                shift.apply(moment);
+            }
         }
     }
 
@@ -297,11 +304,13 @@ impl Queue {
         self.now = self.now.max(now);
         let now = self.now;
         self.lanes.fill(Lane { busy_until: now, last_end: now, ends: vec![] });
-        (self.lane, self.throttle) = (0, Throttle::default());
+        self.lane = 0;
+        self.throttle = Throttle::default();
     }
 
     /// Ends the faults that slow the disk down. Returns whether there was one.
     pub fn recover(&mut self) -> bool {
+        // `|` does not short-circuit, so both faults are removed.
         let was_slow = self.sync_fault.take().is_some() | self.bandwidth_fault.take().is_some();
         let was_limited = self.iops_fault.take().is_some();
         if was_limited {

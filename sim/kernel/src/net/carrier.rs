@@ -57,7 +57,8 @@ impl<M, T> Kernel<M, T> {
         self.network.connections.link_to(socket).is_some()
     }
 
-    /// Keeps a segment for the carrier, or else returns it.
+    /// Queues a segment for the carrier and returns `None`. A segment that does not use the carrier
+    /// is returned instead.
     #[inline]
     pub(crate) fn hand_to_carrier(
         &mut self,

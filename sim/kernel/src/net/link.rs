@@ -66,7 +66,7 @@ pub(super) struct Link {
     draws: Stream,
     /// The time at which all data sent so far has been put on the wire.
     busy_until: u64,
-    /// See `LinkUsage`.
+    /// This counter and the next are described in `LinkUsage`.
     sending_ns: u64,
     pub window_full_ns: u64,
 }
@@ -126,7 +126,7 @@ impl Link {
         }
         at += self.latency();
         let mut losses = 0;
-        while self.happens(self.quality.loss_per_10k, FaultEffect::MessageRepeated) {
+        while self.draw_effect(self.quality.loss_per_10k, FaultEffect::MessageRepeated) {
             at += RETRANSMISSION_NS << losses;
             losses += 1;
             if losses == LOSSES_MAX {
@@ -142,7 +142,8 @@ impl Link {
     /// The delays after which copies of a datagram arrive: none if it is lost, and two if it is
     /// duplicated.
     pub fn datagram(&mut self) -> Vec<u64> {
-        if self.is_cut || self.happens(self.quality.loss_per_10k, FaultEffect::MessageRepeated) {
+        if self.is_cut || self.draw_effect(self.quality.loss_per_10k, FaultEffect::MessageRepeated)
+        {
             return Vec::new();
         }
         let delay = self.latency() + self.detour().unwrap_or(0);
@@ -152,17 +153,20 @@ impl Link {
     /// Draws whether a message is reordered, and if so returns its extra delay.
     pub fn detour(&mut self) -> Option<u64> {
         let is_overtaken =
-            self.happens(self.quality.reorder_per_10k, FaultEffect::MessageOvertaken);
+            self.draw_effect(self.quality.reorder_per_10k, FaultEffect::MessageOvertaken);
         is_overtaken.then(|| self.latency() + self.latency())
     }
 
     /// How long after a message its duplicate arrives, if it has one.
     pub fn duplicate(&mut self) -> Option<u64> {
-        let is_doubled = self.happens(self.quality.duplicate_per_10k, FaultEffect::MessageDoubled);
+        let is_doubled =
+            self.draw_effect(self.quality.duplicate_per_10k, FaultEffect::MessageDoubled);
         is_doubled.then(|| self.latency())
     }
 
-    fn happens(&mut self, per_10k: u32, effect: FaultEffect) -> bool {
+    /// Decides at random whether an effect with this rate occurs, and counts it if so. A rate of 0
+    /// consumes no random number.
+    fn draw_effect(&mut self, per_10k: u32, effect: FaultEffect) -> bool {
         let happens = per_10k > 0 && self.draws.chance_per_10k(per_10k);
         if happens {
             self.effects.add(effect);
@@ -189,7 +193,7 @@ pub(super) struct Path {
     pub back_ns: u64,
     /// The retransmission timeout.
     pub timeout_ns: u64,
-    /// How much can be in flight without congestion.
+    /// How many bytes can be in flight without congestion.
     pub bytes: u64,
 }
 
@@ -208,9 +212,12 @@ impl Links {
         let new = self.0.len();
         let link = |from: usize, to: usize| {
             let draws = streams.stream(&format!("network/{}>{}", names[from], names[to]));
+            // The new host has the highest ID, so the lower ID is the other end.
             Link::new(quality(HostId(from.min(to))), draws)
         };
-        self.0.iter_mut().enumerate().for_each(|(from, row)| row.push(link(from, new)));
+        for (from, row) in self.0.iter_mut().enumerate() {
+            row.push(link(from, new));
+        }
         self.0.push((0..=new).map(|to| link(new, to)).collect());
     }
 

@@ -21,7 +21,7 @@ use crate::{HostId, Kernel, Scheduled};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AddressInUse;
 
-/// An address belongs to the host that last listened at it.
+/// The owner of an address, which is the host that last listened at it.
 #[derive(Clone, Copy, Debug)]
 struct Binding {
     host: HostId,
@@ -33,8 +33,9 @@ struct Binding {
 pub(crate) struct Network<M> {
     pub links: Links,
     connections: Connections<M>,
-    /// By `host:port`.
+    /// The owner of each `host:port` address.
     bindings: BTreeMap<String, Binding>,
+    /// The DNS table.
     names: BTreeMap<String, IpAddr>,
     /// The addresses that hosts were given.
     addresses: BTreeMap<usize, Vec<Ipv4Addr>>,
@@ -66,9 +67,9 @@ impl<M> Network<M> {
         self.connections.forget(host);
     }
 
-    fn stop_listening(&mut self, host: HostId, is_meant: impl Fn(u32) -> bool) {
+    fn stop_listening(&mut self, host: HostId, should_stop: impl Fn(u32) -> bool) {
         for binding in self.bindings.values_mut().filter(|it| it.host == host) {
-            binding.listener.take_if(|token| is_meant(*token));
+            binding.listener.take_if(|token| should_stop(*token));
         }
     }
 

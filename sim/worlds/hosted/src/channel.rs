@@ -59,7 +59,7 @@ struct Connection {
 
 struct Dialer<F> {
     options: ChannelOptions,
-    /// Gives the members that were started.
+    /// Returns the names of the members that have been started.
     started: F,
     /// Locked during a dial, so that concurrent calls wait for the same connection.
     state: Mutex<(Stream, Option<Connection>)>,
@@ -86,9 +86,11 @@ impl<F: Fn() -> Vec<String>> Dialer<F> {
             answer = self.send::<R>(request) => return answer,
             () = R::sleep(timeout) => {}
         }
-        // If the lock is taken, another call is dialing already.
+        // Drop the connection, so that the next call dials anew. If the lock is taken, another call
+        // is dialing already.
         if let Ok(mut state) = self.state.try_lock() {
-            state.1 = None;
+            let (_, connection) = &mut *state;
+            *connection = None;
         }
         Err(Status::deadline_exceeded(format!("no answer within {timeout:?}")))
     }
@@ -107,12 +109,14 @@ impl<F: Fn() -> Vec<String>> Dialer<F> {
         if let Some(open) = current.as_ref().filter(|it| !it.sender.is_closed()) {
             return Ok(open.clone());
         }
-        let member = self.draw(random)?;
+        let member = self.choose_member(random)?;
         let sender = dial::<R>(&member).await.map_err(|error| unavailable(&member, &*error))?;
         Ok(current.insert(Connection { member, sender }).clone())
     }
 
-    fn draw(&self, random: &mut Stream) -> Result<String, Status> {
+    /// Chooses at random among the configured members, or among all started members if none is
+    /// configured.
+    fn choose_member(&self, random: &mut Stream) -> Result<String, Status> {
         let started = (self.started)();
         let member = match (&*self.options.members, &*started) {
             ([], []) => {

@@ -27,9 +27,10 @@ struct State<S: Simulator> {
     scenario: String,
     streams: Streams,
     /// How many random streams were handed out. The count names the next stream.
-    drawn: u64,
+    streams_opened: u64,
     /// Each member's name, and whether it was ever started.
     members: Vec<(String, bool)>,
+    /// The changes that `with_sim` has queued for the end of the current step.
     changes: Vec<Change<S>>,
 }
 
@@ -68,8 +69,8 @@ impl<S: Simulator> Cluster<S> {
     /// A new stream of random numbers, which follows from the run's seed.
     pub fn random(&self) -> Stream {
         let mut state = self.state();
-        state.drawn += 1;
-        state.streams.stream(&format!("application/{}", state.drawn))
+        state.streams_opened += 1;
+        state.streams.stream(&format!("application/{}", state.streams_opened))
     }
 
     /// Immediately performs an action that an `at` line of the scenario could contain, such as
@@ -107,7 +108,13 @@ impl<S: Simulator> Cluster<S> {
     pub(crate) fn new(script: &Script, seed: u64, world: Reporter) -> Cluster<S> {
         let scenario = script.to_string();
         let streams = Streams::new(seed);
-        let state = State { scenario, streams, drawn: 0, members: Vec::new(), changes: Vec::new() };
+        let state = State {
+            scenario,
+            streams,
+            streams_opened: 0,
+            members: Vec::new(),
+            changes: Vec::new(),
+        };
         Cluster { state: Arc::new(Mutex::new(state)), world }
     }
 
@@ -125,7 +132,9 @@ impl<S: Simulator> Cluster<S> {
 
     pub(crate) fn apply_changes(&self, sim: &mut S::Sim) {
         let changes = std::mem::take(&mut self.state().changes);
-        changes.into_iter().for_each(|change| change(sim));
+        for change in changes {
+            change(sim);
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State<S>> {

@@ -25,8 +25,11 @@ struct Pipe {
 pub struct Pipes {
     /// Each host's name and the queue of dial requests for its relay task, by `HostId`.
     hosts: Vec<(String, UnboundedSender<Dial>)>,
+    /// The open pipes, by number.
     open: BTreeMap<u64, Pipe>,
+    /// The number of the pipe that leads to each socket.
     numbers: BTreeMap<SocketId, u64>,
+    /// How many pipes were ever opened. The count numbers the next pipe.
     opened: u64,
 }
 
@@ -61,8 +64,10 @@ impl Pipes {
         }
     }
 
+    /// Opens a pipe for a parcel's socket, and returns the pipe's number.
     fn dial(&mut self, world: &LoopWorld, parcel: &Parcel) -> u64 {
-        // Resets and power losses end connections without a parcel.
+        // Forget stale pipes first, because resets and power losses end connections without a
+        // parcel.
         self.open.retain(|_, pipe| world.has_connection(pipe.socket));
         self.numbers.retain(|_, number| self.open.contains_key(number));
         self.opened += 1;
@@ -70,7 +75,9 @@ impl Pipes {
         let pipe = self.opened;
         let (sender, bytes) = unbounded_channel();
         // A host that the application has crashed sends nothing.
-        let _ = self.hosts[from.0].1.send(Dial { pipe, host: self.hosts[to.0].0.clone(), bytes });
+        let (_, dials) = &self.hosts[from.0];
+        let (host, _) = &self.hosts[to.0];
+        let _ = dials.send(Dial { pipe, host: host.clone(), bytes });
         self.open.insert(pipe, Pipe { socket: *socket, sender: Some(sender), rest: Vec::new() });
         self.numbers.insert(*socket, pipe);
         pipe
@@ -90,7 +97,9 @@ impl Pipes {
             Some(pipe) if pipe.sender.is_some() => self.broken(world, number),
             _ => {
                 let Some(Pipe { socket, rest, .. }) = self.remove(number) else { return };
-                rest.into_iter().for_each(|cargo| world.deliver_cargo(socket, cargo));
+                for cargo in rest {
+                    world.deliver_cargo(socket, cargo);
+                }
             }
         }
     }
@@ -98,7 +107,9 @@ impl Pipes {
     /// A pipe has lost bytes, so its connection is reset at both ends.
     pub fn broken(&mut self, world: &mut LoopWorld, number: u64) {
         if let Some(Pipe { socket, .. }) = self.remove(number) {
-            [socket, socket.peer()].into_iter().for_each(|it| world.deliver_cargo(it, Cargo::Rst));
+            for end in [socket, socket.peer()] {
+                world.deliver_cargo(end, Cargo::Rst);
+            }
         }
     }
 

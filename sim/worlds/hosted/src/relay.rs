@@ -21,7 +21,7 @@ const READ_BYTES: usize = 16 << 10;
 /// A TCP connection in the other simulator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
-    /// A pipe with its number, which is its first eight bytes.
+    /// A pipe, with its number. The dialer sends that number as the first eight bytes.
     Pipe(u64),
     /// The nth connection of the application to this member.
     Application(MemberIndex, u64),
@@ -82,6 +82,7 @@ pub async fn run<R: Runtime>(
     Ok(())
 }
 
+/// Opens a pipe, and writes its number and then all queued bytes, until the queue is closed.
 async fn fill_pipe<R: Runtime>(Dial { pipe, host, mut bytes }: Dial) -> io::Result<()> {
     let mut stream = R::connect(&host, PIPE_PORT).await?;
     let mut output = pipe.to_be_bytes().to_vec();
@@ -112,6 +113,8 @@ async fn accept_pipes<R: Runtime>(world: Reporter) {
         R::spawn(async move {
             // If the pipe breaks before its number arrives, the dialing side reports that.
             let Ok(pipe) = stream.read_u64().await else { return };
+            // Nothing is sent back through a pipe. The unused sender stays alive, because `serve`
+            // returns once its queue is closed.
             let (_open, nothing) = unbounded_channel();
             serve::<R>(stream, Link::Pipe(pipe), nothing, world).await;
         });

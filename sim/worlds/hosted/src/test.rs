@@ -96,10 +96,11 @@ impl<S: Simulator> Test<S> {
         seed: u64,
         application: impl Fn(&mut S::Sim, &Cluster<S>) + Sync,
     ) -> Result<RunRecord, Failure> {
-        match self.once(&self.script()?, seed, &application, |_| {}).0 {
-            record if record.verdict == Verdict::Passed => Ok(record),
-            record => Err(self.failure(story::render(&record, story::Detail::Brief), record)),
+        let (record, _) = self.run_once(&self.script()?, seed, &application, |_| {});
+        if record.verdict == Verdict::Passed {
+            return Ok(record);
         }
+        Err(self.failure(story::render(&record, story::Detail::Brief), record))
     }
 
     /// Runs each seed twice, and compares all that the members see and do. Whether the runs pass
@@ -108,7 +109,7 @@ impl<S: Simulator> Test<S> {
     /// # Errors
     ///
     /// If the scenario or the seeds are invalid. Or with the first seed whose runs differ, and the
-    /// events at which they part.
+    /// events at which they first differ.
     pub fn run_twice(
         &self,
         application: impl Fn(&mut S::Sim, &Cluster<S>) + Sync,
@@ -118,7 +119,7 @@ impl<S: Simulator> Test<S> {
             let trace = |world: &mut HostedWorld<S>| {
                 world.simulation_mut().expect("it is simulated").keep_trace();
             };
-            let [one, other] = [(); 2].map(|()| self.once(&script, seed, &application, trace));
+            let [one, other] = [(); 2].map(|()| self.run_once(&script, seed, &application, trace));
             if let Some(difference) = difference(&one, &other) {
                 let text = format!("two runs with seed {seed} differ\n{difference}");
                 return Err(self.failure(text, one.0));
@@ -153,9 +154,10 @@ impl<S: Simulator> Test<S> {
         self.name.as_deref().unwrap_or("test")
     }
 
-    /// One run with the lines of its trace, if `prepare` has asked for them.
+    /// Performs one run on a new thread. Returns its record, and the lines of its trace if
+    /// `prepare` has enabled them.
     #[allow(clippy::disallowed_methods, reason = "the caller only waits")]
-    fn once(
+    fn run_once(
         &self,
         script: &Script,
         seed: u64,
@@ -204,7 +206,8 @@ impl<S: Simulator> Test<S> {
     }
 }
 
-/// Where two runs part, if they do: in the events of their stories, and in their traces.
+/// Describes where two runs first differ, in their stories and in their traces. Returns `None` if
+/// the runs are equal.
 fn difference(
     (one, trace): &(RunRecord, Vec<String>),
     (other, other_trace): &(RunRecord, Vec<String>),

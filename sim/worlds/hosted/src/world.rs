@@ -23,7 +23,8 @@ use crate::relay::{self, Link, Report, Reporter};
 use crate::simulator::Simulator;
 
 /// The host of the scenario's own clients. No member can have this name.
-const CLIENTS: (&str, Ipv4Addr) = ("clients", Ipv4Addr::new(10, 0, 255, 1));
+const CLIENTS: &str = "clients";
+const CLIENTS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 255, 1);
 
 /// The shortest step.
 const STEP: Duration = Duration::from_millis(1);
@@ -41,6 +42,7 @@ pub struct HostedWorld<S: Simulator> {
     answers: BTreeMap<SocketId, UnboundedSender<Bytes>>,
     /// When the simulator takes its next step.
     due: Time,
+    /// The application has failed. Its later failures and its requests for faults are ignored.
     has_failed: bool,
 }
 
@@ -59,7 +61,7 @@ impl<S: Simulator> HostedWorld<S> {
             due: Time::ZERO,
             has_failed: false,
         };
-        world.add_host(CLIENTS.0, CLIENTS.1.into(), None);
+        world.add_host(CLIENTS, CLIENTS_ADDRESS.into(), None);
         world
     }
 
@@ -94,7 +96,9 @@ impl<S: Simulator> HostedWorld<S> {
         let stepped = self.simulator.step();
         self.cluster.apply_changes(self.simulator.sim());
         self.due = Time::ZERO.after(self.simulator.elapsed()).max(self.due.after(STEP));
-        stepped.err().filter(|_| !std::mem::replace(&mut self.has_failed, true))
+        let first_failure = stepped.err().filter(|_| !self.has_failed);
+        self.has_failed |= first_failure.is_some();
+        first_failure
     }
 
     /// Handles a report. Returns an event if the runner must see one before the next report.

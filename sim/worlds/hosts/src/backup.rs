@@ -77,7 +77,7 @@ impl Snapshots {
 /// The revision and index recorded in a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Content {
-    /// Its newest revision.
+    /// The database's newest revision.
     pub revision: i64,
     /// The consistent index: the last log entry applied to the database.
     pub index: u64,
@@ -129,6 +129,7 @@ pub fn identify(file: &Bytes) -> Option<Database> {
     let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).ok()?;
     let image = DatabaseImage::read(&database.read()).ok()?;
     let compacted = image.finished_compact_revision().ok()?.unwrap_or(0);
+    // The digest covers the data that a restore must preserve, and so omits the membership.
     let mut hash = (compacted as u64) << 1 | u64::from(image.auth_enabled().ok()?);
     for name in [KEY, LEASE, AUTH_USERS, AUTH_ROLES, ALARM] {
         // A restore that bumps the revision adds an empty row.
@@ -137,7 +138,7 @@ pub fn identify(file: &Bytes) -> Option<Database> {
         }
     }
     let newest = image.rows(KEY).next_back().and_then(|(key, _)| Revision::from_bucket_key(key));
-    let members = image.members().map(|it| it.ok().map(|it| (it.id.0, it.peer_urls)));
+    let members = image.members().map(|row| row.ok().map(|member| (member.id.0, member.peer_urls)));
     Some(Database {
         digest: hash,
         content: read(&image).ok(),
@@ -209,7 +210,7 @@ pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
     Ok((file, imported))
 }
 
-/// A database of about so many bytes, in which each key `/preloaded/N` was written once.
+/// A database of about `bytes` bytes, in which each key `/preloaded/N` was written once.
 fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     /// The bytes that a row needs in addition to its value.
     const OVERHEAD: u64 = 80;
@@ -248,27 +249,30 @@ fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::erro
 ///
 /// If the file is no database, is damaged, or is one that no cluster can start from.
 pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
-    let damaged = |error: &dyn std::fmt::Display| ImportError::Damaged(error.to_string());
+    fn damaged(error: impl ToString) -> ImportError {
+        ImportError::Damaged(error.to_string())
+    }
     let disk = disk_with(NAME, file);
-    if let Some(first) = bolt::check(&*disk, NAME).map_err(|it| damaged(&it))?.first() {
+    if let Some(first) = bolt::check(&*disk, NAME).map_err(damaged)?.first() {
         return Err(damaged(first));
     }
-    let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).map_err(|it| damaged(&it))?;
-    let names = database.read().buckets().map_err(|it| damaged(&it))?;
+    let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).map_err(damaged)?;
+    let names = database.read().buckets().map_err(damaged)?;
     let lacks = |name: &&str| names.iter().all(|it| it != name.as_bytes());
     let missing: Vec<&str> = bucket::CREATED.into_iter().filter(lacks).collect();
-    // Other programs have a `meta` or a `key` too.
+    // Other programs also have buckets named `meta` or `key`, so a few matches prove nothing.
     if missing.len() > bucket::CREATED.len() / 2 {
         let names = names.iter().map(|name| name.escape_ascii().to_string());
         return Err(ImportError::Foreign(names.collect()));
     }
     if let Some(first) = missing.first() {
-        return Err(damaged(&format!("the bucket `{first}` is missing")));
+        return Err(damaged(format!("the bucket `{first}` is missing")));
     }
-    let image = DatabaseImage::read(&database.read()).map_err(|it| damaged(&it))?;
+    let image = DatabaseImage::read(&database.read()).map_err(damaged)?;
     read(&image).map_err(ImportError::Damaged)
 }
 
+/// Extracts the key history, the leases and the cluster's settings from a database.
 fn read(image: &DatabaseImage) -> Result<Imported, String> {
     let to_text = |error: SchemaError| error.to_string();
     let mut changes = Vec::new();
@@ -309,6 +313,7 @@ pub fn corrupt_backup(file: &mut Vec<u8>, damage: BackupDamage) {
     let middle = file.len() / 2;
     match damage {
         BackupDamage::Corrupt => file[middle] ^= 1,
+        // Truncate at a sector boundary, as an interrupted copy would.
         BackupDamage::Truncate => file.truncate(middle / 512 * 512),
         BackupDamage::NoHash => file.truncate(file.len().saturating_sub(HASH_BYTES as usize)),
     }

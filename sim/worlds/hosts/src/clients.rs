@@ -108,7 +108,9 @@ impl Connections {
     pub fn lend(&mut self, kernel: &mut Kernel, call: impl FnOnce(&mut KernelSockets<'_>)) {
         call(&mut KernelSockets { kernel, connections: self });
         for id in self.unflushed.drain(..) {
-            self.open[id].iter_mut().for_each(|it| it.flush(kernel));
+            if let Some(connection) = &mut self.open[id] {
+                connection.flush(kernel);
+            }
         }
     }
 
@@ -167,13 +169,15 @@ impl KernelSockets<'_> {
 
     fn flush_unless_batched(&mut self, id: ConnectionId) {
         let Connections { encoding, open, unflushed, .. } = self.connections;
-        match encoding {
-            Encoding::Bytes => open[id].iter_mut().for_each(|it| it.flush(self.kernel)),
-            Encoding::BatchedBytes => unflushed.push(id),
-            Encoding::Typed => {}
+        match (*encoding, open.get_mut(id)) {
+            (Encoding::Bytes, Some(Some(connection))) => connection.flush(self.kernel),
+            (Encoding::BatchedBytes, _) => unflushed.push(id),
+            _ => {}
         }
     }
 
+    /// Decrypts and decodes received bytes, and passes the frames to the clients. If the bytes
+    /// violate the protocol, returns the endpoint and the error.
     fn receive(
         &mut self,
         clients: &mut Clients,
@@ -194,6 +198,7 @@ impl KernelSockets<'_> {
         if !alert.is_empty() {
             self.kernel.write(socket, alert.into());
         }
+        // Handling a frame may close the connection.
         for frame in frames {
             if self.connections.open[id].is_some() {
                 clients.receive(self, id, frame);
@@ -223,6 +228,7 @@ impl Sockets for KernelSockets<'_> {
         let Connections { endpoints, host, encoding, open, window_bytes, .. } = self.connections;
         let socket =
             self.kernel.connect(*host, endpoints[endpoint].clone(), FIRST_TOKEN + id as u32);
+        // HTTP/2 limits a window to 2^31 - 1 bytes.
         let window_bytes = u32::try_from(*window_bytes).unwrap_or(u32::MAX >> 1);
         let codec = (*encoding != Encoding::Typed).then(|| Codec::new(speech, window_bytes));
         open.resize_with(open.len().max(id + 1), || None);

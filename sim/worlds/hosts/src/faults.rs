@@ -40,30 +40,35 @@ enum HostState {
 fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostState) {
     use HostState::{Any, Idle, Running};
     match *fault {
-        Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Resume(it) => {
-            (None, vec![it], Running)
-        }
+        Fault::Kill(member)
+        | Fault::Stop(member)
+        | Fault::Pause(member)
+        | Fault::Resume(member) => (None, vec![member], Running),
         Fault::PowerLoss(ref all) => (Some(Capability::PowerLoss), all.clone(), Any),
-        Fault::CrashPoint(it, Some(point)) => (Some(point.occasion.capability()), vec![it], Any),
-        Fault::CrashPoint(it, _) => (Some(Capability::CrashPoints), vec![it], Any),
-        Fault::Processor(it, _) => (Some(Capability::SlowProcessors), vec![it], Any),
-        Fault::Stall(it, ref stall) => {
-            (stall.as_ref().and(Some(Capability::Stalls)), vec![it], Any)
+        Fault::CrashPoint(member, Some(point)) => {
+            (Some(point.occasion.capability()), vec![member], Any)
+        }
+        Fault::CrashPoint(member, _) => (Some(Capability::CrashPoints), vec![member], Any),
+        Fault::Processor(member, _) => (Some(Capability::SlowProcessors), vec![member], Any),
+        Fault::Stall(member, ref stall) => {
+            (stall.as_ref().and(Some(Capability::Stalls)), vec![member], Any)
         }
         Fault::Network(ref cut @ NetworkFault::Cut { class, .. }) if class != MessageClass::All => {
             (Some(Capability::MessageClasses), members_of(cut), Any)
         }
         Fault::Network(ref fault) => (Some(Capability::LinkFaults), members_of(fault), Any),
         Fault::Resolve(..) => (Some(Capability::HostNames), Vec::new(), Any),
-        Fault::Disk(it, DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_)) => {
-            (None, vec![it], Idle)
+        Fault::Disk(
+            member,
+            DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_),
+        ) => (None, vec![member], Idle),
+        Fault::Disk(member, DiskFault::SyncLatency(_)) | Fault::UsualDisk(member, _) => {
+            (Some(Capability::SlowDisks), vec![member], Any)
         }
-        Fault::Disk(it, DiskFault::SyncLatency(_)) => (Some(Capability::SlowDisks), vec![it], Any),
-        Fault::UsualDisk(it, _) => (Some(Capability::SlowDisks), vec![it], Any),
-        Fault::Cores(it, _) => (Some(Capability::Cores), vec![it], Idle),
-        Fault::Disk(it, _) => (Some(Capability::DiskFaults), vec![it], Any),
+        Fault::Cores(member, _) => (Some(Capability::Cores), vec![member], Idle),
+        Fault::Disk(member, _) => (Some(Capability::DiskFaults), vec![member], Any),
         Fault::CopyDisk(from, to) => (None, vec![from, to], Idle),
-        Fault::Clock(it, _) => (Some(Capability::ClockFaults), vec![it], Any),
+        Fault::Clock(member, _) => (Some(Capability::ClockFaults), vec![member], Any),
         Fault::Install(..) => (Some(Capability::HostSetup), Vec::new(), Any),
     }
 }
@@ -76,7 +81,7 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
 pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError> {
     let testbed = world.testbed();
     let (capability, members, state) = requirements(&fault);
-    if capability.is_some_and(|it| !testbed.capabilities.has(it)) {
+    if capability.is_some_and(|needed| !testbed.capabilities.has(needed)) {
         return Err(refusal(world, &fault));
     }
     for member in members {
@@ -103,7 +108,11 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
             kernel.kill(host_of(member));
             world.killed(member, killed("signal: killed"));
         }
-        Fault::PowerLoss(members) => members.into_iter().for_each(|it| cut_power(world, it)),
+        Fault::PowerLoss(members) => {
+            for member in members {
+                cut_power(world, member);
+            }
+        }
         // These faults do not involve the kernel. `before_fault` has already applied them.
         Fault::Stop(_) | Fault::Stall(..) | Fault::Cores(..) | Fault::Install(..) => {}
         Fault::Pause(member) => kernel.pause(host_of(member)),
@@ -114,8 +123,12 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         }
         Fault::Processor(member, step) => kernel.set_step_time(host_of(member), step),
         Fault::Network(fault) => inject_network(kernel, hosts.len(), &fault),
-        Fault::Resolve(name, Some(address)) => _ = kernel.names().insert(name, address),
-        Fault::Resolve(name, None) => _ = kernel.names().remove(&name),
+        Fault::Resolve(name, Some(address)) => {
+            kernel.names().insert(name, address);
+        }
+        Fault::Resolve(name, None) => {
+            kernel.names().remove(&name);
+        }
         Fault::Disk(member, fault) => inject_disk(world.testbed_mut(), member, &fault),
         Fault::UsualDisk(member, model) => kernel.disk(host_of(member)).set_model(&model),
         Fault::CopyDisk(from, to) => kernel.disk(host_of(to)).take_copy(kernel.disk(host_of(from))),
@@ -132,11 +145,13 @@ pub fn refusal(world: &impl World, fault: &Fault) -> WorldError {
     }
 }
 
+/// Cuts a machine's power, and reports the end of each process on it, including sidecars.
 fn cut_power(world: &mut impl OnKernel, member: MemberIndex) {
     let kernel = &mut world.testbed_mut().kernel;
     let running = kernel.processes_with(host_of(member));
     kernel.power_off(host_of(member));
     for HostId(number) in running {
+        // Host 0 belongs to the clients, so a member's index is one less than its host's.
         world.killed(MemberIndex(number - 1), killed("power loss"));
     }
 }
@@ -151,12 +166,12 @@ fn members_of(fault: &NetworkFault) -> Vec<MemberIndex> {
         | NetworkFault::Quality { from, to, .. } => [from, to],
         NetworkFault::HealAll => [End::Clients; 2],
     };
-    let member = |end| if let End::Member(it) = end { Some(it) } else { None };
+    let member = |end| if let End::Member(index) = end { Some(index) } else { None };
     ends.into_iter().filter_map(member).collect()
 }
 
-/// The kernel cannot tell raft's messages apart, so a partition that drops only one class is left
-/// to `before_fault`.
+/// Injects a network fault. The kernel cannot tell raft's messages apart, so a partition that drops
+/// only one class is left to `before_fault`.
 fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
     match *fault {
         NetworkFault::Cut { from, to, class: MessageClass::All } => {
@@ -166,9 +181,11 @@ fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
         NetworkFault::Heal { from, to } => kernel.heal(host_at(from), host_at(to)),
         NetworkFault::HealAll => {
             let hosts = || (0..=members).map(HostId);
-            for (from, to) in hosts().flat_map(|from| hosts().map(move |to| (from, to))) {
-                kernel.set_quality(from, to, None);
-                kernel.heal(from, to);
+            for from in hosts() {
+                for to in hosts() {
+                    kernel.set_quality(from, to, None);
+                    kernel.heal(from, to);
+                }
             }
         }
         NetworkFault::Reset { from, to } => kernel.reset(host_at(from), host_at(to)),

@@ -79,10 +79,11 @@ pub const fn host_at(end: End) -> HostId {
 /// Converts a configured path to one relative to the disk's root.
 pub fn path(dir: &str) -> String {
     let mut parts = Vec::new();
-    for part in dir.split('/').filter(|part| !matches!(*part, "" | ".")) {
-        match part {
-            ".." => _ = parts.pop(),
-            _ => parts.push(part),
+    for part in dir.split('/') {
+        if part == ".." {
+            parts.pop();
+        } else if !matches!(part, "" | ".") {
+            parts.push(part);
         }
     }
     parts.join("/")
@@ -92,6 +93,8 @@ pub fn path(dir: &str) -> String {
 pub fn resolve(disk: &Disk, name: &str) -> String {
     /// How many symbolic links Linux follows.
     const LINKS_MAX: usize = 40;
+    // Replaces the first symbolic link in a path by its target. Returns `None` if the path has no
+    // link.
     let follow = |name: &String| {
         name.match_indices('/').map(|(at, _)| at).chain([name.len()]).find_map(|end| {
             let (link, rest) = name.split_at(end);
@@ -117,6 +120,7 @@ pub fn client_address(member: MemberIndex) -> String {
 pub fn address(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let host = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
+    // The colons within the brackets of an IPv6 address do not introduce a port.
     if host.rsplit(']').next().is_some_and(|tail| tail.contains(':')) {
         return host;
     }

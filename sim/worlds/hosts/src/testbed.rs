@@ -129,6 +129,7 @@ impl Testbed {
 
     /// See `Simulation::usage` and `OnKernel::computed`.
     pub fn usage(&self, computed: impl Fn(MemberIndex) -> Option<(u32, u64)>) -> Vec<HostUsage> {
+        // `None` stands for the clients' host, which comes last.
         let ends = || self.names.indices().map(Some).chain([None]);
         let host = |end: Option<MemberIndex>| end.map_or(CLIENTS, host_of);
         let of_host = |from| {
@@ -165,6 +166,7 @@ impl Testbed {
         WorldError::Harness(format!("{} {predicate}", self.names[member].0))
     }
 
+    /// Fails if no member has this index.
     pub(crate) fn need_member(&self, member: MemberIndex) -> Result<(), WorldError> {
         let missing = || WorldError::Harness(format!("there is no member with index {member}"));
         self.names.at(member).map(drop).ok_or_else(missing)
@@ -191,8 +193,8 @@ impl Testbed {
     pub fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
         match target {
             FaultTarget::Link(from, to) => self.kernel.link_effects(host_at(from), host_at(to)),
-            FaultTarget::Member(it) if it.0 >= self.hosts.len() => EffectCounts::default(),
-            FaultTarget::Member(it) => self.kernel.host_effects(host_of(it)),
+            FaultTarget::Member(member) if member.0 >= self.hosts.len() => EffectCounts::default(),
+            FaultTarget::Member(member) => self.kernel.host_effects(host_of(member)),
         }
     }
 
@@ -237,7 +239,9 @@ impl Testbed {
     /// Keeps the trace as readable lines from now on, with the operations of all disks.
     pub fn keep_trace(&mut self) {
         self.kernel.trace.keep_lines();
-        self.names.indices().for_each(|member| self.trace_disk(member));
+        for member in self.names.indices() {
+            self.trace_disk(member);
+        }
     }
 
     fn trace_disk(&self, member: MemberIndex) {

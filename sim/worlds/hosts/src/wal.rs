@@ -1,4 +1,5 @@
-//! Follows a member's write-ahead log as it grows. It only peeks at the disk, which changes no run.
+//! Follows a member's write-ahead log as it grows. Its reads are not simulated operations, so they
+//! do not affect the run.
 
 use std::collections::BTreeMap;
 
@@ -32,13 +33,14 @@ pub struct WalReader {
     pub snapshot: u64,
     /// The commit index in the last hard state.
     pub commit: u64,
-    /// The term and vote in the last hard state, and the term and index of the last entry.
+    /// The term and the vote in the last hard state.
     pub vote: (u64, u64),
+    /// The term and the index of the last entry.
     pub last: (u64, u64),
     /// The name of the current segment, and the offset of its next record.
     segment: String,
     offset: u64,
-    /// The inodes of that segment and of its directory.
+    /// The inodes of the current segment and of its directory.
     inodes: Option<(u64, u64)>,
     /// The checksum of the last record.
     chain: u32,
@@ -51,7 +53,7 @@ impl WalReader {
     pub fn read(&mut self, disk: &Disk, dir: &str) -> Vec<Appended> {
         let mut appended = Vec::new();
         let directory = disk.metadata(dir).map_or(0, |it| it.inode);
-        if let Some((segment, _)) = self.inodes.filter(|(_, it)| *it != directory) {
+        if let Some((segment, _)) = self.inodes.filter(|(_, opened_in)| *opened_in != directory) {
             // A script has moved or removed the directory, and the server still writes to its open
             // segment.
             self.read_segment(disk, segment, &mut appended);
@@ -64,7 +66,8 @@ impl WalReader {
         for name in names {
             let Ok(segment) = disk.metadata(&format!("{dir}/{name}")) else { continue };
             if name != self.segment {
-                (self.segment, self.offset) = (name, 0);
+                self.segment = name;
+                self.offset = 0;
             }
             self.inodes = Some((segment.inode, directory));
             self.read_segment(disk, segment.inode, &mut appended);
@@ -74,7 +77,7 @@ impl WalReader {
 
     fn read_segment(&mut self, disk: &Disk, inode: u64, appended: &mut Vec<Appended>) {
         while let Some(record) = self.next_record(disk, inode) {
-            appended.extend(self.note(&record));
+            appended.extend(self.apply(&record));
         }
     }
 
@@ -91,16 +94,19 @@ impl WalReader {
         {
             return None;
         }
-        (self.chain, self.offset) = (record.crc(), begins + length.next_multiple_of(8));
+        self.chain = record.crc();
+        self.offset = begins + length.next_multiple_of(8);
         Some(record)
     }
 
-    fn note(&mut self, record: &walpb::Record) -> Option<Appended> {
+    /// Updates the reader's state from a record. Returns the record's entry, if it has a valid one.
+    fn apply(&mut self, record: &walpb::Record) -> Option<Appended> {
         match record.r#type() {
             METADATA => self.cluster = v2pb::Metadata::decode(record.data()).ok()?.cluster_id(),
             STATE => {
                 let state = raftpb::HardState::decode(record.data()).ok()?;
-                (self.vote, self.commit) = ((state.term(), state.vote()), state.commit());
+                self.vote = (state.term(), state.vote());
+                self.commit = state.commit();
             }
             SNAPSHOT => {
                 let snapshot = walpb::Snapshot::decode(record.data()).ok()?;
@@ -109,7 +115,8 @@ impl WalReader {
             }
             ENTRY => {
                 let entry = raftpb::Entry::decode(record.data()).ok()?;
-                // No checksum covers the type: a hard state can rot into an entry.
+                // No checksum covers a record's type, so a flipped bit can make a hard state look
+                // like an entry.
                 raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).ok()?;
                 let previous_term = self.terms.get(&entry.index().checked_sub(1)?).copied();
                 self.terms.insert(entry.index(), entry.term());

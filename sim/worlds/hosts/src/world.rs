@@ -75,7 +75,9 @@ macro_rules! implement_world {
             fn branch(&mut self, number: u64, kinds: &[RandomSource]) {
                 self.testbed().kernel.streams().branch(number, kinds);
                 if kinds.contains(&RandomSource::Clocks) {
-                    MemberIndex::below(self.members().len()).for_each(|it| self.reseed(it));
+                    for member in MemberIndex::below(self.members().len()) {
+                        self.reseed(member);
+                    }
                 }
             }
             fn disk(&self, member: MemberIndex) -> DiskState { self.testbed().disk_state(member) }

@@ -14,7 +14,8 @@ static ALLOCATOR: Allocator = Allocator;
 /// `mi_option_purge_delay`, for which the bindings have no name.
 const PURGE_DELAY: mi_option_t = 15;
 const PURGE_DELAY_MS: c_long = 1_000;
-/// `mi_option_arena_purge_mult`: how many times as long whole segments are kept.
+/// `mi_option_arena_purge_mult`: the factor by which whole segments are kept longer than the purge
+/// delay.
 const ARENA_PURGE_MULT: mi_option_t = 24;
 
 /// `MiMalloc`, but blocks that need no more than word alignment skip its slower aligned path.
@@ -24,9 +25,10 @@ struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match layout.align() <= align_of::<usize>() {
-            true => unsafe { prefetch_next(mi_malloc(layout.size()).cast()) },
-            false => unsafe { MiMalloc.alloc(layout) },
+        if layout.align() <= align_of::<usize>() {
+            unsafe { prefetch_next(mi_malloc(layout.size()).cast()) }
+        } else {
+            unsafe { MiMalloc.alloc(layout) }
         }
     }
 

@@ -129,10 +129,8 @@ impl LoopWorld {
     fn need_tools(&self, index: MemberIndex) -> Result<(), WorldError> {
         self.shared.testbed.need_idle(index)?;
         if self.shared.disk(index).is_hung() {
-            return Err(self
-                .shared
-                .testbed
-                .error(index, "has a hung disk, so no tool can run: recover the disk first"));
+            let predicate = "has a hung disk, so no tool can run: recover the disk first";
+            return Err(self.shared.testbed.error(index, predicate));
         }
         Ok(())
     }
@@ -144,14 +142,18 @@ impl LoopWorld {
         tool: impl FnOnce(&Arc<dyn Disk>, &mut Vec<LogLine>) -> Result<(), Exit>,
     ) {
         self.spawn(index);
-        assert!(self.shared.testbed.kernel.begin_io(host_of(index), 0), "the disk does not hang");
+        let has_begun = self.shared.testbed.kernel.begin_io(host_of(index), 0);
+        assert!(has_begun, "the disk does not hang");
         let disk: Arc<dyn Disk> = Arc::new(self.shared.disk(index));
         let mut lines = Vec::new();
         let result = tool(&disk, &mut lines);
         self.shared.testbed.kernel.end_io(host_of(index), 0);
-        let error = result.as_ref().err().map(|exit| format!("Error: {}", exit.reason));
-        lines.extend(error.map(|text| LogLine::error(text)));
-        lines.into_iter().for_each(|line| self.shared.log(index, line));
+        if let Err(exit) = &result {
+            lines.push(LogLine::error(format!("Error: {}", exit.reason)));
+        }
+        for line in lines {
+            self.shared.log(index, line);
+        }
         self.processes[index] = Some(Process::Tool(result));
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use detcd_os::usage::thread_cpu_time;
 use detsim_judge::check::{self, Checker, Selection};
 use detsim_record::{
-    Blob, Call, CheckReport, ClientId, History, Internals, MemberIndex, OpId, Operation, Outcome,
-    Put, Range, Time,
+    Blob, Call, ClientId, History, Internals, MemberIndex, OpId, Operation, Outcome, Put, Range,
+    Time,
 };
 use detsim_world::{Clients, Hosts, Simulation, World, WorldEvent};
 
@@ -30,7 +30,7 @@ const KEYS: u64 = 64;
 const PACED_CLIENTS: u32 = 8;
 
 /// Client timeout.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One measurement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,8 @@ pub struct Measurement {
     pub simulated: Duration,
     /// Successful client operations.
     pub operations: u64,
-    /// Member inputs and world events.
+    /// The number of inputs that members have handled, and the number of events that were
+    /// scheduled.
     pub counts: (u64, u64),
     /// Processor time of the simulation.
     pub cpu: Duration,
@@ -53,88 +54,89 @@ pub struct Measurement {
 
 /// An idle cluster.
 pub fn idle(seed: u64, simulated: Duration) -> Measurement {
-    let mut measured = Measured::begin("idle", seed);
-    let until = measured.world.now().after(simulated);
-    while measured.world.advance(until) != WorldEvent::Reached {}
-    measured.finish()
+    let mut benchmark = Benchmark::begin("idle", seed);
+    let until = benchmark.world.now().after(simulated);
+    while benchmark.world.advance(until) != WorldEvent::Reached {}
+    benchmark.finish()
 }
 
 /// A steady rate of puts, sent by a few clients in turn.
 pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64) -> Measurement {
-    let mut measured = Measured::begin(&format!("{puts_per_s} puts/s"), seed);
+    let mut benchmark = Benchmark::begin(&format!("{puts_per_s} puts/s"), seed);
     let pause = Duration::from_nanos(1_000_000_000 / puts_per_s);
-    let end = measured.world.now().after(simulated);
-    let mut next = measured.world.now();
+    let end = benchmark.world.now().after(simulated);
+    let mut next = benchmark.world.now();
     while next < end {
-        let client = ClientId(measured.history.operations.len() as u32 % PACED_CLIENTS);
-        measured.invoke(client, next.0, true);
+        let client = ClientId(benchmark.history.operations.len() as u32 % PACED_CLIENTS);
+        benchmark.invoke(client, next.0, true);
         next = next.after(pause);
-        measured.pass(next.min(end));
+        benchmark.pass(next.min(end));
     }
-    measured.finish()
+    benchmark.finish()
 }
 
 /// Runs `operations` operations, half of them puts, from closed-loop clients.
 pub fn saturated(seed: u64, operations: u64, clients: u32) -> Measurement {
     let name = format!("{clients} clients, closed loop");
-    Measured::saturate(&name, seed, operations, clients).finish()
+    Benchmark::saturate(&name, seed, operations, clients).finish()
 }
 
 /// Checks linearizability with the log as witness. One operation in twenty has an unknown outcome.
 /// Generating the history is not measured.
 pub fn witness(seed: u64, operations: u64) -> Measurement {
-    let mut measured = Measured::saturate("witness, 5 % unknown", seed, operations, 256);
-    for operation in measured.history.operations.iter_mut().step_by(20) {
+    let mut benchmark = Benchmark::saturate("witness, 5 % unknown", seed, operations, 256);
+    for operation in benchmark.history.operations.iter_mut().step_by(20) {
         operation.outcome = Some(Outcome::Unknown("nobody knows".to_owned()));
         operation.completed = Time::NEVER;
     }
-    let Recorded { history, internals, mut figure } = measured.stop();
-    figure.cpu = Duration::ZERO;
+    let Recorded { history, internals, mut measurement } = benchmark.stop();
+    measurement.cpu = Duration::ZERO;
     let selection = Selection::of(&[Checker::Linearizability, Checker::Log]);
-    figure.checked(&history, &internals, &selection);
-    figure
+    measurement.time_checkers(&history, &internals, &selection);
+    measurement
 }
 
-/// Figures as a table.
+/// Formats measurements as a table.
 pub fn table(measurements: &[Measurement]) -> String {
     let mut table = format!(
         "{:<24} {:>12} {:>12} {:>10} {:>10} {:>8} {:>18}\n",
         "three members", "sim s/CPU s", "op/CPU s", "ns/input", "check %", "CPU s", "trace hash"
     );
-    for figure in measurements {
-        let total = figure.cpu + figure.checking;
+    for measurement in measurements {
+        let total = measurement.cpu + measurement.checking;
         let per_cpu = |amount: u128| amount * 1_000_000_000 / total.as_nanos().max(1);
-        let per_input = figure.cpu.as_nanos() / u128::from(figure.counts.0.max(1));
-        let checking = figure.checking.as_nanos() * 100 / total.as_nanos().max(1);
+        let per_input = measurement.cpu.as_nanos() / u128::from(measurement.counts.0.max(1));
+        let checking = measurement.checking.as_nanos() * 100 / total.as_nanos().max(1);
         let _infallible = writeln!(
             table,
             "{:<24} {:>12} {:>12} {:>10} {:>10} {:>8.2} {:>18}",
-            figure.name,
-            format!("{:.2}", figure.simulated.as_secs_f64() / total.as_secs_f64()),
-            per_cpu(u128::from(figure.operations)),
+            measurement.name,
+            format!("{:.2}", measurement.simulated.as_secs_f64() / total.as_secs_f64()),
+            per_cpu(u128::from(measurement.operations)),
             per_input,
             checking,
             total.as_secs_f64(),
-            format!("{:016x}", figure.hash),
+            format!("{:016x}", measurement.hash),
         );
     }
     table
 }
 
 /// A measurement under way.
-struct Measured {
+struct Benchmark {
     name: String,
     world: LoopWorld,
     keys: Vec<Blob>,
     history: History,
-    ended: u64,
+    /// How many operations have succeeded.
+    succeeded: u64,
     began: Time,
     counts: (u64, u64),
     cpu: Duration,
 }
 
-impl Measured {
-    fn begin(name: &str, seed: u64) -> Measured {
+impl Benchmark {
+    fn begin(name: &str, seed: u64) -> Benchmark {
         let mut world = LoopWorld::cluster(Options::new(seed), MEMBERS);
         let limit = world.now().after(READY_WITHIN);
         while MemberIndex::below(MEMBERS).any(|member| !world.status(member).ready)
@@ -142,11 +144,11 @@ impl Measured {
         {
             world.advance(world.now().after(Duration::from_millis(100)));
         }
-        Measured {
+        Benchmark {
             name: name.to_owned(),
             keys: (0..KEYS).map(|key| Blob::text(&format!("key-{key}"))).collect(),
             history: History { members: world.members().to_vec(), ..History::default() },
-            ended: 0,
+            succeeded: 0,
             began: world.now(),
             counts: world.counts(),
             world,
@@ -155,23 +157,23 @@ impl Measured {
     }
 
     /// Runs a closed loop: each client sends its next request when the previous one completes.
-    fn saturate(name: &str, seed: u64, operations: u64, clients: u32) -> Measured {
-        let mut measured = Measured::begin(name, seed);
+    fn saturate(name: &str, seed: u64, operations: u64, clients: u32) -> Benchmark {
+        let mut benchmark = Benchmark::begin(name, seed);
         for client in 0..clients {
-            measured.alternate(ClientId(client), u64::from(client));
+            benchmark.alternate(ClientId(client), u64::from(client));
         }
-        while measured.ended < operations {
-            match measured.world.advance(Time::NEVER) {
+        while benchmark.succeeded < operations {
+            match benchmark.world.advance(Time::NEVER) {
                 WorldEvent::Completed { op, outcome } => {
-                    measured.complete(op, outcome);
-                    let client = measured.history.operations[op.0 as usize].client;
-                    measured.alternate(client, u64::from(op.0));
+                    benchmark.complete(op, outcome);
+                    let client = benchmark.history.operations[op.0 as usize].client;
+                    benchmark.alternate(client, u64::from(op.0));
                 }
                 WorldEvent::Reached => break,
                 _ => {}
             }
         }
-        measured
+        benchmark
     }
 
     /// Invokes the next operation, a put after each read.
@@ -182,16 +184,17 @@ impl Measured {
     /// Invokes the next operation of a client.
     fn invoke(&mut self, client: ClientId, draw: u64, is_put: bool) {
         let number = self.history.operations.len() as u32;
+        // Multiplying by a prime scatters consecutive operations over the keys.
         let key = self.keys[((u64::from(number) * 7919 + draw) % KEYS) as usize].clone();
         let call = if is_put {
             let value = Blob(number.to_string().into());
-            Call::Put(Put { key, value, ..Put::default() })
+            Call::Put(Put::new(key, value))
         } else {
-            Call::Range(Range { key, ..Range::default() })
+            Call::Range(Range::get(key))
         };
         let op = OpId(number);
         let member = MemberIndex(number as usize % MEMBERS);
-        self.world.invoke(op, member, &call, PATIENCE);
+        self.world.invoke(op, member, &call, CLIENT_TIMEOUT);
         self.history.operations.push(Operation {
             id: op,
             client,
@@ -206,7 +209,7 @@ impl Measured {
     }
 
     fn complete(&mut self, op: OpId, outcome: Outcome) {
-        self.ended += u64::from(matches!(outcome, Outcome::Ok(_)));
+        self.succeeded += u64::from(matches!(outcome, Outcome::Ok(_)));
         let operation = &mut self.history.operations[op.0 as usize];
         operation.completed = self.world.now();
         operation.outcome = Some(outcome);
@@ -224,9 +227,9 @@ impl Measured {
 
     /// Ends the run and checks it in full.
     fn finish(mut self) -> Measurement {
-        let Recorded { history, internals, mut figure } = self.stop();
-        figure.checked(&history, &internals, &Selection::all());
-        figure
+        let Recorded { history, internals, mut measurement } = self.stop();
+        measurement.time_checkers(&history, &internals, &Selection::all());
+        measurement
     }
 
     /// Ends the run but keeps the world: dropping it would evict the checkers' data from the
@@ -237,16 +240,16 @@ impl Measured {
         let hash = self.world.trace_hash();
         self.history.ended = self.world.now();
         let internals = self.world.internals();
-        let figure = Measurement {
+        let measurement = Measurement {
             name: self.name.clone(),
             simulated,
-            operations: self.ended,
+            operations: self.succeeded,
             counts: (steps - self.counts.0, events - self.counts.1),
             cpu: thread_cpu_time().saturating_sub(self.cpu),
             checking: Duration::ZERO,
             hash,
         };
-        Recorded { history: std::mem::take(&mut self.history), internals, figure }
+        Recorded { history: std::mem::take(&mut self.history), internals, measurement }
     }
 }
 
@@ -254,17 +257,16 @@ impl Measured {
 struct Recorded {
     history: History,
     internals: Internals,
-    figure: Measurement,
+    measurement: Measurement,
 }
 
 impl Measurement {
     /// Times the checkers and asserts that they find nothing.
-    fn checked(&mut self, history: &History, internals: &Internals, selection: &Selection) {
+    fn time_checkers(&mut self, history: &History, internals: &Internals, selection: &Selection) {
         let before = thread_cpu_time();
         let reports = check::all(history, Some(internals), selection);
         self.checking = thread_cpu_time().saturating_sub(before);
-        let findings = |report: &CheckReport| report.findings.first().cloned();
-        let found = reports.iter().find_map(findings);
+        let found = reports.iter().find_map(|report| report.findings.first());
         assert!(found.is_none(), "a healthy run has no findings: {found:?}");
     }
 }

@@ -29,7 +29,8 @@ fn class_of(kind: MessageType) -> Option<MessageClass> {
 }
 
 impl Shared {
-    /// Whether the link from a member to a peer drops this kind of message. If so, counts one.
+    /// Returns whether the link from a member to a peer drops this kind of message. If it does,
+    /// this counts the loss as an effect of the fault.
     #[inline]
     pub(super) fn drops_class(
         &mut self,
@@ -68,11 +69,14 @@ impl LoopWorld {
     /// See `OnKernel::before_fault`.
     pub(super) fn prepare_for(&mut self, fault: &Fault) -> Result<(), WorldError> {
         let Shared { testbed, hosts, class_cuts, observer, .. } = &mut self.shared;
-        if let Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Resume(it) = *fault
-            && let Some(Process::Tool(_)) = self.processes[it]
+        if let Fault::Kill(member)
+        | Fault::Stop(member)
+        | Fault::Pause(member)
+        | Fault::Resume(member) = *fault
+            && let Some(Process::Tool(_)) = self.processes[member]
         {
             return Err(testbed.error(
-                it,
+                member,
                 "is running an offline tool, which takes no signals: wait until it has ended",
             ));
         }
@@ -84,12 +88,16 @@ impl LoopWorld {
                 class_cuts.insert((host_at(from), host_at(to), class));
             }
             Fault::Network(NetworkFault::Heal { from, to }) => {
-                class_cuts.retain(|cut| (cut.0, cut.1) != (host_at(from), host_at(to)));
+                class_cuts.retain(|(sender, receiver, _)| {
+                    (*sender, *receiver) != (host_at(from), host_at(to))
+                });
             }
             Fault::Network(NetworkFault::HealAll) => class_cuts.clear(),
             Fault::Disk(member, ref fault) if fault.loses() => observer.ledger.damaged(member),
-            Fault::Disk(it, DiskFault::Recover) if testbed.kernel.disk(host_of(it)).is_hung() => {
-                if let Some(Process::Detcd(detcd)) = &self.processes[it] {
+            Fault::Disk(member, DiskFault::Recover)
+                if testbed.kernel.disk(host_of(member)).is_hung() =>
+            {
+                if let Some(Process::Detcd(detcd)) = &self.processes[member] {
                     detcd.count_hung_jobs(&mut testbed.kernel);
                 }
             }
@@ -103,19 +111,25 @@ impl LoopWorld {
 /// Adds a fault to the trace. Trace hashes depend on these forms. A new fault needs no arm here.
 fn trace(testbed: &mut Testbed, fault: &Fault) {
     match fault {
-        Fault::Kill(it) => testbed.fact(("kill", it)),
-        Fault::PowerLoss(all) => all.iter().for_each(|it| testbed.fact(("power loss", it))),
-        Fault::Stop(it) => testbed.fact(("stop", it)),
-        Fault::Pause(it) => testbed.fact(("pause", it)),
-        Fault::Resume(it) => testbed.fact(("resume", it)),
-        Fault::CrashPoint(it, point) => testbed.fact(("crash point", it, format!("{point:?}"))),
-        Fault::Processor(it, step) => testbed.fact(("processor", it, step)),
+        Fault::Kill(member) => testbed.fact(("kill", member)),
+        Fault::PowerLoss(all) => {
+            for member in all {
+                testbed.fact(("power loss", member));
+            }
+        }
+        Fault::Stop(member) => testbed.fact(("stop", member)),
+        Fault::Pause(member) => testbed.fact(("pause", member)),
+        Fault::Resume(member) => testbed.fact(("resume", member)),
+        Fault::CrashPoint(member, point) => {
+            testbed.fact(("crash point", member, format!("{point:?}")))
+        }
+        Fault::Processor(member, step) => testbed.fact(("processor", member, step)),
         Fault::Stall(_, None) => {}
         Fault::Network(fault) => testbed.fact(("network", format!("{fault:?}"))),
         Fault::Resolve(name, address) => testbed.fact(("resolve", name, address)),
-        Fault::Disk(it, fault) => testbed.fact(("disk", it, format!("{fault:?}"))),
+        Fault::Disk(member, fault) => testbed.fact(("disk", member, format!("{fault:?}"))),
         Fault::CopyDisk(from, to) => testbed.fact(("copy disk", from, to)),
-        Fault::Clock(it, fault) => testbed.fact(("clock", it, format!("{fault:?}"))),
+        Fault::Clock(member, fault) => testbed.fact(("clock", member, format!("{fault:?}"))),
         other => testbed.fact(format!("{other:?}")),
     }
 }

@@ -131,8 +131,9 @@ impl Options {
 struct Host {
     /// The log lines of all processes that have run on the host.
     log: HostLog,
-    /// The IDs of the last member on this host, and whether that member still runs.
+    /// The IDs of the last member on this host.
     identity: Option<(MemberId, ClusterId)>,
+    /// Whether the member with that identity still runs.
     runs_member: bool,
     /// The host's process is to crash once it has sent its snapshot to this peer.
     crashes_after: Option<MemberId>,
@@ -214,6 +215,7 @@ pub fn carried(script: &Script, seed: u64) -> LoopWorld {
     world
 }
 
+/// Builds a world from a script's options, but with the given `wire`.
 fn with_wire(options: &detsim_world::options::Options, seed: u64, wire: Wire) -> LoopWorld {
     let mut settings = Options::new(seed);
     settings.peers.latency = options.latency();
@@ -224,24 +226,28 @@ fn with_wire(options: &detsim_world::options::Options, seed: u64, wire: Wire) ->
     settings.wire = wire;
     settings.gateway = options.gateway();
     settings.dialects = options.dialects();
-    // etcd's 64 MB are decimal, and the language's are binary.
+    // `64MB` in a scenario is binary, and so slightly more than etcd's segment size, which is
+    // decimal.
     settings.wal.segment_bytes = options.wal_segment().min(WalSettings::ETCD.segment_bytes);
     if options.is_production() {
         settings.engine = BoltEngine::new(BoltOptions::ETCD);
     }
     settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
     if options.small_steps() {
-        (settings.step_keys_max, settings.archiving) = (1, Archiving::TINY);
+        settings.step_keys_max = 1;
+        settings.archiving = Archiving::TINY;
     }
     if let Some(hits_of_four) = options.stored_value_hits() {
-        (settings.archiving, settings.page_cache.hits_of_four) = (Archiving::ALL, hits_of_four);
+        settings.archiving = Archiving::ALL;
+        settings.page_cache.hits_of_four = hits_of_four;
     }
     settings.direct_follower_reads = options.direct_follower_reads();
     settings.thrifty_reads = options.thrifty_reads();
     settings.prompt_renewals = options.prompt_renewals();
     match options.planted().map_or(Ok(Planted::NONE), str::parse) {
         Ok(planted) => LoopWorld::new(Options { planted, ..settings }),
-        // In any build: a typo must not pass for a missing feature.
+        // Claim the capability even without the `planted` feature, so that the user is told about
+        // the misspelled name and not about the missing feature.
         Err(unknown) => {
             let mut world = LoopWorld::new(settings);
             world.shared.testbed.capabilities = Capabilities::of(CAPABILITIES);
@@ -304,22 +310,22 @@ impl LoopWorld {
         LoopWorld { unknown_defect, shared, processes, outside }
     }
 
-    /// A world with a cluster of `of` founding members, all started.
-    pub fn cluster(options: Options, of: usize) -> LoopWorld {
+    /// A world with a cluster of `size` founding members, all started.
+    pub fn cluster(options: Options, size: usize) -> LoopWorld {
         let mut world = LoopWorld::new(options);
-        for member in MemberIndex::below(of) {
+        for member in MemberIndex::below(size) {
             world.add_member(&MemberName(format!("n{}", member.number()))).expect("a new name");
         }
-        for member in MemberIndex::below(of) {
-            let launch = world.founder(member, of);
+        for member in MemberIndex::below(size) {
+            let launch = world.founder(member, size);
             world.start(member, &launch).expect("it does not run");
         }
         world
     }
 
-    /// The flags of a founding member in a cluster of `of` members.
-    pub fn founder(&self, member: MemberIndex, of: usize) -> Launch {
-        let listed: Vec<String> = MemberIndex::below(of)
+    /// The flags of a founding member in a cluster of `size` members.
+    pub fn founder(&self, member: MemberIndex, size: usize) -> Launch {
+        let listed: Vec<String> = MemberIndex::below(size)
             .map(|member| format!("n{}={}", member.number(), self.peer_url(member)))
             .collect();
         let name = format!("n{}", member.number());

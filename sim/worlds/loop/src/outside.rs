@@ -19,12 +19,14 @@ use super::LoopWorld;
 pub(super) struct Outside {
     /// For each connection, the bytes that wait until it is established; `None` afterwards.
     connections: BTreeMap<SocketId, Option<Vec<Bytes>>>,
+    /// Decodes the programs' calls for the history.
     taps: Taps<SocketId>,
+    /// See `LoopWorld::take_answers`.
     answers: Vec<(SocketId, Option<Bytes>)>,
 }
 
 impl Outside {
-    /// The socket of an event of the clients' host, if it is a program's.
+    /// The socket that an event of the clients' host concerns, if it belongs to an outside program.
     #[inline]
     pub fn socket_of(&self, event: &Event) -> Option<SocketId> {
         socket_of(event).filter(|socket| self.connections.contains_key(socket))

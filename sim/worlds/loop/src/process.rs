@@ -26,15 +26,15 @@ pub(super) fn parse(given: &[(String, String)]) -> Result<Config, (Exit, Vec<Log
     flags::parse(given).map_err(|error| {
         let mut lines = error.lines();
         if lines.is_empty() {
-            // The process prints this bare, before it has a log.
+            // A real process prints this error directly, because its logger does not exist yet.
             lines.push(LogLine::fatal(&*error.text));
         }
         (Exit { code: error.exit_code.into(), reason: error.text }, lines)
     })
 }
 
-/// Where a member listens for peers. A wildcard stands for the host's own address, and for those
-/// that it advertises.
+/// The addresses at which a member listens for peers. A wildcard address stands for the host's own
+/// address, and for the IP addresses that the member advertises.
 fn peer_addresses(index: MemberIndex, config: &Config) -> Vec<String> {
     let own = format!("//{}:", host_address(index));
     let bound = |url: &String| url.replace("//0.0.0.0:", &own).replace("//[::]:", &own);
@@ -79,7 +79,9 @@ impl LoopWorld {
                 self.handle(index, Event::Task(Task::Boot));
             }
             Err((exit, lines)) => {
-                lines.into_iter().for_each(|line| self.shared.log(index, line));
+                for line in lines {
+                    self.shared.log(index, line);
+                }
                 self.exit(index, exit);
             }
         }
@@ -92,7 +94,9 @@ impl LoopWorld {
         index: MemberIndex,
         config: Config,
     ) -> Result<Config, (Exit, Vec<LogLine>)> {
-        flags::warnings(&config).into_iter().for_each(|line| self.shared.log(index, line));
+        for line in flags::warnings(&config) {
+            self.shared.log(index, line);
+        }
         let peers = peer_addresses(index, &config).into_iter().map(|it| (it, PEER_PORT));
         for (address, port) in peers.chain([(client_address(index), CLIENT_PORT)]) {
             if self.shared.testbed.kernel.listen(host_of(index), &address, port).is_err() {
@@ -127,9 +131,11 @@ impl LoopWorld {
             (Process::Tool(_), _) => return,
             (Process::Detcd(detcd), event) => panic::guard(|| detcd.turn(&mut self.shared, event)),
         };
-        if self.shared.observer.has_new_divergence() {
+        if self.shared.observer.take_divergence() {
             self.sample_all();
         }
+        // The outer error is a caught panic, and the inner one an end that the process has
+        // reported.
         match ended {
             Ok(Ok(())) => {}
             Ok(Err(End::Exit(exit))) => self.exit(index, exit),
@@ -170,7 +176,8 @@ impl LoopWorld {
         self.processes[index] = None;
         self.shared.observer.flush_deferred(index, self.shared.now());
         let host = &mut self.shared.hosts[index];
-        (host.runs_member, host.crashes_after) = (false, None);
+        host.runs_member = false;
+        host.crashes_after = None;
         self.shared.testbed.hosts[index].exit = Some(exit);
     }
 

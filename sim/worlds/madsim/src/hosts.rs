@@ -84,16 +84,17 @@ impl Sim {
         software: impl Fn() -> F + 'static,
     ) {
         // madsim asks for `Send`, but runs all nodes on this thread.
-        let own = SendWrapper::new(Rc::new((name.to_owned(), software, Rc::clone(&self.error))));
+        let shared = SendWrapper::new(Rc::new((name.to_owned(), software, Rc::clone(&self.error))));
         let node = self.runtime.create_node().name(name).ip(ip).init(move || {
-            let own = Rc::clone(&own);
+            let shared = Rc::clone(&shared);
             async move {
-                let (name, software, first) = &*own;
-                // Only a task can reach the network. All nodes get here before any has slept.
+                let (name, software, first_error) = &*shared;
+                // The name is registered here, because only a task can reach madsim's network.
                 NetSim::current().add_dns_record(name, ip);
+                // Yield once, so that every node has registered its name before any software runs.
                 madsim::time::sleep(Duration::ZERO).await;
                 if let Err(error) = software().await {
-                    first.set(first.take().or(Some(error.to_string())));
+                    first_error.set(first_error.take().or(Some(error.to_string())));
                 }
             }
         });
@@ -110,7 +111,8 @@ impl Sim {
 }
 
 impl Drop for Sim {
-    /// A waiting task and its waker keep each other alive, so each run would leak them.
+    /// Kills all nodes. A waiting task and its waker keep each other alive, so each run would
+    /// otherwise leak them.
     fn drop(&mut self) {
         // A panic of a task that is still running is of no interest any more.
         let _ = catch_unwind(AssertUnwindSafe(|| {

@@ -18,7 +18,10 @@ use rustix::net::{self, AddressFamily, SocketType};
 pub const MEMBERS_MAX: usize = 32;
 
 const FIRST_PORT: u16 = 10_000;
+/// The number of blocks. They end below 30,000, and so below Linux's ephemeral ports.
 const BLOCKS: u32 = 156;
+/// The size of a block. A member has a peer port and a client port, and one more behind the relay
+/// of each.
 const PORTS: u16 = MEMBERS_MAX as u16 * 4;
 
 /// The number of searches so far. Blocks are used in rotation, so that stragglers of an ended
@@ -39,15 +42,16 @@ pub struct Addresses {
 impl Addresses {
     /// Finds a block of free ports.
     pub(crate) fn find() -> Result<Addresses, WorldError> {
-        Addresses::from(std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed))
+        Addresses::search_from(std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Finds the first block of free ports.
     pub(crate) fn first() -> Result<Addresses, WorldError> {
-        Addresses::from(0)
+        Addresses::search_from(0)
     }
 
-    fn from(first: u32) -> Result<Addresses, WorldError> {
+    /// Reserves the first free block, starting at the block number `first` and wrapping around.
+    fn search_from(first: u32) -> Result<Addresses, WorldError> {
         let mut bases = (first..first + BLOCKS).map(|it| FIRST_PORT + (it % BLOCKS) as u16 * PORTS);
         let found = bases.find_map(Addresses::reserve);
         found.ok_or_else(|| WorldError::Harness("no free range of ports on 127.0.0.1: run fewer real clusters at once, or lower `--jobs`".to_owned()))

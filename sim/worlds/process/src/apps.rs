@@ -28,7 +28,8 @@ pub struct App {
     read_at: Time,
 }
 
-/// The connections of all programs but the harness to the members' client ports.
+/// The recorded connections to the members' client ports. They come from applications and from
+/// programs outside the run.
 #[derive(Debug)]
 pub struct Connections {
     overheard: Receiver<Overheard>,
@@ -74,6 +75,7 @@ impl Connections {
 }
 
 impl ProcessWorld {
+    /// Starts an application's process, and opens the files from which its output is read.
     pub(crate) fn start_app(
         &mut self,
         host: MemberIndex,
@@ -99,9 +101,12 @@ impl ProcessWorld {
         program.environment.extend(own.map(|(name, value)| (name.to_owned(), value)));
         let printed = member.host.start_app(&path, &program)?;
         let app = member.app.as_mut().expect("it is an application's host");
-        (app.files, app.read_at) = (vec![(Stream::Out, printed), (Stream::Sdk, claims)], now);
+        app.files = vec![(Stream::Out, printed), (Stream::Sdk, claims)];
+        app.read_at = now;
         app.output.begin_process();
-        self.relays.iter().for_each(|relays| relays.app(host, member.host.pid()));
+        if let Some(relays) = &self.relays {
+            relays.app(host, member.host.pid());
+        }
         Ok(())
     }
 
@@ -126,7 +131,9 @@ impl ProcessWorld {
                 events.extend(output.write(*stream, &bytes, (since, now())));
             }
         }
-        if !member.host.is_running() && !std::mem::take(files).is_empty() {
+        if !member.host.is_running() && !files.is_empty() {
+            // The files are dropped, so that the end of the process is reported only once.
+            files.clear();
             let has_succeeded = member.host.exit().is_some_and(|exit| exit.code == 0);
             events.extend(output.end_process((since, now()), has_succeeded));
         }

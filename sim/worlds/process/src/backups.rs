@@ -29,7 +29,6 @@ fn exit(output: &Output) -> Exit {
 impl Backups for ProcessWorld {
     /// Restores a data directory, synchronously.
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
-        let utl = self.servers[0].utility();
         let mut restore = restore.clone();
         self.refuse_links()?;
         self.addresses.localize_flags(&mut restore.flags);
@@ -41,7 +40,7 @@ impl Backups for ProcessWorld {
         if restore.wipe {
             host.wipe()?;
         }
-        let mut command = Command::new(&utl);
+        let mut command = Command::new(self.servers[0].utility());
         command.args(arguments);
         self.run_tool(member, command)
     }
@@ -52,8 +51,7 @@ impl Backups for ProcessWorld {
         member: MemberIndex,
         data_dir: &str,
     ) -> Result<(), WorldError> {
-        let utl = self.servers[0].utility();
-        let mut command = Command::new(utl);
+        let mut command = Command::new(self.servers[0].utility());
         self.refuse_links()?;
         let data_dir = self.place_for_tool(member, data_dir).display().to_string();
         command.args(tool::defragment_arguments(&data_dir));
@@ -66,8 +64,7 @@ impl Backups for ProcessWorld {
     }
 
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
-        let utl = self.servers[0].utility();
-        let mut command = Command::new(&utl);
+        let mut command = Command::new(self.servers[0].utility());
         command.args(tool::status_arguments(&self.backup_file(name)));
         let output = run(&mut command)?;
         if !output.status.success() {

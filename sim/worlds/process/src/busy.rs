@@ -27,8 +27,9 @@ impl Busy {
         if let Some((since, before)) = self.last.replace((now, total))
             && total.saturating_sub(before) >= now.since(since) * 2 / 3
         {
-            let joined = self.periods.pop_if(|it| it.1 == since);
-            self.periods.push((joined.map_or(since, |it| it.0), now));
+            // Extend the last period if this one follows it directly.
+            let joined = self.periods.pop_if(|(_, end)| *end == since);
+            self.periods.push((joined.map_or(since, |(start, _)| start), now));
         }
     }
 }
@@ -37,6 +38,7 @@ impl Busy {
 /// it.
 pub(crate) fn runnable() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    // The first two fields are the nanoseconds spent running and waiting to run.
     text.split(' ').take(2).filter_map(|it| it.parse().ok()).map(Duration::from_nanos).sum()
 }
 

@@ -74,7 +74,9 @@ impl Connection {
         }
         while !self.unsent.is_empty() {
             match stream.write(&self.unsent) {
-                Ok(written) => drop(self.unsent.drain(..written)),
+                Ok(written) => {
+                    self.unsent.drain(..written);
+                }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -103,6 +105,7 @@ impl Connection {
 impl ClientHost {
     /// Gives the streams of new connections this flow-control window.
     pub fn set_window(&mut self, bytes: u64) {
+        // HTTP/2 limits a window to 2^31 - 1 bytes.
         self.window_bytes = bytes.min(u64::from(u32::MAX >> 1)) as u32;
     }
 
@@ -136,13 +139,14 @@ impl ClientHost {
     /// clients.
     pub fn turn(&mut self, clients: &mut Clients, limit: Duration) {
         self.flush(clients);
-        let limit = match clients.events.is_empty() {
-            true => limit.min(clients.next_deadline().since(self.now())),
-            false => Duration::ZERO,
+        let limit = if clients.events.is_empty() {
+            limit.min(clients.next_deadline().since(self.now()))
+        } else {
+            Duration::ZERO
         };
-        // A signal interrupts the wait, and nothing else can go wrong with it.
-        // mio would round the timeout up to whole milliseconds, which would delay measured
-        // requests.
+        // Wait on mio's descriptor directly, because mio would round the timeout up to whole
+        // milliseconds, which would delay measured requests. Errors are ignored, because only a
+        // signal can cause one.
         let limit = Timespec::try_from(limit).expect("it is short");
         let _ = poll(&mut [PollFd::new(self.poll.registry(), PollFlags::IN)], Some(&limit));
         let _ = self.poll.poll(&mut self.events, Some(Duration::ZERO));
@@ -150,7 +154,9 @@ impl ClientHost {
         let ready: Vec<ConnectionId> = ready.map(|token| token.0).collect();
         // Read before firing timers, so that a response that arrived in time counts even if this
         // thread is late.
-        ready.into_iter().for_each(|id| self.receive(clients, id));
+        for id in ready {
+            self.receive(clients, id);
+        }
         clients.tick(self);
         self.flush(clients);
     }
@@ -161,7 +167,7 @@ impl ClientHost {
             if self.open[id].as_mut().is_some_and(|it| it.flush().is_err()) {
                 // The server may have answered before it closed.
                 self.receive(clients, id);
-                self.lose(clients, id);
+                self.report_closed(clients, id);
             }
         }
     }
@@ -181,11 +187,12 @@ impl ClientHost {
             }
         }
         if is_lost {
-            self.lose(clients, id);
+            self.report_closed(clients, id);
         }
     }
 
-    fn lose(&mut self, clients: &mut Clients, id: ConnectionId) {
+    /// Tells the clients that a connection is lost, unless they have already closed it.
+    fn report_closed(&mut self, clients: &mut Clients, id: ConnectionId) {
         if self.open[id].is_some() {
             clients.closed(self, id);
             assert!(self.open[id].is_none(), "clients close a connection that is lost");

@@ -50,15 +50,15 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
 /// sets a flag which this world must see.
 pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
     for (name, value) in launch.variables() {
-        let is_placed = |flag: String| {
+        let is_confined_flag = |flag: String| {
             ["-dir", "-urls", "-file"].iter().any(|it| flag.ends_with(it))
                 || flag.starts_with("discovery")
                 || ["name", "initial-cluster", LOG_OUTPUTS].contains(&flag.as_str())
         };
         // Failpoints are named after Go packages.
         let has_path = value.contains('/') && name != "GOFAIL_FAILPOINTS";
-        let is_of_system = name.starts_with("LD_") || name.ends_with("_PROXY");
-        if has_path || is_of_system || flags::set_by(name).is_some_and(is_placed) {
+        let is_loader_or_proxy = name.starts_with("LD_") || name.ends_with("_PROXY");
+        if has_path || is_loader_or_proxy || flags::set_by(name).is_some_and(is_confined_flag) {
             let what = format!("pass on `{name}`: it may name a file or an address");
             return Err(WorldError::Unsupported { world: NAME, what });
         }
@@ -69,7 +69,7 @@ pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
 /// Replaces each path that a server or a tool writes to by its `place`.
 pub fn move_paths(flags: &mut Flags, place: impl Fn(&str) -> PathBuf) {
     let place = |path: &str| place(path).display().to_string();
-    // Without a data directory, the name becomes a path.
+    // Without a data directory, etcd derives one from the member's name, which could contain `..`.
     let name = flags.iter().rfind(|(flag, _)| flag == "name").map_or("default", |(_, it)| it);
     let by_name = format!("{name}.etcd");
     add_defaults(flags, [("data-dir", String::new())]);
@@ -92,10 +92,10 @@ pub fn move_paths(flags: &mut Flags, place: impl Fn(&str) -> PathBuf) {
 pub fn create_log_directories(flags: &Flags) -> Result<(), WorldError> {
     let outputs = flags.iter().filter(|(name, _)| name == LOG_OUTPUTS);
     let files = outputs.flat_map(|(_, value)| value.split(',')).map(Path::new);
-    files
-        .filter(|file| file.is_absolute())
-        .filter_map(Path::parent)
-        .try_for_each(|directory| std::fs::create_dir_all(directory).map_err(io_error(directory)))
+    for directory in files.filter(|file| file.is_absolute()).filter_map(Path::parent) {
+        std::fs::create_dir_all(directory).map_err(io_error(directory))?;
+    }
+    Ok(())
 }
 
 impl ProcessWorld {

@@ -47,14 +47,15 @@ pub(crate) fn lose_segments(log: &Path, missing: Missing) -> io::Result<bool> {
     Ok(!segments.is_empty())
 }
 
-/// Damages the database or a snapshot. False where there is nothing to damage.
+/// Damages the database or a snapshot. Returns false if there is nothing to damage.
 pub(crate) fn harm(dir: &Path, harm: FileDamage) -> io::Result<bool> {
     let names: Vec<String> = files(dir)?.iter().map(|path| name(path)).collect();
     let Some(path) = damaged_file(harm, &names).map(|name| dir.join(name)) else {
         return Ok(false);
     };
     let bytes = std::fs::read(&path)?;
-    let Some(change) = damaging_change(harm, &bytes, |below| below / 2) else { return Ok(false) };
+    // This world has no random stream for damage, so it always takes the middle choice.
+    let Some(change) = damaging_change(harm, &bytes, |bound| bound / 2) else { return Ok(false) };
     let file = OpenOptions::new().write(true).open(&path)?;
     match change {
         Change::Flip { offset, mask } => {

@@ -50,7 +50,9 @@ impl ProcessWorld {
                 }
             }
             let servers = member.servers.clone();
-            servers.iter().for_each(|server| add_once(&mut evidence.servers, server));
+            for server in &servers {
+                add_once(&mut evidence.servers, server);
+            }
             evidence.logs.push(MemberLog { servers, dropped, lines: lines.into() });
         }
         evidence.roles.sort_by_key(|state| state.at);
@@ -71,23 +73,27 @@ pub fn add_once(names: &mut Vec<String>, name: &str) {
 /// the log get the time `ended`, because the runtime printed them as the process died.
 fn events(log: &str, (started, ended): (Time, Time), began_unix_ns: i64) -> Vec<LogEvent> {
     let mut events = Vec::new();
-    let mut timed = 0;
+    let mut untimed_from = 0;
     let mut last = started;
     let mut zone_ns = None;
     for line in log.lines().filter(|line| !line.trim().is_empty()) {
         let (time_of_day_ns, mut event) = parse_timed(line);
         if let Some(time_of_day_ns) = time_of_day_ns {
             let ahead = time_of_day_ns - began_unix_ns - last.0 as i64;
+            // The first line is logged right after the start, so the multiple of `ZONE_NS` nearest
+            // to its offset is the time zone.
             let zone = *zone_ns.get_or_insert(ahead - nearest(ahead, ZONE_NS));
             // Threads take the time before they write, so lines may be slightly out of order.
             let passed = nearest(ahead - zone, DAY_NS).max(0) as u64;
             last = Time(last.0 + passed).min(ended);
-            timed = events.len() + 1;
+            untimed_from = events.len() + 1;
         }
         event.at = last;
         events.push(event);
     }
-    events[timed..].iter_mut().for_each(|event| event.at = ended);
+    for event in &mut events[untimed_from..] {
+        event.at = ended;
+    }
     events
 }
 

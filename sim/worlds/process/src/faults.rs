@@ -19,7 +19,9 @@ impl Faults for ProcessWorld {
     fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
         match fault {
             Fault::Kill(member) => {
-                self.running(member).map(Host::kill);
+                if let Some(host) = self.running(member) {
+                    host.kill();
+                }
                 self.read_output(member);
                 self.retire_connections(member);
                 Ok(())
@@ -33,18 +35,21 @@ impl Faults for ProcessWorld {
                 self.members[member].host.hardware.describe_disk(&model).map_err(disk_limit_error)
             }
             Fault::Cores(member, cores) => {
+                // The member's old cores are given back, so they do not count as taken.
                 self.members[member].cores = 0;
                 let taken = self.members.iter().map(|it| it.cores).sum();
                 self.members[member].cores = cores as usize;
                 let hardware = &mut self.members[member].host.hardware;
 
-                let taken = hardware.take_cores(cores as usize, taken);
-                taken.map_err(|error| WorldError::Unsupported {
-                    world: crate::NAME,
-                    what: format!("give a host cores of its own: {error}"),
+                hardware.take_cores(cores as usize, taken).map_err(|error| {
+                    WorldError::Unsupported {
+                        world: crate::NAME,
+                        what: format!("give a host cores of its own: {error}"),
+                    }
                 })
             }
             Fault::CopyDisk(from, to) => self.copy_disk(from, to),
+            // These end faults that this world never injects, so there is nothing to do.
             Fault::CrashPoint(_, None)
             | Fault::Stall(_, None)
             | Fault::Processor(_, Duration::ZERO) => Ok(()),
@@ -98,8 +103,8 @@ impl ProcessWorld {
             NetworkFault::Reset { from, to } => relays.reset((*from, *to)),
             NetworkFault::HalfOpen { from, to } => relays.half_open((*from, *to)),
             NetworkFault::Quality { from, to, quality } => {
-                let is_bad = *quality != self.link_quality();
-                relays.shape((*from, *to), is_bad.then(|| quality.clone()));
+                let is_degraded = *quality != self.link_quality();
+                relays.shape((*from, *to), is_degraded.then(|| quality.clone()));
             }
         }
         Ok(())
@@ -131,9 +136,11 @@ impl ProcessWorld {
                 return if *fault == DiskFault::Recover { host.restore_capacity() } else { Ok(()) };
             }
             DiskFault::Full => {
-                return match self.members[member].host.fill_disk()? {
-                    true => Ok(()),
-                    false => Err(self.unsupported(Capability::FullDisks)),
+                let is_filled = self.members[member].host.fill_disk()?;
+                return if is_filled {
+                    Ok(())
+                } else {
+                    Err(self.unsupported(Capability::FullDisks))
                 };
             }
             DiskFault::TearLogTail => damage::tear_tail(log),

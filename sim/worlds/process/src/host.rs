@@ -48,9 +48,9 @@ pub struct Host {
 /// One process of a server or a tool.
 #[derive(Clone, Copy, Debug)]
 pub struct Incarnation {
-    /// Where its lines begin in the log, in bytes.
+    /// The offset in the log at which this process's lines begin.
     log_start: u64,
-    /// The offset up to which `is_removed` has searched the log without a match.
+    /// The offset up to which `find_own_removal` has searched the log without a match.
     log_searched: u64,
     /// When the process was started.
     pub started: Instant,
@@ -123,7 +123,8 @@ impl Host {
         self.disk().join(detsim_hosts::path(path))
     }
 
-    /// A symbolic link on the member's disk, or in its place.
+    /// Finds a symbolic link on the member's disk. The disk's directory itself counts, unless it is
+    /// the link to the member's own file system.
     pub fn find_link(&self) -> Option<PathBuf> {
         let disk = self.disk();
         let is_own = disk.read_link().ok() == self.small_disk.as_ref().map(SmallDisk::path);
@@ -214,10 +215,11 @@ impl Host {
     }
 
     fn end_incarnation(&mut self) {
+        self.is_paused = false;
         self.incarnations.last_mut().expect("a process was started").ended = Some(Instant::now());
     }
 
-    /// Adds to the log what a tool printed that ran from `started` until now.
+    /// Appends a tool's output to the log. The tool ran from `started` until now.
     pub fn log_tool(&mut self, started: Instant, printed: &[u8]) -> std::io::Result<()> {
         if self.is_running() {
             // The running server owns the log file. The tool's exit status still says why it
@@ -237,7 +239,7 @@ impl Host {
         arguments: &[String],
         variables: Vec<(String, String)>,
     ) -> Result<(), WorldError> {
-        let mut command = bound(program);
+        let mut command = dying_with_harness(program);
         command.args(arguments).env_clear().envs(variables).current_dir(&self.directory);
         self.spawn(command, program)
     }
@@ -245,7 +247,7 @@ impl Host {
     /// Starts an application as the user's shell would, but in a process group of its own, which
     /// gets its signals. Returns its log, from where it begins.
     pub(crate) fn start_app(&mut self, path: &Path, program: &Program) -> Result<File, WorldError> {
-        let mut command = bound(path);
+        let mut command = dying_with_harness(path);
         command.args(&program.arguments).envs(program.environment.iter().cloned()).process_group(0);
         self.spawn(command, path)?;
         self.has_group = true;
@@ -275,7 +277,6 @@ impl Host {
         let Some(mut child) = self.child.take() else { return };
         let _ = child.wait();
         self.end_incarnation();
-        self.is_paused = false;
         self.exit = Some(Exit { code: 137, reason: "killed".to_owned() });
     }
 
@@ -316,7 +317,6 @@ impl Host {
         let status = self.child.as_mut()?.wait().ok()?;
         self.child = None;
         self.end_incarnation();
-        self.is_paused = false;
         let exit = self.describe(status);
         self.exit = Some(exit.clone());
         Some(exit)
@@ -340,8 +340,9 @@ impl Host {
         String::from_utf8_lossy(&self.read_log(|process| process.log_start)).into_owned()
     }
 
-    /// Whether the last process has logged its own removal from the cluster.
-    pub(crate) fn is_removed(&mut self) -> bool {
+    /// Searches the new lines of the log, and returns whether the last process has logged its own
+    /// removal from the cluster.
+    pub(crate) fn find_own_removal(&mut self) -> bool {
         let unread = self.read_log(|process| process.log_searched);
         let Some(process) = self.incarnations.last_mut() else { return false };
         let lines = unread.split_inclusive(|&byte| byte == b'\n');
@@ -367,6 +368,7 @@ impl Host {
         logs
     }
 
+    /// Converts an exit status as a shell would: a signal gives 128 plus its number.
     fn describe(&self, status: ExitStatus) -> Exit {
         if let Some(signal) = status.signal() {
             return Exit { code: 128 + signal, reason: format!("ended by signal {signal}") };
@@ -393,7 +395,7 @@ impl Drop for Host {
 
 /// A command whose process dies with the harness, even if the harness is killed. Without a suitable
 /// `setpriv`, the process outlives a killed harness.
-fn bound(program: &Path) -> Command {
+fn dying_with_harness(program: &Path) -> Command {
     static CAN_BIND: LazyLock<bool> = LazyLock::new(|| {
         let tried = through_setpriv(Path::new("true")).env_clear().output();
         tried.is_ok_and(|output| output.status.success())
@@ -421,18 +423,18 @@ mod tests {
         let mut host = Host::new(directory.join("n1"), None).unwrap();
         let mut log = host.begin_incarnation(Instant::now()).unwrap();
         log.write_all(b"started\n{\"msg\":\"removed member\",").unwrap();
-        assert!(!host.is_removed());
+        assert!(!host.find_own_removal());
         writeln!(log, r#""local-member-id":"a","removed-remote-peer-id":"a"}}"#).unwrap();
-        assert!(host.is_removed());
+        assert!(host.find_own_removal());
         writeln!(log, "stopping").unwrap();
-        assert!(host.is_removed());
+        assert!(host.find_own_removal());
         host.begin_incarnation(Instant::now()).unwrap();
-        assert!(!host.is_removed());
+        assert!(!host.find_own_removal());
     }
 
     #[test]
     fn a_process_ends_with_the_thread_that_started_it() {
-        let mut command = bound(Path::new("sh"));
+        let mut command = dying_with_harness(Path::new("sh"));
         if command.get_program() == "sh" {
             return scripts::peers::skip("this machine has no setpriv with --pdeathsig");
         }

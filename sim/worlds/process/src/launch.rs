@@ -28,6 +28,7 @@ impl ProcessWorld {
             self.sockets.tls.iter().flat_map(|_| tls::flags(&self.directory.join(CERTIFICATES)));
         add_defaults(&mut flags, place.flags().into_iter().chain(tls));
         confine::move_paths(&mut flags, |path| self.place(member, path));
+        // The relays listen at the advertised addresses, so the member must listen behind them.
         if self.relays.is_some() {
             let addresses = &self.addresses;
             for (name, value) in &mut flags {

@@ -145,12 +145,12 @@ struct Member {
 }
 
 /// The endpoint at which workloads reach a member: its relay, if it has one.
-const fn public(member: MemberIndex) -> usize {
+const fn public_endpoint(member: MemberIndex) -> usize {
     2 * member.0
 }
 
 /// The endpoint at which the harness itself reaches a member.
-const fn direct(member: MemberIndex) -> usize {
+const fn direct_endpoint(member: MemberIndex) -> usize {
     2 * member.0 + 1
 }
 
@@ -317,7 +317,7 @@ impl ProcessWorld {
     /// Makes clients dial a member anew. A call after the end of its process is then refused,
     /// instead of being lost on an old connection.
     fn retire_connections(&mut self, member: MemberIndex) {
-        for endpoint in [public(member), direct(member)] {
+        for endpoint in [public_endpoint(member), direct_endpoint(member)] {
             self.sockets.endpoints[endpoint].generation += 1;
         }
     }
@@ -395,7 +395,9 @@ impl World for ProcessWorld {
             }
             if self.waiting.is_empty() {
                 // The runner has recorded all invocations, so their requests may go on.
-                self.connections.iter_mut().for_each(|it| it.holds.clear());
+                if let Some(connections) = &mut self.connections {
+                    connections.holds.clear();
+                }
                 self.poll_clients(until.since(self.now()).min(REAP_EVERY));
             }
             if let Some(event) = self.waiting.pop_front() {
@@ -486,14 +488,14 @@ impl Hosts for ProcessWorld {
         let program = server.program.clone();
         let version = server.version.clone();
         let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
-        let listens = value("--listen-client-urls=").expect("it has a default");
-        let listens = listens.split(',').next().and_then(|url| url.split_once("://"));
-        let listens = listens.map_or("", |(_, address)| address).replace("localhost", "127.0.0.1");
+        let urls = value("--listen-client-urls=").expect("it has a default");
+        let first = urls.split(',').next().and_then(|url| url.split_once("://"));
+        let listens = first.map_or("", |(_, address)| address).replace("localhost", "127.0.0.1");
         let is_relayed =
             self.relays.is_some() && listens == self.addresses.behind_client_relay(member);
         let dialed = if is_relayed { self.addresses.client(member) } else { listens.clone() };
-        self.sockets.endpoints[public(member)].address = dialed.parse().ok();
-        self.sockets.endpoints[direct(member)].address = listens.parse().ok();
+        self.sockets.endpoints[public_endpoint(member)].address = dialed.parse().ok();
+        self.sockets.endpoints[direct_endpoint(member)].address = listens.parse().ok();
         self.retire_connections(member);
         let data = Path::new(value("--data-dir=").expect("it has a default"));
         let log = value("--wal-dir=").filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -505,7 +507,8 @@ impl Hosts for ProcessWorld {
         started.host.start(&program, &arguments, confine::variables(launch)?)?;
         evidence::add_once(&mut started.servers, &version);
         started.log = log.unwrap_or_else(|| data.join("member/wal"));
-        (started.snap, started.identity) = (data.join("member/snap"), None);
+        started.snap = data.join("member/snap");
+        started.identity = None;
         if let Some(relays) = &self.relays {
             relays.process(member, started.host.pid());
         }
@@ -538,7 +541,9 @@ impl Hosts for ProcessWorld {
     }
 
     fn free_members(&mut self) {
-        self.members.iter_mut().for_each(|member| member.host.kill());
+        for member in &mut self.members {
+            member.host.kill();
+        }
     }
 
     fn evidence(&mut self) -> Evidence {
@@ -550,7 +555,7 @@ impl Hosts for ProcessWorld {
 impl Clients for ProcessWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
         let call = detsim_world::with_urls(call, |url| self.addresses.localize(url));
-        self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
+        self.clients.invoke(&mut self.sockets, op, public_endpoint(member), &call, timeout);
         // Send the request now, because the runner may inject a fault next.
         self.sockets.flush(&mut self.clients);
     }

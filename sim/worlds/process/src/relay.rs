@@ -84,8 +84,8 @@ struct Links {
 
 #[derive(Debug)]
 struct Connection {
-    opener: Option<End>,
-    opened: End,
+    dialer_end: Option<End>,
+    member_end: End,
     downstream: TcpStream,
     upstream: TcpStream,
     /// The end of a half-open connection that is not notified of the close.
@@ -110,7 +110,7 @@ impl Links {
 
 impl Connection {
     fn is_between(&self, (one, other): Link) -> bool {
-        let ends = [self.opener, Some(self.opened)];
+        let ends = [self.dialer_end, Some(self.member_end)];
         ends == [Some(one), Some(other)] || ends == [Some(other), Some(one)]
     }
 }
@@ -204,10 +204,10 @@ impl Relays {
         let mut broken = state.break_waiting(link, unnotified);
         for connection in state.connections.values_mut().filter(|it| it.is_between(link)) {
             connection.unnotified = unnotified.or(connection.unnotified);
-            if unnotified != connection.opener {
+            if unnotified != connection.dialer_end {
                 close(&connection.downstream);
             }
-            if unnotified != Some(connection.opened) {
+            if unnotified != Some(connection.member_end) {
                 close(&connection.upstream);
             }
             broken += 1;
@@ -249,11 +249,11 @@ impl Shared {
         let mut state = self.lock();
         while !state.is_over {
             let is_cut = link.is_some_and(|link| state.cuts.contains(&link));
-            let is_bad = link.is_some_and(|link| state.qualities.contains_key(&link));
+            let is_degraded = link.is_some_and(|link| state.qualities.contains_key(&link));
             let left = due.saturating_duration_since(Instant::now());
             state = if is_cut {
                 self.changed.wait(state).expect("no thread panics while it holds the lock")
-            } else if is_bad && !left.is_zero() {
+            } else if is_degraded && !left.is_zero() {
                 let waited = self.changed.wait_timeout(state, left);
                 waited.expect("no thread panics while it holds the lock").0
             } else {
@@ -290,25 +290,25 @@ impl Shared {
         }
         let Some(quality) = state.qualities.get(&link).cloned() else { return now };
         state.tallies.entry(link).or_default().add_many(FaultEffect::ByteSlowed, bytes as i64);
-        let mut travels = draws.duration(quality.latency.0, quality.latency.1);
-        while travels < TAIL_MAX && draws.chance_per_10k(quality.tail_per_10k) {
-            travels *= 2;
+        let mut latency = draws.duration(quality.latency.0, quality.latency.1);
+        while latency < TAIL_MAX && draws.chance_per_10k(quality.tail_per_10k) {
+            latency *= 2;
         }
         if draws.chance_per_10k(quality.loss_per_10k) {
-            travels += RETRANSMISSION;
+            latency += RETRANSMISSION;
         }
-        let mut left = now;
-        let takes = (bytes as u64 * 1_000_000_000).checked_div(quality.bandwidth);
-        if let Some(takes) = takes {
+        let mut sent_at = now;
+        // A bandwidth of 0 means no limit.
+        if let Some(sending_ns) = (bytes as u64 * 1_000_000_000).checked_div(quality.bandwidth) {
             let busy = state.busy.entry(link).or_insert(now);
-            left = now.max(*busy) + Duration::from_nanos(takes);
-            *busy = left;
+            sent_at = now.max(*busy) + Duration::from_nanos(sending_ns);
+            *busy = sent_at;
         }
-        left + travels
+        sent_at + latency
     }
 
     /// Whether an end must not be told that a connection is gone.
-    fn is_untold(&self, number: u64, end: Option<End>) -> bool {
+    fn is_unnotified(&self, number: u64, end: Option<End>) -> bool {
         let state = self.lock();
         let unnotified =
             state.connections.get(&number).and_then(|connection| connection.unnotified);
@@ -331,15 +331,15 @@ fn accept(
         std::thread::spawn(move || {
             // Connect first: if the member is not listening, the expensive owner lookup is
             // unnecessary. During a partition, the dialer must be identified before connecting.
-            let is_whole = shared.lock().cuts.is_empty();
-            let early = is_whole.then(|| TcpStream::connect(upstream));
+            let has_no_partition = shared.lock().cuts.is_empty();
+            let early = has_no_partition.then(|| TcpStream::connect(upstream));
             let Ok(early) = early.transpose() else { return };
-            let (opener, is_tapped) = match dialers {
+            let (dialer_end, is_tapped) = match dialers {
                 Dialers::Clients if shared.tap.is_none() => (Some(End::Clients), false),
                 _ => dialer(&downstream, dialers, &shared),
             };
             // A connection that cannot be relayed is closed: the member does not listen.
-            let ends = (opener, End::Member(member));
+            let ends = (dialer_end, End::Member(member));
             let _ = relay(downstream, ends, is_tapped, early.ok_or(upstream), &shared);
         });
     }
@@ -349,50 +349,58 @@ fn accept(
 /// or the address to connect to.
 fn relay(
     downstream: TcpStream,
-    (opener, opened): (Option<End>, End),
+    (dialer_end, member_end): (Option<End>, End),
     is_tapped: bool,
     upstream: Result<TcpStream, SocketAddr>,
     shared: &Arc<Shared>,
 ) -> std::io::Result<()> {
-    let there = opener.map(|end| (end, opened));
-    let back = opener.map(|end| (opened, end));
+    let there = dialer_end.map(|end| (end, member_end));
+    let back = dialer_end.map(|end| (member_end, end));
     let Some(number) = shared.admit(there, &downstream)? else { return Ok(()) };
     let upstream = upstream.or_else(TcpStream::connect)?;
     downstream.set_nodelay(true)?;
     upstream.set_nodelay(true)?;
     let connection = Connection {
-        opener,
-        opened,
+        dialer_end,
+        member_end,
         downstream: downstream.try_clone()?,
         upstream: upstream.try_clone()?,
         unnotified: None,
     };
     shared.lock().connections.insert(number, connection);
     let tap = shared.tap.as_ref().filter(|_| is_tapped);
-    if let (Some(tap), End::Member(member)) = (tap, opened) {
-        let host = if let Some(End::Member(host)) = opener { Some(host) } else { None };
+    if let (Some(tap), End::Member(member)) = (tap, member_end) {
+        let host = if let Some(End::Member(host)) = dialer_end { Some(host) } else { None };
         tap.tell(Overheard::Opened(number, host, member));
     }
-    let answers = Ends {
+    let responses = Ends {
         number,
         tapped: is_tapped.then_some(Tapped::Responses),
         link: back,
         source: upstream.try_clone()?,
         sink: downstream.try_clone()?,
-        to: opener,
+        to: dialer_end,
     };
     let tapped = is_tapped.then_some(Tapped::Requests);
-    let asks =
-        Ends { number, tapped, link: there, source: downstream, sink: upstream, to: Some(opened) };
+    let requests = Ends {
+        number,
+        tapped,
+        link: there,
+        source: downstream,
+        sink: upstream,
+        to: Some(member_end),
+    };
     let answering = {
         let shared = Arc::clone(shared);
-        std::thread::spawn(move || carry(answers, "back", &shared))
+        std::thread::spawn(move || carry(responses, "back", &shared))
     };
-    carry(asks, "there", shared);
+    carry(requests, "there", shared);
     // The thread exits when its sockets close, and does not panic.
     let _ = answering.join();
     shared.lock().connections.remove(&number);
-    tap.iter().for_each(|tap| tap.tell(Overheard::Closed(number)));
+    if let Some(tap) = tap {
+        tap.tell(Overheard::Closed(number));
+    }
     Ok(())
 }
 
@@ -410,7 +418,8 @@ fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<
     let holds = |pid: u32| socket.is_some_and(|socket| owner::holds(pid, socket));
     if dialers == Dialers::Peers {
         let processes = shared.lock().processes.clone();
-        return (processes.into_iter().find(|it| holds(it.1)).map(|it| End::Member(it.0)), false);
+        let owner = processes.into_iter().find(|(_, pid)| holds(*pid));
+        return (owner.map(|(member, _)| End::Member(member)), false);
     }
     if holds(std::process::id()) {
         return (Some(End::Clients), false);

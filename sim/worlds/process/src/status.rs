@@ -9,7 +9,7 @@ use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
 use detsim_servers::log;
 use detsim_world::{MemberStatus, WorldEvent};
 
-use crate::{Member, ProcessWorld, direct};
+use crate::{Member, ProcessWorld, direct_endpoint};
 
 /// The timeout of a status call. It is short, because a healthy member responds from memory.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -30,7 +30,8 @@ impl ProcessWorld {
                 header,
                 body: Body::Status { leader, raft_applied_index, .. },
             }) => {
-                (status.term, status.revision) = (header.raft_term, header.revision);
+                status.term = header.raft_term;
+                status.revision = header.revision;
                 status.applied = raft_applied_index;
                 leader
             }
@@ -49,13 +50,13 @@ impl ProcessWorld {
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
     fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
         let Member { host, app, .. } = &mut self.members[member];
-        if !host.is_running() || host.is_paused || app.is_some() || host.is_removed() {
+        if !host.is_running() || host.is_paused || app.is_some() || host.find_own_removal() {
             return None;
         }
         let mut outcome = self.call_status(member);
         let has_timed_out = outcome == Outcome::Fail("context deadline exceeded".to_owned());
         if has_timed_out && matches!(self.clients.credentials, Credentials::Token(_)) {
-            // The token may be out of date.
+            // A request with an outdated token may hang, so try once more without the token.
             let token = std::mem::replace(&mut self.clients.credentials, Credentials::None);
             outcome = self.call_status(member);
             self.clients.credentials = token;
@@ -69,10 +70,17 @@ impl ProcessWorld {
         Some(outcome)
     }
 
+    /// Sends a Status request and waits for its outcome. Other events stay queued for the runner.
     fn call_status(&mut self, member: MemberIndex) -> Outcome {
         self.last_probe = OpId(self.last_probe.0 - 1);
         let probe = self.last_probe;
-        self.clients.invoke(&mut self.sockets, probe, direct(member), &Call::Status, TIMEOUT);
+        self.clients.invoke(
+            &mut self.sockets,
+            probe,
+            direct_endpoint(member),
+            &Call::Status,
+            TIMEOUT,
+        );
         let is_answer =
             |event: &WorldEvent| matches!(event, WorldEvent::Completed { op, .. } if *op == probe);
         let at = loop {
@@ -87,7 +95,8 @@ impl ProcessWorld {
         outcome
     }
 
-    /// The index of the member with this ID, if any running member reports it.
+    /// The index of the member with this ID. If no member is known to have it, this asks the
+    /// members whose IDs are still unknown.
     fn index_of(&mut self, identity: u64) -> Option<MemberIndex> {
         if identity == 0 {
             return None;

@@ -110,13 +110,13 @@ struct Socket<M> {
     unsent: VecDeque<(Segment<M>, u64)>,
     window: Window,
     /// When the latest `Scheduled::Flush` is due.
-    flushes: u64,
+    flush_at: u64,
     /// The total time that the socket has waited with the maximum window in flight.
     window_full_ns: u64,
     /// When the socket sent a segment that cannot arrive, as during a partition.
     stalled_since: Option<u64>,
     /// The time of the retransmission that ends the latest stall.
-    resumes: u64,
+    resumes_at: u64,
     timeouts: Timeouts,
     silence: Silence,
     /// When a `Scheduled::Timeout` is due.
@@ -139,10 +139,10 @@ impl<M> Socket<M> {
             is_blocked: false,
             unsent: VecDeque::new(),
             window: Window::new(),
-            flushes: 0,
+            flush_at: 0,
             window_full_ns: 0,
             stalled_since: None,
-            resumes: 0,
+            resumes_at: 0,
             timeouts: Timeouts::default(),
             silence: Silence::default(),
             armed_at: u64::MAX,
@@ -153,7 +153,7 @@ impl<M> Socket<M> {
     fn discard(&mut self) {
         self.unsent = VecDeque::new();
         self.stalled_since = None;
-        self.resumes = 0;
+        self.resumes_at = 0;
     }
 
     /// Whether the process must wait before it writes more.
@@ -178,7 +178,7 @@ impl<M> Default for Connections<M> {
 impl<M> Connections<M> {
     fn open(&mut self, host: HostId) -> SocketId {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.sockets.extend([0, 0].map(|it| Socket::new(host, it, TcpState::Closed)));
+            self.sockets.extend([(); 2].map(|()| Socket::new(host, 0, TcpState::Closed)));
             u32::try_from(self.sockets.len() - 2).expect("fewer than 2^31 connections are open")
         });
         let generation = self.sockets[index as usize].generation;
@@ -232,13 +232,19 @@ impl<M> Connections<M> {
         found.map(|(index, it)| SocketId { index, generation: it.generation }).collect()
     }
 
-    fn of(&self, host: HostId) -> Vec<SocketId> {
+    fn open_sockets(&self, host: HostId) -> Vec<SocketId> {
         self.select(|socket, _| socket.process == host && socket.state != TcpState::Closed)
     }
 
     pub fn forget(&mut self, host: HostId) {
-        self.of(host).into_iter().for_each(|id| self.close(id));
-        self.sockets.iter_mut().filter(|it| it.process == host).for_each(Socket::discard);
+        for id in self.open_sockets(host) {
+            self.close(id);
+        }
+        for socket in &mut self.sockets {
+            if socket.process == host {
+                socket.discard();
+            }
+        }
     }
 
     /// The link over which segments reach a socket.
@@ -262,7 +268,9 @@ impl<M, T> Kernel<M, T> {
         assert!(self.has_process(host), "only processes connect");
         let id = self.network.connections.open(self.machine(host));
         let [socket, _] = self.network.connections.owned(id);
-        (socket.process, socket.address, socket.token) = (host, address, token);
+        socket.process = host;
+        socket.address = address;
+        socket.token = token;
         let since = self.departure(host);
         self.queue.push(since, Scheduled::Syn(id, since));
         id
@@ -325,9 +333,7 @@ impl<M, T> Kernel<M, T> {
         wrap: impl Fn(C) -> M,
     ) {
         let [socket, peer] = self.network.connections.owned(id);
-        let from = socket.host;
-        let to = peer.host;
-        let link = self.network.links.get_mut(from, to);
+        let link = self.network.links.get_mut(socket.host, peer.host);
         if socket.state != TcpState::Established || link.is_cut || !socket.unsent.is_empty() {
             return self.send(id, wrap(content), bytes);
         }
@@ -396,7 +402,9 @@ impl<M, T> Kernel<M, T> {
         let all = self.network.connections.select(|socket, peer| {
             (socket.host, peer.host, socket.state) == (host, other, TcpState::Established)
         });
-        all.iter().for_each(|id| self.abort(*id, CloseReason::Reset));
+        for id in &all {
+            self.abort(*id, CloseReason::Reset);
+        }
         all.len()
     }
 
@@ -416,7 +424,9 @@ impl<M, T> Kernel<M, T> {
     /// Closes the listeners and sockets of a process that has ended.
     pub(crate) fn close_all(&mut self, host: HostId) {
         self.network.stop_listening(host, |_| true);
-        self.network.connections.of(host).into_iter().for_each(|id| self.close(id));
+        for id in self.network.connections.open_sockets(host) {
+            self.close(id);
+        }
     }
 
     fn send_data(&mut self, id: SocketId, segment: Segment<M>) {
@@ -447,7 +457,7 @@ impl<M, T> Kernel<M, T> {
     ) -> Option<(HostId, Event<M, T>)> {
         let network = &mut self.network;
         let [socket, _] =
-            network.connections.pair(id).filter(|it| it[0].state != TcpState::Closed)?;
+            network.connections.pair(id).filter(|[socket, _]| socket.state != TcpState::Closed)?;
         let here = socket.host;
         let dialer = socket.process;
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
@@ -457,6 +467,8 @@ impl<M, T> Kernel<M, T> {
             socket.state = TcpState::Reset;
             return Some((dialer, Event::Closed(id, CloseReason::TimedOut)));
         };
+        // The SYN or its answer is lost if the peer has no power, or either direction is
+        // partitioned.
         let mut is_dropped = !self.hosts[there.0].is_powered;
         for (from, to) in [(here, there), (there, here)] {
             let link = network.links.get_mut(from, to);
@@ -477,9 +489,12 @@ impl<M, T> Kernel<M, T> {
             self.queue.push(answered, Scheduled::Segment(id, Segment::Rst));
             return None;
         };
-        (peer.host, peer.process, peer.token) = (there, listener, token);
+        peer.host = there;
+        peer.process = listener;
+        peer.token = token;
         for end in [socket, peer] {
-            (end.state, end.last_arrival) = (TcpState::Established, answered);
+            end.state = TcpState::Established;
+            end.last_arrival = answered;
             end.silence.begin(answered);
         }
         self.arm_timeout(id);
@@ -522,6 +537,7 @@ impl<M, T> Kernel<M, T> {
                 socket.state = TcpState::Reset;
                 Event::Closed(id, CloseReason::Refused)
             }
+            // Data for a socket that is gone gets an RST, or no answer if its host has no power.
             (_, data @ (Segment::Bytes(_) | Segment::Message(..)))
                 if peer.state == TcpState::Established =>
             {

@@ -25,7 +25,7 @@ impl<M, T> Kernel<M, T> {
 
     /// Sends as many of a socket's queued segments as its window allows.
     pub(crate) fn flush(&mut self, id: SocketId) {
-        let leaves = self.departure(self.network.connections.sockets[id.index as usize].process);
+        let departure = self.departure(self.network.connections.sockets[id.index as usize].process);
         let Some([socket, peer]) = self.network.connections.pair(id) else { return };
         if socket.stalled_since.is_some() || socket.unsent.is_empty() {
             return;
@@ -33,26 +33,33 @@ impl<M, T> Kernel<M, T> {
         let path = self.network.links.path(socket.host, peer.host);
         let link = self.network.links.get_mut(socket.host, peer.host);
         if link.is_cut {
-            return self.stall(id, leaves);
+            return self.stall(id, departure);
         }
-        let leaves = leaves.max(socket.resumes);
-        let room = socket.window.room(leaves, path.timeout_ns, path.bytes);
+        let departure = departure.max(socket.resumes_at);
+        let room = socket.window.room(departure, path.timeout_ns, path.bytes);
+        // A fixed window replaces the congestion window. `Socket::is_full` enforces it.
         let mut room = if self.settings.window_bytes.is_some() { u64::MAX } else { room };
         while let Some((segment, left)) = socket.unsent.front_mut() {
             let bytes = room.min(*left);
             if bytes == 0 && *left > 0 {
                 let opens = socket.window.opens().expect("a full window has segments in flight");
-                if std::mem::replace(&mut socket.flushes, opens) != opens {
-                    socket.window_full_ns +=
-                        u64::from(socket.window.is_at_maximum()) * (opens - leaves);
+                // The window is full. Flush again at the next acknowledgement, unless that is
+                // already scheduled.
+                if socket.flush_at != opens {
+                    socket.flush_at = opens;
+                    if socket.window.is_at_maximum() {
+                        socket.window_full_ns += opens - departure;
+                    }
                     link.window_full_ns = link.window_full_ns.max(socket.window_full_ns);
                     self.queue.push(opens, Scheduled::Flush(id));
                 }
                 return;
             }
-            let Some(at) = link.arrival(leaves, bytes) else {
-                // Nothing may follow a lost segment, and the sender may be in the middle of a call.
-                socket.stalled_since = Some(leaves);
+            let Some(at) = link.arrival(departure, bytes) else {
+                // The segment was lost too often. Stall the socket so that nothing overtakes it.
+                // The resets go through the queue, because the sender may be in the middle of a
+                // call.
+                socket.stalled_since = Some(departure);
                 for end in [id, id.peer()] {
                     self.queue.push(self.now, Scheduled::Segment(end, Segment::Rst));
                 }
@@ -91,7 +98,7 @@ impl<M, T> Kernel<M, T> {
                 && !self.network.links.get(socket.host, peer.host).is_cut
             {
                 socket.stalled_since = None;
-                socket.resumes = again;
+                socket.resumes_at = again;
                 socket.silence.begin(again);
                 socket.window.restart();
                 self.flush(id);
@@ -100,7 +107,7 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Notes that all segments on a link arrive `by` a time.
+    /// Notes that all segments in flight on a link arrive at the time `by` at the latest.
     pub(in crate::net) fn expedite(&mut self, link: (HostId, HostId), by: u64) {
         for id in self.network.connections.select(|socket, peer| (socket.host, peer.host) == link) {
             let socket = &mut self.network.connections.sockets[id.index as usize];

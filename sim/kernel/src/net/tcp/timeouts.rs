@@ -30,7 +30,8 @@ pub struct KeepAlive {
     pub idle: Duration,
     /// `TCP_KEEPINTVL`: the time between probes; more than zero.
     pub interval: Duration,
-    /// `TCP_KEEPCNT`: so many unanswered probes end the connection, unless it has a user timeout.
+    /// `TCP_KEEPCNT`: the number of unanswered probes that ends a connection without a user
+    /// timeout.
     pub count: u32,
 }
 
@@ -44,7 +45,8 @@ impl Timeouts {
         self.user.map(|timeout| timeout.as_nanos() as u64)
     }
 
-    /// When a connection ends unless a segment that was `sent` at a time is acknowledged.
+    /// When a connection times out if the segment that it sent at the time `sent` is never
+    /// acknowledged.
     pub(super) fn gives_up(&self, sent: u64, timeout_ns: u64) -> u64 {
         // Linux counts from the first retransmission after the tail loss probe.
         let first = sent + 2 * timeout_ns;
@@ -54,15 +56,16 @@ impl Timeouts {
         }
     }
 
-    /// How long after its first SYN an attempt to connect next acts; `None` if it has failed.
+    /// The time of the next retry or of the final timeout, counted from the first SYN. Returns
+    /// `None` if the attempt to connect has timed out.
     pub(super) fn next_syn(&self, elapsed_ns: u64) -> Option<u64> {
         let limit = self.user_ns().unwrap_or(u64::MAX);
         SYN_RETRIES.into_iter().map(|at| limit.min(at * SECOND)).find(|at| *at > elapsed_ns)
     }
 }
 
-/// The first retransmission, at or after `now`, of a segment that was `sent` at a time. A tail loss
-/// probe comes first (RFC 8985), and then the timeout doubles (RFC 6298).
+/// The time of the first retransmission, at or after `now`, of a segment that was sent at the time
+/// `sent`. A tail loss probe comes first (RFC 8985), and then the timeout doubles (RFC 6298).
 pub(super) fn retransmission(sent: u64, now: u64, timeout_ns: u64) -> u64 {
     let mut at = sent;
     while at < now {
@@ -81,6 +84,7 @@ pub(super) struct Silence {
 }
 
 impl Silence {
+    /// Starts the silence anew, because the socket has heard from its peer.
     pub fn begin(&mut self, now: u64) {
         self.since = now;
         self.probes = 0;
@@ -138,6 +142,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
+    /// Handles `Scheduled::Timeout`: probes the connection or gives it up, unless the entry is
+    /// stale.
     pub(crate) fn time_out(&mut self, id: SocketId) {
         match self.network.connections.pair(id) {
             Some([socket, _]) if socket.armed_at == self.now => socket.armed_at = u64::MAX,

@@ -10,8 +10,10 @@ use std::collections::VecDeque;
 const INITIAL_BYTES: u64 = 10 * 1_448;
 /// The largest send buffer, as in `net.ipv4.tcp_wmem`. It holds all that is in flight.
 const FLIGHT_BYTES_MAX: u64 = 4 << 20;
-/// The combined size of the send and receive buffers: at first, and after they have grown fully.
-const BUFFER_BYTES: (u64, u64) = (300 << 10, 2 * FLIGHT_BYTES_MAX);
+/// The combined size of the send and receive buffers of a new connection.
+const BUFFER_BYTES_MIN: u64 = 300 << 10;
+/// The combined size of the send and receive buffers after they have grown fully.
+const BUFFER_BYTES_MAX: u64 = 2 * FLIGHT_BYTES_MAX;
 
 /// The windows of one direction of a connection.
 #[derive(Debug)]
@@ -31,7 +33,7 @@ impl Window {
     pub const fn new() -> Window {
         Window {
             congestion: INITIAL_BYTES,
-            buffers: BUFFER_BYTES.0,
+            buffers: BUFFER_BYTES_MIN,
             flight: VecDeque::new(),
             flight_bytes: 0,
             ceiling: 0,
@@ -39,14 +41,17 @@ impl Window {
         }
     }
 
-    /// How many bytes may be sent now, over a path that holds `path_bytes`.
+    /// Processes the acknowledgements up to `now`, and adjusts the congestion window. Returns how
+    /// many bytes may be sent over a path that holds `path_bytes`.
     pub fn room(&mut self, now: u64, timeout_ns: u64, path_bytes: u64) -> u64 {
+        // In slow start, each acknowledged byte widens the window by one byte.
         while let Some((_, bytes)) = self.flight.pop_front_if(|(at, _)| *at <= now) {
             self.flight_bytes -= bytes;
             self.congestion = self.ceiling.clamp(self.congestion, self.congestion + bytes);
         }
         let idle_ns = now.saturating_sub(std::mem::replace(&mut self.last_sent, now));
         if idle_ns > timeout_ns && self.flight.is_empty() {
+            // Halve the window once per timeout. The limit of 32 keeps the shift from overflowing.
             self.congestion >>= (idle_ns / timeout_ns).min(32);
             self.ceiling = 0;
         }
@@ -54,6 +59,7 @@ impl Window {
         self.congestion.saturating_sub(self.flight_bytes)
     }
 
+    /// Notes that a segment is in flight until the time `acknowledged`.
     pub fn sent(&mut self, bytes: u64, acknowledged: u64) {
         self.flight.push_back((acknowledged, bytes));
         self.flight_bytes += bytes;
@@ -73,7 +79,9 @@ impl Window {
 
     /// Moves the acknowledgements of all segments in flight to the time `by` at the latest.
     pub fn expedite(&mut self, by: u64) {
-        self.flight.iter_mut().for_each(|(at, _)| *at = by.min(*at));
+        for (at, _) in &mut self.flight {
+            *at = by.min(*at);
+        }
     }
 
     /// Begins slow start anew, as after a retransmission timeout.
@@ -86,8 +94,9 @@ impl Window {
         self.buffers
     }
 
-    /// Linux keeps the buffers ahead of the congestion window, as long as the receiver reads.
+    /// Grows the buffers, which Linux keeps ahead of the congestion window as long as the receiver
+    /// reads.
     pub fn grow_buffers(&mut self) {
-        self.buffers = (4 * self.congestion).clamp(self.buffers, BUFFER_BYTES.1);
+        self.buffers = (4 * self.congestion).clamp(self.buffers, BUFFER_BYTES_MAX);
     }
 }

@@ -33,11 +33,11 @@ pub enum Change {
 
 /// Picks the file to damage from a directory listing.
 pub fn damaged_file(damage: FileDamage, names: &[String]) -> Option<String> {
-    let is_meant = |name: &&String| match damage {
+    let is_target = |name: &&String| match damage {
         FileDamage::RotSnapshot | FileDamage::LoseSnapshot => name.ends_with(SNAPSHOT),
         _ => *name == DATABASE,
     };
-    names.iter().filter(is_meant).max().cloned()
+    names.iter().filter(is_target).max().cloned()
 }
 
 /// Picks the change to the file. `below(n)` draws a number in `0..n`.
@@ -46,7 +46,7 @@ pub fn damaging_change(
     bytes: &[u8],
     mut below: impl FnMut(u64) -> u64,
 ) -> Option<Change> {
-    let mut one_of = |offsets: &[u64]| {
+    let mut flip_one_of = |offsets: &[u64]| {
         let index = below(offsets.len().max(1) as u64) as usize;
         let mask = 1 << below(8);
         offsets.get(index).map(|&offset| Change::Flip { offset, mask })
@@ -61,9 +61,9 @@ pub fn damaging_change(
         }
         FileDamage::RotMeta => {
             let at = database()?.meta_at;
-            one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
+            flip_one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
         }
-        FileDamage::RotSnapshot => one_of(&(0..bytes.len() as u64).collect::<Vec<_>>()),
+        FileDamage::RotSnapshot => flip_one_of(&(0..bytes.len() as u64).collect::<Vec<_>>()),
         FileDamage::ZeroDatabase => Some(Change::Zero),
         FileDamage::LoseDatabase | FileDamage::LoseSnapshot => Some(Change::Remove),
     }

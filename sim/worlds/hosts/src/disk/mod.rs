@@ -58,7 +58,7 @@ impl Default for PageCache {
 pub enum Maps {
     /// Only databases that were restored from an imported snapshot. Others are read page by page.
     Imported,
-    /// All, as by the operating system.
+    /// Every file, as on a real operating system.
     All,
 }
 
@@ -108,7 +108,7 @@ impl VirtualDisk {
         let bytes = self.read_file(&path).ok()?;
         let mut offset = 0;
         let mut lost = Vec::new();
-        match damaging_change(harm, &bytes, |below| self.draw(below))? {
+        match damaging_change(harm, &bytes, |bound| self.draw(bound))? {
             Change::Flip { offset: at, mask } => {
                 self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);
                 offset = at;
@@ -177,7 +177,7 @@ impl VirtualFile {
 impl Reader for VirtualFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let is_whole = self.file.read_beside(offset, buffer)? == buffer.len();
-        is_whole.then_some(()).ok_or(io::ErrorKind::UnexpectedEof.into())
+        if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
@@ -218,7 +218,9 @@ impl File for VirtualFile {
     }
 
     fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
-        (self.cache.maps == Maps::All || self.file.shares_base()).then_some(())?;
+        if self.cache.maps != Maps::All && !self.file.shares_base() {
+            return None;
+        }
         let unchanged = Arc::downgrade(self.unchanged.get_or_insert_default());
         Some(Box::new(Mapping { pages: self.file.map(len)?, unchanged }))
     }

@@ -51,11 +51,13 @@ struct Row {
     value: Range<usize>,
 }
 
+/// The little-endian number of `N` bytes at the offset `at`.
 fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<u64> {
     let bytes = bytes.get(at..at.checked_add(N)?)?;
     Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
+/// FNV-1a with 64 bits, with which bbolt protects its meta pages.
 fn checksum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -87,14 +89,19 @@ impl<'a> Database<'a> {
 
     /// The states of the valid meta pages, with their transaction IDs.
     fn metas(bytes: &'a [u8]) -> impl Iterator<Item = (u64, Database<'a>)> {
+        // The second meta page is one page into the file. The page size is not known yet, so try
+        // each from 512 bytes to 64 KiB.
         let offsets = std::iter::once(0).chain((9..17).map(|shift| 1 << shift));
         offsets.filter_map(|at| Database::at(bytes, at)).take(2)
     }
 
+    /// Parses the meta page at the offset `at`, and returns its transaction ID and its state.
     fn at(bytes: &'a [u8], at: usize) -> Option<(u64, Database<'a>)> {
         let meta = bytes.get(at..at + META_BYTES)?;
+        // The offsets in bbolt's `Meta` are: 0 magic, 8 page size, 16 root page, 40 high-water
+        // mark, 48 transaction ID, and 56 checksum.
         let field = |offset: usize| number::<8>(meta, HEADER + offset);
-        let is_sound = number::<4>(meta, HEADER)? == u64::from(MAGIC)
+        let is_valid = number::<4>(meta, HEADER)? == u64::from(MAGIC)
             && field(56)? == checksum(&meta[HEADER..HEADER + 56]);
         let database = Database {
             bytes,
@@ -103,7 +110,7 @@ impl<'a> Database<'a> {
             high_water: field(40)?,
             meta_at: at as u64,
         };
-        is_sound.then_some((field(48)?, database))
+        is_valid.then_some((field(48)?, database))
     }
 
     /// The newest value of each live key, skipping empty values. Leased keys are included only if
@@ -133,16 +140,20 @@ impl<'a> Database<'a> {
         let mut at = range.start;
         while at < range.end {
             let tag = self.varint(&mut at)?;
+            // The low three bits of a tag are the wire type: 0 for a number, and 2 for bytes, which
+            // their length precedes.
             let content = self.varint(&mut at)?;
             if tag & 7 == 0 {
                 pair.has_lease |= tag >> 3 == LEASE_FIELD && content != 0;
                 continue;
             }
             let end = at.checked_add(usize::try_from(content).ok()?)?;
-            match tag {
-                _ if tag & 7 != 2 || end > range.end => return None,
-                _ if tag >> 3 == KEY_FIELD => pair.key = Some(at..end),
-                _ if tag >> 3 == VALUE_FIELD => pair.value = Some(at..end),
+            if tag & 7 != 2 || end > range.end {
+                return None;
+            }
+            match tag >> 3 {
+                KEY_FIELD => pair.key = Some(at..end),
+                VALUE_FIELD => pair.value = Some(at..end),
                 _ => {}
             }
             at = end;
@@ -173,6 +184,7 @@ impl<'a> Database<'a> {
                 continue;
             }
             match number::<8>(self.bytes, bucket.value.start) {
+                // A root page of 0 marks an inline bucket.
                 Some(0) => rows.extend(self.rows(bucket.value.start + BUCKET_HEAD)),
                 Some(root) => {
                     self.walk(root, &mut |page| rows.extend(self.rows(page)));
@@ -192,6 +204,8 @@ impl<'a> Database<'a> {
                 continue;
             }
             let at = (page * self.page_bytes) as usize;
+            // A page's flags are at offset 8 and its element count at 10. A branch element has its
+            // child's page ID at offset 8.
             match number::<2>(self.bytes, at + 8).map(|flags| flags as u16) {
                 Some(LEAF) => visit(at),
                 Some(BRANCH) => {
@@ -209,6 +223,7 @@ impl<'a> Database<'a> {
         let count = number::<2>(self.bytes, page + 10).unwrap_or(0) as usize;
         let row = |index: usize| {
             let at = page + HEADER + index * ELEMENT;
+            // A leaf element has four fields: flags, key offset, key length and value length.
             let field = |offset: usize| number::<4>(self.bytes, at + offset);
             let key = at + field(4)? as usize;
             let value = key + field(8)? as usize;

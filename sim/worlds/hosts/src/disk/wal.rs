@@ -7,6 +7,7 @@ use detsim_language::fault::Missing;
 
 use super::{Damage, VirtualDisk, join};
 
+/// The size of a record's frame in bytes.
 const FRAME: u64 = 8;
 
 impl VirtualDisk {
@@ -16,6 +17,7 @@ impl VirtualDisk {
         let path = join(dir, &self.segments(dir).pop()?);
         let (len, used) = self.extent(&path)?;
         let last = used.checked_sub(1)? / SECTOR;
+        // Spare the first sector, which has the segment's header, unless it is the only one in use.
         let offset = last.saturating_sub(self.draw(3)).max(1.min(last)) * SECTOR;
         self.overwrite(&path, offset, &vec![0; (len.min((last + 1) * SECTOR) - offset) as usize]);
         Some(Damage { path, offset })
@@ -34,9 +36,10 @@ impl VirtualDisk {
     /// so only the checksum detects it. Does nothing if there is no record.
     pub fn rot_log(&self, dir: &Path) -> Option<Damage> {
         let paths: Vec<String> = self.segments(dir).iter().map(|name| join(dir, name)).collect();
-        // A segment's first record ends in a checksum's varint, whose highest bits nobody reads.
+        // Skip a segment's first record. It ends in the varint of a checksum, whose highest bits
+        // are ignored, so a flip there could go unnoticed.
         let ends = |path| self.record_ends(path).skip(1);
-        let records = paths.iter().flat_map(|it| ends(it).map(move |end| (it, end)));
+        let records = paths.iter().flat_map(|path| ends(path).map(move |end| (path, end)));
         let records: Vec<(&String, u64)> = records.collect();
         if records.is_empty() {
             return None;

@@ -61,8 +61,8 @@ pub struct Detcd {
     sockets: Sockets,
     typed: TypedClients,
     workers: Workers,
-    /// Results of background work that has read from a hung disk. Each is delivered this long after
-    /// the disk recovers.
+    /// The results of background work that has read from a hung disk, each with the delay after
+    /// which it is delivered once the disk recovers.
     hung_work: Vec<(Duration, Task)>,
     pub probe: Probe,
     /// The member has been ready to serve clients.
@@ -127,6 +127,7 @@ impl Detcd {
                 return Ok(());
             }
         }
+        // Work is left, so ask to be woken at once, after the other events of this instant.
         world.testbed.kernel.set_deadline(host, deadline(now.monotonic));
         Ok(())
     }
@@ -164,8 +165,8 @@ impl Detcd {
             Event::DiskDone(lane) => self.workers.finish(world, lane, &mut self.node, now),
             Event::DiskRecovered => {
                 self.workers.resume(world, &mut self.node);
-                for (takes, task) in self.hung_work.drain(..) {
-                    world.testbed.kernel.schedule(host_of(self.index), takes, task);
+                for (delay, task) in self.hung_work.drain(..) {
+                    world.testbed.kernel.schedule(host_of(self.index), delay, task);
                 }
             }
             Event::Message(_, Frame::Server(_))
@@ -197,7 +198,9 @@ impl Detcd {
         while !self.node.core.queues.actions.is_empty() {
             let mut actions = std::mem::take(&mut self.actions);
             std::mem::swap(&mut actions, &mut self.node.core.queues.actions);
-            actions.drain(..).try_for_each(|action| self.perform(world, action, now))?;
+            for action in actions.drain(..) {
+                self.perform(world, action, now)?;
+            }
             self.actions = actions;
         }
         self.sockets.flush(&mut world.testbed.kernel, &mut self.node, now);
@@ -222,13 +225,15 @@ impl Detcd {
             }
             NodeAction::CloseLog => self.workers.run(world, Job::CloseLog, &mut self.node),
             NodeAction::Work(work) => {
-                let takes = world.work.duration(world.options.work.0, world.options.work.1);
+                let (shortest, longest) = world.options.work;
+                let work_time = world.work.duration(shortest, longest);
                 let disk = world.testbed.kernel.disk(host);
-                let (done, waits) = disk.meter(|| Input::WorkDone(Box::new(work.run())));
+                let (done, disk_time) = disk.meter(|| Input::WorkDone(Box::new(work.run())));
                 let task = Task::Deliver(Box::new(done));
-                match !waits.is_zero() && disk.is_hung() {
-                    true => self.hung_work.push((takes + waits, task)),
-                    false => world.testbed.kernel.schedule(host, takes + waits, task),
+                if !disk_time.is_zero() && disk.is_hung() {
+                    self.hung_work.push((work_time + disk_time, task));
+                } else {
+                    world.testbed.kernel.schedule(host, work_time + disk_time, task);
                 }
             }
             NodeAction::Resolve(name) => {

@@ -9,13 +9,15 @@ use std::panic::{self, AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
 
 thread_local! {
-    static EXPECTED: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread is inside `guard`.
+    static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
+    /// The source location of the last guarded panic, which only the hook can see.
     static LOCATION: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Source directories of the simulator's code that runs inside `guard`. A panic there is our bug,
 /// not the member's.
-const OURS: [&str; 2] = ["sim/kernel/src/", "sim/worlds/"];
+const SIMULATOR_SOURCES: [&str; 2] = ["sim/kernel/src/", "sim/worlds/"];
 
 static HOOK: Once = Once::new();
 
@@ -26,21 +28,23 @@ static HOOK: Once = Once::new();
 /// If the panic comes from the kernel or from this crate, so that it is not blamed on the member.
 pub(crate) fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(install);
-    EXPECTED.set(true);
+    IS_GUARDED.set(true);
     let result = panic::catch_unwind(AssertUnwindSafe(code));
-    EXPECTED.set(false);
+    IS_GUARDED.set(false);
     result.map_err(|payload| {
-        let is_ours = LOCATION.with_borrow(|location| OURS.iter().any(|it| location.contains(it)));
+        let is_ours = LOCATION
+            .with_borrow(|location| SIMULATOR_SOURCES.iter().any(|it| location.contains(it)));
         let description = describe(payload);
         assert!(!is_ours, "the simulation {description}");
         description
     })
 }
 
+/// Installs the hook that silences guarded panics.
 fn install() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info: &PanicHookInfo<'_>| {
-        if EXPECTED.get() {
+        if IS_GUARDED.get() {
             LOCATION.set(info.location().map(ToString::to_string).unwrap_or_default());
         } else {
             before(info);

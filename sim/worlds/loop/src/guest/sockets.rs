@@ -16,8 +16,10 @@ use detsim_kernel::net::{CloseReason, SocketId, Timeouts};
 use super::super::{Shared, Wire};
 use super::typed::TypedClients;
 
-/// The tokens of the listeners. A connection's token is its number in the node, which is smaller.
+/// The token of the listener for peers. A connection's token is its number in the node, which is
+/// smaller than either listener's.
 pub const PEER_PORT: u32 = u32::MAX;
+/// The token of the listener for clients. A connection keeps this token while it is in the backlog.
 pub const CLIENT_PORT: u32 = u32::MAX - 1;
 
 /// The client address that appears in traces and in the member's log.
@@ -107,15 +109,6 @@ impl Sockets {
                 self.backlog.remove(&id);
                 kernel.close(id);
             }
-            (Event::Closed(_, CloseReason::Refused), number) => {
-                self.lose(kernel, node, number, "connect: connection refused", now);
-            }
-            (Event::Closed(_, CloseReason::Reset), number) => {
-                self.lose(kernel, node, number, "connection reset by peer", now);
-            }
-            (Event::Closed(_, CloseReason::TimedOut), number) => {
-                self.lose(kernel, node, number, "connection timed out", now);
-            }
             (event, number) => {
                 let socket = self.open.get_mut(&number).expect("the kernel drops late events");
                 match event {
@@ -123,10 +116,19 @@ impl Sockets {
                         socket.input.extend_from_slice(&bytes);
                         socket.is_starved = false;
                     }
-                    Event::Closed(..) => socket.is_ended = true,
+                    // The node still gets the input that came before an orderly close.
+                    Event::Closed(_, CloseReason::Eof) => socket.is_ended = true,
+                    Event::Closed(_, reason) => {
+                        let why = match reason {
+                            CloseReason::Refused => "connect: connection refused",
+                            CloseReason::TimedOut => "connection timed out",
+                            _ => "connection reset by peer",
+                        };
+                        return self.close_with_reason(kernel, node, number, why, now);
+                    }
                     _ => {}
                 }
-                self.attend(kernel, node, number, now);
+                self.serve(kernel, node, number, now);
             }
         }
     }
@@ -156,10 +158,12 @@ impl Sockets {
             }
             self.clients.insert(number, id.peer());
             self.add(&mut world.testbed.kernel, number, id, input);
-            self.attend(&mut world.testbed.kernel, node, number, now);
+            self.serve(&mut world.testbed.kernel, node, number, now);
         }
     }
 
+    /// Registers a socket under the node's connection number. `input` is what it has received so
+    /// far.
     fn add(&mut self, kernel: &mut Kernel, number: u32, id: SocketId, input: BytesMut) {
         *kernel.token(id) = number;
         self.open.insert(number, Socket { id, input, is_starved: false, is_ended: false });
@@ -170,12 +174,14 @@ impl Sockets {
     pub fn flush(&mut self, kernel: &mut Kernel, node: &mut Node, now: Now) {
         if node.has_touched() {
             for number in node.take_touched() {
-                self.attend(kernel, node, number, now);
+                self.serve(kernel, node, number, now);
             }
         }
     }
 
-    fn attend(&mut self, kernel: &mut Kernel, node: &mut Node, number: u32, now: Now) {
+    /// Passes a connection's input to the node and sends the node's output, until neither makes
+    /// progress. Closes the connection if it has ended.
+    fn serve(&mut self, kernel: &mut Kernel, node: &mut Node, number: u32, now: Now) {
         let Some(Socket { id, input, is_starved, is_ended }) = self.open.get_mut(&number) else {
             return;
         };
@@ -210,10 +216,18 @@ impl Sockets {
             node.wrote(number, now);
             kernel.write(*id, written.into());
         };
-        self.lose(kernel, node, number, why, now);
+        self.close_with_reason(kernel, node, number, why, now);
     }
 
-    fn lose(&mut self, kernel: &mut Kernel, node: &mut Node, number: u32, why: &str, now: Now) {
+    /// Tells the node why a connection has ended, and closes its socket.
+    fn close_with_reason(
+        &mut self,
+        kernel: &mut Kernel,
+        node: &mut Node,
+        number: u32,
+        why: &str,
+        now: Now,
+    ) {
         node.closed(number, why, now);
         self.close(kernel, number);
     }

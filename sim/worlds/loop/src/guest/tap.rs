@@ -22,6 +22,7 @@ use super::sockets::Sockets;
 use super::typed::TypedClients;
 use super::workers::Workers;
 
+/// The `Transport` that the node gets for one step, with the parts of the process that it needs.
 pub(super) struct Tap<'a> {
     pub world: &'a mut Shared,
     pub wire: &'a mut node::Wire,
@@ -34,6 +35,8 @@ pub(super) struct Tap<'a> {
 }
 
 impl Tap<'_> {
+    /// Sends a raft message, unless a fault drops it. Where possible, the message crosses the link
+    /// without being encoded.
     fn send_raft(&mut self, to: MemberId, message: RaftMessage, node: &mut Context<'_>) {
         let index = self.probe.index;
         let kind = message.kind();
@@ -65,13 +68,16 @@ impl Tap<'_> {
 
     /// The operation behind a request.
     fn operation(&self, request: u64) -> Option<OpId> {
-        let (connection, own) = ids::split(request);
+        let (connection, stream_id) = ids::split(request);
         match self.world.options.wire {
-            Wire::Messages => Some(OpId(own)),
+            Wire::Messages => Some(OpId(stream_id)),
             Wire::Bytes => {
                 let socket = self.sockets.client(connection)?;
                 let all = &self.world.testbed.connections;
-                [own, 0].iter().find_map(|stream| all.operations.get(&(socket, *stream)).copied())
+                // An HTTP/1.1 connection has no streams, so its call is stored as stream 0.
+                [stream_id, 0]
+                    .iter()
+                    .find_map(|stream| all.operations.get(&(socket, *stream)).copied())
             }
         }
     }
@@ -100,7 +106,10 @@ impl Transport for Tap<'_> {
             let index = self.probe.index;
             let kind = message.kind();
             match self.world.count_message(index, kind) {
-                Some(Side::Before) => return self.end = Some(End::Crash),
+                Some(Side::Before) => {
+                    self.end = Some(End::Crash);
+                    return;
+                }
                 Some(Side::Within | Side::After) => {
                     self.world.hosts[index].crashes_after = Some(*to)
                 }
@@ -176,8 +185,9 @@ impl Transport for Tap<'_> {
     #[inline]
     fn on_step(&mut self, spent: u64, node: &mut Context<'_>) {
         if self.end.is_none() {
-            let overrun = self.probe.stepped(self.world, node, spent, |it| self.workers.counts(it));
-            self.end = overrun.err().map(|it| End::Panic(it.to_string()));
+            let overrun =
+                self.probe.stepped(self.world, node, spent, |world| self.workers.counts(world));
+            self.end = overrun.err().map(|error| End::Panic(error.to_string()));
         }
     }
 }

@@ -16,6 +16,7 @@ use detsim_record::OpId;
 
 use super::super::Shared;
 
+/// A request or stream that the member has not ended yet.
 #[derive(Clone, Copy, Debug)]
 struct OpenCall {
     socket: SocketId,
@@ -23,8 +24,8 @@ struct OpenCall {
 }
 
 impl OpenCall {
-    fn cancel(self, name: OpId) -> Input {
-        let id = u64::from(name.0);
+    fn cancel(self, op: OpId) -> Input {
+        let id = u64::from(op.0);
         if self.is_stream { Input::StreamClose(StreamId(id)) } else { Input::Cancel(RequestId(id)) }
     }
 }
@@ -34,7 +35,7 @@ impl OpenCall {
 pub(super) struct TypedClients {
     sockets: BTreeSet<SocketId>,
     calls: BTreeMap<OpId, OpenCall>,
-    /// Each connection is closed when its call is over.
+    /// The member is shutting down, so each connection is closed when its call is over.
     is_draining: bool,
     /// The version of etcd whose status codes the member sends.
     compat: CompatVersion,
@@ -71,16 +72,16 @@ impl TypedClients {
         frame: ClientFrame,
         node: &mut Node,
     ) {
-        let stream = |name: OpId| StreamId(name.0.into());
+        let stream = |op: OpId| StreamId(op.0.into());
         match frame {
             ClientFrame::Begin(_, Shape::Page(_), ..) => unreachable!("pages need `wire=bytes`"),
-            ClientFrame::Begin(name, Shape::Unary(request), options, _) => {
-                self.calls.insert(name, OpenCall { socket, is_stream: false });
-                node.submit(Input::Request { id: RequestId(name.0.into()), request, options });
+            ClientFrame::Begin(op, Shape::Unary(request), options, _) => {
+                self.calls.insert(op, OpenCall { socket, is_stream: false });
+                node.submit(Input::Request { id: RequestId(op.0.into()), request, options });
             }
-            ClientFrame::Begin(name, Shape::Stream(kind, message), options, _) => {
-                self.calls.insert(name, OpenCall { socket, is_stream: true });
-                let id = stream(name);
+            ClientFrame::Begin(op, Shape::Stream(kind, message), options, _) => {
+                self.calls.insert(op, OpenCall { socket, is_stream: true });
+                let id = stream(op);
                 node.submit(Input::StreamOpen {
                     id,
                     kind,
@@ -89,15 +90,15 @@ impl TypedClients {
                 });
                 node.submit(Input::StreamMessage { id, message });
             }
-            ClientFrame::Message(name, message) if self.calls.contains_key(&name) => {
-                node.submit(Input::StreamMessage { id: stream(name), message });
+            ClientFrame::Message(op, message) if self.calls.contains_key(&op) => {
+                node.submit(Input::StreamMessage { id: stream(op), message });
             }
-            ClientFrame::Window(name, bytes) if self.calls.contains_key(&name) => {
-                node.submit(Input::StreamWindow { id: stream(name), bytes });
+            ClientFrame::Window(op, bytes) if self.calls.contains_key(&op) => {
+                node.submit(Input::StreamWindow { id: stream(op), bytes });
             }
-            ClientFrame::Cancel(name) => {
-                if let Some(call) = self.calls.remove(&name) {
-                    node.submit(call.cancel(name));
+            ClientFrame::Cancel(op) => {
+                if let Some(call) = self.calls.remove(&op) {
+                    node.submit(call.cancel(op));
                     self.close_if_draining(&mut world.testbed.kernel, socket);
                 }
             }
@@ -108,28 +109,33 @@ impl TypedClients {
 
     /// Sends an output that is addressed to clients, unless they have left.
     pub fn send(&mut self, kernel: &mut Kernel, output: Output) {
-        let name = |id: u64| OpId(id as u32);
+        let op_of = |id: u64| OpId(id as u32);
         let code =
             |error: Option<&CallError>| error.map_or(Code::Ok, |it| it.code_for(self.compat));
-        let (name, frame) = match output {
-            Output::Broadcast(all) => return all.into_items().for_each(|it| self.send(kernel, it)),
+        let (op, frame) = match output {
+            Output::Broadcast(all) => {
+                for item in all.into_items() {
+                    self.send(kernel, item);
+                }
+                return;
+            }
             Output::StreamItem { id, item, bytes } => {
-                if let Some(call) = self.calls.get(&name(id.0)) {
-                    send(kernel, call.socket, ServerFrame::Item(name(id.0), item, bytes));
+                if let Some(call) = self.calls.get(&op_of(id.0)) {
+                    send(kernel, call.socket, ServerFrame::Item(op_of(id.0), item, bytes));
                 }
                 return;
             }
             Output::Reply { id, result } => {
                 let code = code((*result).as_ref().err());
-                (name(id.0), ServerFrame::Reply(name(id.0), result, code))
+                (op_of(id.0), ServerFrame::Reply(op_of(id.0), result, code))
             }
             Output::StreamEnd { id, result } => {
                 let code = code(result.as_ref().err());
-                (name(id.0), ServerFrame::End(name(id.0), result, code))
+                (op_of(id.0), ServerFrame::End(op_of(id.0), result, code))
             }
             other => unreachable!("{other:?} is not for clients"),
         };
-        if let Some(call) = self.calls.remove(&name) {
+        if let Some(call) = self.calls.remove(&op) {
             send(kernel, call.socket, frame);
             self.close_if_draining(kernel, call.socket);
         }
@@ -137,8 +143,8 @@ impl TypedClients {
 
     /// Cancels the call of a connection that the client has closed.
     pub fn closed(&mut self, kernel: &mut Kernel, socket: SocketId, node: &mut Node) {
-        for (name, call) in self.calls.extract_if(.., |_, call| call.socket == socket) {
-            node.submit(call.cancel(name));
+        for (op, call) in self.calls.extract_if(.., |_, call| call.socket == socket) {
+            node.submit(call.cancel(op));
         }
         self.sockets.remove(&socket);
         kernel.close(socket);
@@ -146,9 +152,10 @@ impl TypedClients {
 
     /// Closes idle connections, and the others after their calls.
     pub fn shut_down(&mut self, kernel: &mut Kernel) {
-        if std::mem::replace(&mut self.is_draining, true) {
+        if self.is_draining {
             return;
         }
+        self.is_draining = true;
         for socket in self.sockets.clone() {
             send(kernel, socket, ServerFrame::GoAway);
             if self.calls.values().all(|call| call.socket != socket) {

@@ -50,13 +50,13 @@ pub(super) struct Workers {
     index: MemberIndex,
     log: Option<LogStore>,
     database: Option<DatabaseWorker>,
-    /// By `Lane`, with the virtual time at which the job began.
+    /// The state of each worker, indexed by `Lane`, with the virtual time at which its job began.
     states: [(WorkerState, Time); 2],
     transitions: Transitions,
     /// The files left after the last purge.
     pub files: FileStats,
     /// The index of the newest snapshot at the last purge.
-    newest: u64,
+    newest_snapshot: u64,
     abandoned_transfers: u64,
 }
 
@@ -102,25 +102,33 @@ impl Workers {
             return;
         }
         if !world.testbed.kernel.begin_io(host, lane as usize) {
-            return self.states[lane as usize] = (WorkerState::Hung(job), began);
+            self.states[lane as usize] = (WorkerState::Hung(job), began);
+            return;
         }
         let state = match job {
-            Job::Open => self.open(world, node).map_err(|error| {
-                node.opened(Err(error), [0; 32], super::now(&world.testbed.kernel, host));
-            }),
-            Job::Log(job) => self.write_log(world, job).map_err(|it| node.core.log_done(Err(it))),
-            Job::Database(job) => {
-                self.write_database(world, job).map_err(|it| node.core.database_done(Err(it)))
-            }
-            Job::CloseLog => {
-                let closed = self.log.take().expect("the log is closed once").close();
-                closed.map(|_| WorkerState::Closing).map_err(|it| node.core.log_closed(Err(it)))
-            }
+            Job::Open => match self.open(world, node) {
+                Ok(state) => state,
+                // A member that fails to open needs no entropy.
+                Err(error) => {
+                    node.opened(Err(error), [0; 32], super::now(&world.testbed.kernel, host));
+                    return;
+                }
+            },
+            Job::Log(job) => match self.write_log(world, job) {
+                Ok(state) => state,
+                Err(error) => return node.core.log_done(Err(error)),
+            },
+            Job::Database(job) => match self.write_database(world, job) {
+                Ok(state) => state,
+                Err(error) => return node.core.database_done(Err(error)),
+            },
+            Job::CloseLog => match self.log.take().expect("the log is closed once").close() {
+                Ok(_) => WorkerState::Closing,
+                Err(error) => return node.core.log_closed(Err(error)),
+            },
         };
-        if let Ok(state) = state {
-            self.states[lane as usize] = (state, began);
-            world.testbed.kernel.end_io(host, lane as usize);
-        }
+        self.states[lane as usize] = (state, began);
+        world.testbed.kernel.end_io(host, lane as usize);
     }
 
     /// Gives the node the result of a job whose disk operations are complete.
@@ -146,10 +154,12 @@ impl Workers {
         let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
         // A database that cannot be opened at all is rejected below.
         let has_database = disk.names(&snap_dir).iter().any(|name| name == "db");
-        let engine = has_database.then_some(world.options.engine);
-        let damage = engine.and_then(|it| it.check(&disk.fork(0), &format!("{snap_dir}/db")).ok());
-        world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
         let engine = world.options.engine;
+        // Check a copy of the disk, so that the check takes no simulated time.
+        let damage = has_database
+            .then(|| engine.check(&disk.fork(0), &format!("{snap_dir}/db")).ok())
+            .flatten();
+        world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
         let wal = world.options.wal;
         let files: Arc<dyn Disk> = Arc::new(disk);
         let mut lines = Vec::new();
@@ -162,13 +172,15 @@ impl Workers {
             world.log(self.index, line);
         }
         let mut opened = opened?;
-        (self.log, self.database) = (Some(opened.log), Some(opened.database));
+        self.log = Some(opened.log);
+        self.database = Some(opened.database);
         for entry in opened.image.log.iter_mut().flat_map(|log| &mut log.entries) {
             world.payloads.intern(&mut entry.data);
         }
         Ok(WorkerState::Opening(Box::new((opened.image, damage.unwrap_or_default()))))
     }
 
+    /// Tells the observer what a starting process has found on its disk.
     fn observe_start(
         &self,
         world: &mut Shared,
@@ -211,7 +223,8 @@ impl Workers {
         self.observe_job(world, (Lane::Database, name), changes, lines);
         if matches!(done, DatabaseDone::Purged) {
             let names = world.disk(self.index).names(&world.testbed.hosts[self.index].dirs.1);
-            let received = indexes(&names, ".snap.db").filter(|index| *index < self.newest);
+            let received =
+                indexes(&names, ".snap.db").filter(|index| *index < self.newest_snapshot);
             self.files.received = received.count() as u64;
             self.files.done += 1;
         }
@@ -230,7 +243,9 @@ impl Workers {
         changes: u64,
         lines: Vec<LogLine>,
     ) {
-        lines.into_iter().for_each(|line| world.log(self.index, line));
+        for line in lines {
+            world.log(self.index, line);
+        }
         if name != "log" {
             world.testbed.fact((name, self.index));
         }
@@ -246,7 +261,7 @@ impl Workers {
     fn count_logs(&mut self, disk: &VirtualDisk, (wal_dir, snap_dir): &(String, String)) {
         let snapshots: Vec<u64> = indexes(&disk.names(snap_dir), ".snap").collect();
         let segments: Vec<u64> = indexes(&disk.names(wal_dir), ".wal").collect();
-        self.newest = snapshots.last().copied().unwrap_or(0);
+        self.newest_snapshot = snapshots.last().copied().unwrap_or(0);
         self.files.snapshots = snapshots.len() as u64;
         self.files.segments = segments.len() as u64;
         self.files.second_begins = segments.get(1).copied().unwrap_or(u64::MAX);

@@ -30,7 +30,7 @@ struct Watched {
     /// The WAL metadata, which is unique to the member.
     metadata: Bytes,
     /// The highest consistent index that the disk has reported durable.
-    vouched: u64,
+    durable_consistent_index: u64,
     /// A fault made the disk lose data since the log was created, which voids its guarantees.
     is_damaged: bool,
     /// Events that describe the state found at startup, until they are recorded.
@@ -41,7 +41,7 @@ struct Watched {
     read: (u64, u64),
     /// The previous state, kept when a process finds no log, as with a `--wal-dir` that is not
     /// mounted. It is restored if that process creates no log either.
-    missed: Option<Box<Watched>>,
+    before_missing_log: Option<Box<Watched>>,
 }
 
 /// Records facts.
@@ -62,9 +62,9 @@ impl Ledger {
     pub fn record(&mut self, seen: Seen, event: RaftEvent) {
         self.facts.push(RaftFact {
             at: seen.at,
-            cluster: seen.identity.1.0,
+            cluster: seen.cluster.0,
             member: seen.member,
-            identity: seen.identity.0.0,
+            identity: seen.id.0,
             incarnation: seen.incarnation,
             event,
         });
@@ -88,9 +88,16 @@ impl Ledger {
         consistent: u64,
         mut damage: Vec<String>,
     ) {
+        // If the last process found no log and created none, compare with the state before that
+        // process.
         let own = self.at(member);
-        if let Some(missed) = own.missed.take().filter(|_| own.metadata.is_empty()) {
-            *own = Watched { is_damaged: own.is_damaged || missed.is_damaged, ..*missed };
+        if let Some(before_missing_log) =
+            own.before_missing_log.take().filter(|_| own.metadata.is_empty())
+        {
+            *own = Watched {
+                is_damaged: own.is_damaged || before_missing_log.is_damaged,
+                ..*before_missing_log
+            };
         }
         let before = image.and_then(|image| self.up_to(member, &image.snapshot));
         let old = std::mem::take(self.at(member));
@@ -103,7 +110,7 @@ impl Ledger {
             let is_same = image.metadata == old.metadata;
             watched.is_damaged = is_same && old.is_damaged;
             if is_same && !old.is_damaged {
-                watched.vouched = old.vouched;
+                watched.durable_consistent_index = old.durable_consistent_index;
                 watched.found.push(resumed(&old.log, &log, snapshot));
             }
             watched.metadata.clone_from(&image.metadata);
@@ -114,11 +121,11 @@ impl Ledger {
                 snapshot,
                 last,
                 consistent,
-                promised: watched.vouched,
+                promised: watched.durable_consistent_index,
                 damage,
             });
         } else {
-            watched.missed = Some(Box::new(old));
+            watched.before_missing_log = Some(Box::new(old));
         }
         *self.at(member) = Watched { log, ..watched };
     }
@@ -126,7 +133,7 @@ impl Ledger {
     /// Notes that a host's database is durable up to a consistent index.
     pub fn database_durable(&mut self, member: MemberIndex, consistent: u64) {
         let watched = self.at(member);
-        watched.vouched = watched.vouched.max(consistent);
+        watched.durable_consistent_index = watched.durable_consistent_index.max(consistent);
     }
 
     /// Notes that a host's disk loses durable data, now or later.
@@ -179,6 +186,7 @@ impl Ledger {
             return;
         }
         log.acknowledged = (term, index);
+        // An acknowledgement from an earlier term says nothing about the log as it is now.
         let is_past = term < log.staged_term();
         let durable = (!is_past).then(|| log.durable());
         self.record(seen, RaftEvent::Acknowledged { to: to.0, term, index, durable });
@@ -186,26 +194,25 @@ impl Ledger {
 
     /// A member asks for a read index.
     pub fn read_requested(&mut self, seen: Seen, context: u64) {
-        let floor = self.commits.get(&seen.log()).copied().unwrap_or(0);
+        let commit_floor = self.commits.get(&seen.log()).copied().unwrap_or(0);
         let requested = &mut self.at(seen.member).requested;
         if requested.len() == REQUESTS_MAX {
             requested.remove(0);
         }
-        requested.push((context, floor));
+        requested.push((context, commit_floor));
     }
 
     /// A member is given a read index.
     pub fn read_confirmed(&mut self, seen: Seen, context: u64, index: u64) {
         let watched = self.at(seen.member);
-        let Some(at) = watched.requested.iter().rposition(|requested| requested.0 == context)
-        else {
+        let Some(at) = watched.requested.iter().rposition(|(asked, _)| *asked == context) else {
             return;
         };
-        let floor = watched.requested[at].1;
+        let (_, commit_floor) = watched.requested[at];
         watched.requested.drain(..=at);
-        if watched.read != (index, floor) {
-            watched.read = (index, floor);
-            self.record(seen, RaftEvent::ReadIndex { index, floor });
+        if watched.read != (index, commit_floor) {
+            watched.read = (index, commit_floor);
+            self.record(seen, RaftEvent::ReadIndex { index, floor: commit_floor });
         }
     }
 
@@ -246,15 +253,15 @@ impl Ledger {
             return;
         }
         let log = &self.at(seen.member).log;
-        let leads = before.is_some_and(|it| it.role == Role::Leader && it.term == view.term);
-        let committed = before.is_some_and(|before| view.commit > before.commit);
-        let committed = committed.then(|| RaftEvent::Committed {
+        let was_leader = before.is_some_and(|it| it.role == Role::Leader && it.term == view.term);
+        let has_advanced = before.is_some_and(|before| view.commit > before.commit);
+        let committed = has_advanced.then(|| RaftEvent::Committed {
             term: view.term,
             index: view.commit,
             entry_term: log.staged().term(view.commit),
             durable: log.durable(),
         });
-        if !leads {
+        if !was_leader {
             let (log, last) = log.staged().before_term(view.term);
             self.record(seen, RaftEvent::Elected { term: view.term, log, last });
         }
@@ -267,10 +274,8 @@ impl Ledger {
 /// Compares the log found at restart, which starts at `snapshot`, with the old durable log.
 fn resumed(old: &WatchedLog, log: &WatchedLog, snapshot: u64) -> RaftEvent {
     let (promised, promised_term) = old.last_durable();
-    let found_term = match promised <= snapshot {
-        true => promised_term,
-        false => log.staged().term(promised),
-    };
+    // An entry that the snapshot covers cannot be read, and counts as kept.
+    let found_term = if promised <= snapshot { promised_term } else { log.staged().term(promised) };
     RaftEvent::Resumed {
         last: log.staged().last(),
         promised,

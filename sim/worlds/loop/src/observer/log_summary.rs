@@ -32,7 +32,7 @@ impl LogSummary {
 
     /// The runs and last index of the prefix before the entries of `term`.
     pub fn before_term(&self, term: u64) -> (Vec<(u64, u64)>, u64) {
-        let own = self.runs.iter().position(|run| run.1 >= term);
+        let own = self.runs.iter().position(|(_, run_term)| *run_term >= term);
         let runs = &self.runs[..own.unwrap_or(self.runs.len())];
         (runs.to_vec(), own.map_or(self.last, |own| self.runs[own].0 - 1))
     }
@@ -40,7 +40,7 @@ impl LogSummary {
     /// The last index of the common prefix of two logs.
     pub fn common(&self, other: &LogSummary) -> u64 {
         let end = |log_summary: &LogSummary, at: usize| {
-            log_summary.runs.get(at + 1).map_or(log_summary.last, |next| next.0 - 1)
+            log_summary.runs.get(at + 1).map_or(log_summary.last, |(first, _)| first - 1)
         };
         let mut common = 0;
         for (at, (one, two)) in self.runs.iter().zip(&other.runs).enumerate() {
@@ -57,12 +57,13 @@ impl LogSummary {
         common
     }
 
+    /// Removes the entries from the index `first` on.
     fn truncate(&mut self, first: u64) {
         if first > self.last {
             return;
         }
         self.last = first - 1;
-        while self.runs.pop_if(|run| run.0 >= first).is_some() {}
+        while self.runs.pop_if(|(start, _)| *start >= first).is_some() {}
         while self.changes.pop_if(|index| *index >= first).is_some() {}
     }
 
@@ -89,24 +90,26 @@ impl LogSummary {
         LogSummary { runs, last: mark.index, changes: Vec::new() }
     }
 
-    fn append(&mut self, chunk: &Piece) {
-        if let Some(installed) = &chunk.installed {
+    /// Applies a write, which replaces the entries from its first index on.
+    fn append(&mut self, summary: &WriteSummary) {
+        if let Some(installed) = &summary.installed {
             self.clone_from(installed);
         }
-        if chunk.last == 0 {
+        if summary.last == 0 {
             return;
         }
-        self.truncate(chunk.first);
-        self.begin(chunk.first, chunk.term);
-        for &(first, term) in &chunk.later {
+        self.truncate(summary.first);
+        self.begin(summary.first, summary.term);
+        for &(first, term) in &summary.later {
             self.begin(first, term);
         }
-        self.changes.extend(&chunk.changes);
-        self.last = chunk.last;
+        self.changes.extend(&summary.changes);
+        self.last = summary.last;
     }
 
+    /// Starts a run at the index `first`, unless the last run already has this term.
     fn begin(&mut self, first: u64, term: u64) {
-        if self.runs.last().is_none_or(|run| run.1 != term) {
+        if self.runs.last().is_none_or(|(_, last_term)| *last_term != term) {
             self.runs.push((first, term));
         }
     }
@@ -114,7 +117,7 @@ impl LogSummary {
 
 /// The summary of a staged write.
 #[derive(Debug, Default)]
-struct Piece {
+struct WriteSummary {
     number: u64,
     first: u64,
     /// The index of the last entry; 0 if the write has no entries.
@@ -124,28 +127,30 @@ struct Piece {
     /// The first index and the term of each further run.
     later: Vec<(u64, u64)>,
     changes: Vec<u64>,
-    /// Term and vote.
+    /// The term and the vote, if the write has a hard state.
     vote: Option<(u64, u64)>,
     /// For a snapshot install: the summary up to the snapshot, which replaces the log.
     installed: Option<LogSummary>,
 }
 
-impl Piece {
-    fn of(number: LogNumber, entries: &[LogEntry]) -> Piece {
-        let mut chunk = Piece { number: number.0, ..Piece::default() };
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return chunk };
-        (chunk.first, chunk.term, chunk.last) = (first.index, first.term, last.index);
+impl WriteSummary {
+    fn of(number: LogNumber, entries: &[LogEntry]) -> WriteSummary {
+        let mut summary = WriteSummary { number: number.0, ..WriteSummary::default() };
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return summary };
+        summary.first = first.index;
+        summary.term = first.term;
+        summary.last = last.index;
         let mut term = first.term;
         for entry in entries {
             if entry.term != term {
                 term = entry.term;
-                chunk.later.push((entry.index, term));
+                summary.later.push((entry.index, term));
             }
             if entry.kind == EntryKind::ConfChange {
-                chunk.changes.push(entry.index);
+                summary.changes.push(entry.index);
             }
         }
-        chunk
+        summary
     }
 }
 
@@ -189,7 +194,7 @@ pub struct WatchedLog {
     staged: LogSummary,
     durable: LogSummary,
     /// Writes that are not yet durable, in order.
-    pending: VecDeque<Piece>,
+    pending: VecDeque<WriteSummary>,
     /// Term and vote, as last staged and as durable.
     staged_vote: (u64, u64),
     durable_vote: (u64, u64),
@@ -207,9 +212,9 @@ impl WatchedLog {
     pub fn found(image: Option<&LogImage>, before: Option<LogSummary>) -> WatchedLog {
         let mut log = WatchedLog::default();
         let Some(image) = image else { return log };
-        let mut chunk = Piece::of(LogNumber(0), &image.entries);
-        chunk.installed = Some(before.unwrap_or_else(|| LogSummary::bare(&image.snapshot)));
-        log.durable.append(&chunk);
+        let mut summary = WriteSummary::of(LogNumber(0), &image.entries);
+        summary.installed = Some(before.unwrap_or_else(|| LogSummary::bare(&image.snapshot)));
+        log.durable.append(&summary);
         log.staged = log.durable.clone();
         log.durable_vote = (image.hard_state.term, image.hard_state.vote);
         log.staged_vote = log.durable_vote;
@@ -227,6 +232,8 @@ impl WatchedLog {
         }
     }
 
+    /// Tracks a snapshot that replaces the log. `before` is the summary up to the snapshot, if
+    /// known.
     fn install(&mut self, number: LogNumber, mark: &SnapshotMark, before: Option<LogSummary>) {
         let before = before.unwrap_or_else(|| LogSummary::bare(mark));
         let same = self.staged.common(&before);
@@ -234,33 +241,34 @@ impl WatchedLog {
         if same < last {
             self.unreported.push(Written::Replaced { first: same + 1, last, term: mark.term });
         }
-        let mut kept = self.staged.runs.iter().zip(&before.runs);
-        let known = kept.position(|(one, two)| one != two);
-        let known = known.unwrap_or(self.staged.runs.len().min(before.runs.len()));
+        // Report only the runs that the old log did not have.
+        let pairs = self.staged.runs.iter().zip(&before.runs);
+        let known = pairs.take_while(|(old, new)| old == new).count();
         self.staged = before.clone();
         self.record_runs(known);
-        let chunk = Piece { number: number.0, installed: Some(before), ..Piece::default() };
-        self.pending.push_back(chunk);
+        let summary =
+            WriteSummary { number: number.0, installed: Some(before), ..WriteSummary::default() };
+        self.pending.push_back(summary);
     }
 
     fn write(&mut self, number: LogNumber, write: &LogWrite) {
         let (entries, hard_state) = write.content();
-        let mut chunk = Piece::of(number, entries);
-        chunk.vote = hard_state.map(|state| (state.term, state.vote));
-        self.staged_vote = chunk.vote.unwrap_or(self.staged_vote);
-        if chunk.last != 0 {
+        let mut summary = WriteSummary::of(number, entries);
+        summary.vote = hard_state.map(|state| (state.term, state.vote));
+        self.staged_vote = summary.vote.unwrap_or(self.staged_vote);
+        if summary.last != 0 {
             let last = self.staged.last;
-            if chunk.first <= last {
+            if summary.first <= last {
                 self.unreported.push(Written::Replaced {
-                    first: chunk.first,
+                    first: summary.first,
                     last,
-                    term: chunk.term,
+                    term: summary.term,
                 });
             }
-            self.staged.truncate(chunk.first);
+            self.staged.truncate(summary.first);
             let runs = self.staged.runs.len();
             let changes = self.staged.changes.len();
-            self.staged.append(&chunk);
+            self.staged.append(&summary);
             self.record_runs(runs);
             for at in changes..self.staged.changes.len() {
                 let index = self.staged.changes[at];
@@ -274,9 +282,10 @@ impl WatchedLog {
                 });
             }
         }
-        self.pending.push_back(chunk);
+        self.pending.push_back(summary);
     }
 
+    /// Reports the runs of the staged log from the position `from` on.
     fn record_runs(&mut self, from: usize) {
         for at in from..self.staged.runs.len() {
             let (first, term) = self.staged.runs[at];
@@ -287,9 +296,9 @@ impl WatchedLog {
 
     /// Marks all writes up to `number` as durable.
     pub fn durable_up_to(&mut self, number: LogNumber) {
-        while let Some(chunk) = self.pending.pop_front_if(|chunk| chunk.number <= number.0) {
-            self.durable.append(&chunk);
-            self.durable_vote = chunk.vote.unwrap_or(self.durable_vote);
+        while let Some(summary) = self.pending.pop_front_if(|summary| summary.number <= number.0) {
+            self.durable.append(&summary);
+            self.durable_vote = summary.vote.unwrap_or(self.durable_vote);
         }
     }
 

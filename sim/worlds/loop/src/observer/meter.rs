@@ -27,8 +27,9 @@ struct Flow {
 /// Counts for one process.
 #[derive(Debug, Default)]
 pub struct Meter {
+    /// The open watch and snapshot streams.
     streams: BTreeMap<StreamId, Flow>,
-    /// Open streams of the other kinds.
+    /// The open streams without flow control.
     others: BTreeSet<StreamId>,
     /// Pending client requests.
     requests: BTreeSet<RequestId>,
@@ -84,7 +85,9 @@ impl Meter {
                 let capacity = i64::try_from(*window_bytes).unwrap_or(i64::MAX);
                 self.streams.insert(*id, Flow { capacity, ..Flow::default() });
             }
-            Input::StreamOpen { id, .. } => _ = self.others.insert(*id),
+            Input::StreamOpen { id, .. } => {
+                self.others.insert(*id);
+            }
             Input::StreamWindow { id, bytes } => {
                 if let Some(flow) = self.streams.get_mut(id) {
                     flow.capacity = flow.capacity.saturating_add_unsigned(*bytes);
@@ -103,7 +106,9 @@ impl Meter {
             }
             Output::StreamItem { id, item, bytes } => self.item(*id, item, *bytes),
             Output::Broadcast(all) => {
-                all.recipients.iter().for_each(|to| _ = self.charge(to.stream, to.bytes));
+                for recipient in all.recipients.iter() {
+                    self.charge(recipient.stream, recipient.bytes);
+                }
             }
             Output::Send { .. } => self.counts.sent += 1,
             Output::StreamEnd { id, .. } => self.close(*id),
@@ -140,15 +145,17 @@ impl Meter {
         }
     }
 
-    /// A request was proposed.
+    /// Notes that the member has proposed a request. For a write, this records the apply lag at
+    /// which it was accepted.
     pub fn proposed(&mut self, request: RequestId) {
         if let Some((_, behind)) = self.write.filter(|(id, _)| *id == request) {
             self.counts.taken_behind = self.counts.taken_behind.max(behind);
         }
     }
 
-    /// Whether a second has passed since this last returned true.
-    pub fn is_due(&mut self, now: Time) -> bool {
+    /// Returns true, and notes the time, if at least a second has passed since the last
+    /// measurement.
+    pub fn start_measurement(&mut self, now: Time) -> bool {
         let is_due = self.measured_at.is_none_or(|at| now.since(at) >= Duration::from_secs(1));
         if is_due {
             self.measured_at = Some(now);

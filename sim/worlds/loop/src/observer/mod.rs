@@ -40,12 +40,14 @@ pub struct Seen {
     pub at: Time,
     /// The member's index.
     pub member: MemberIndex,
-    /// How many times its process was started before.
+    /// How many processes were started on the member's host before this one.
     pub incarnation: u32,
-    /// Which of the run's clusters it belongs to.
+    /// Which of the run's clusters the member belongs to. Each restore begins a new generation.
     pub generation: usize,
-    /// Its member and cluster IDs.
-    pub identity: (MemberId, ClusterId),
+    /// The member's ID.
+    pub id: MemberId,
+    /// The ID of the member's cluster.
+    pub cluster: ClusterId,
 }
 
 /// Names a log: the generation, and the cluster's identity.
@@ -54,7 +56,7 @@ pub type Log = (usize, ClusterId);
 impl Seen {
     /// The log that its cluster writes.
     pub fn log(&self) -> Log {
-        (self.generation, self.identity.1)
+        (self.generation, self.cluster)
     }
 }
 
@@ -74,8 +76,8 @@ pub struct Observer {
     digests: BTreeMap<Log, Vec<Option<u64>>>,
     /// Processes whose state has diverged, by member index and incarnation.
     differing: BTreeSet<(MemberIndex, u32)>,
-    /// A process has diverged since the last `has_new_divergence`.
-    is_regression: bool,
+    /// A process has diverged since the last `take_divergence`.
+    has_diverged: bool,
     /// Logs, disks, configurations and reads.
     pub ledger: Ledger,
 }
@@ -91,7 +93,8 @@ impl Observer {
         std::mem::replace(&mut self.internals, Internals { identities, ..Internals::default() })
     }
 
-    /// Notes that a member forces a new cluster from its entries up to index `kept`.
+    /// Notes that a member forces a new cluster from its entries up to index `kept`. If that
+    /// discards a committed entry, the time is recorded.
     pub fn forced(&mut self, now: Time, member: MemberIndex, kept: u64) {
         let Some(last) = self.internals.raft.iter().rfind(|it| it.member == member) else { return };
         let mut committed = self.internals.committed.iter();
@@ -152,7 +155,7 @@ impl Observer {
             let change = Some(MembershipChange::AddById { member: voter.0, is_learner: false });
             self.internals.committed.push(Committed {
                 at: seen.at,
-                cluster: seen.identity.1.0,
+                cluster: seen.cluster.0,
                 generation: seen.generation,
                 index,
                 term,
@@ -193,7 +196,7 @@ impl Observer {
     fn applied(&mut self, seen: Seen, (index, term): (u64, u64), (revision, digest): (i64, u64)) {
         self.internals.applied.push(Applied {
             at: seen.at,
-            cluster: seen.identity.1.0,
+            cluster: seen.cluster.0,
             member: seen.member,
             incarnation: seen.incarnation,
             index,
@@ -213,14 +216,14 @@ impl Observer {
             digests.resize(position + 1, None);
         }
         if *digests[position].get_or_insert(digest) != digest {
-            self.is_regression |= self.differing.insert((seen.member, seen.incarnation));
+            self.has_diverged |= self.differing.insert((seen.member, seen.incarnation));
         }
     }
 
-    /// Whether a member has diverged since the last call. If so, all members' states should be
-    /// sampled.
-    pub fn has_new_divergence(&mut self) -> bool {
-        std::mem::take(&mut self.is_regression)
+    /// Returns whether a member has diverged since the last call, and resets that flag. If one has,
+    /// the caller should sample all members' states.
+    pub fn take_divergence(&mut self) -> bool {
+        std::mem::take(&mut self.has_diverged)
     }
 
     /// Records the entries up to `index` that no member applied before, as far as the log has them.
@@ -253,7 +256,7 @@ impl Observer {
         };
         self.internals.committed.push(Committed {
             at: seen.at,
-            cluster: seen.identity.1.0,
+            cluster: seen.cluster.0,
             generation: seen.generation,
             index: entry.index,
             term: entry.term,
@@ -266,7 +269,7 @@ impl Observer {
     /// Records the vote or acknowledgement in an outgoing raft message.
     pub fn sent(&mut self, seen: Seen, to: MemberId, message: &RaftMessage) {
         let candidate = match message.kind() {
-            MessageType::MsgVote => seen.identity.0,
+            MessageType::MsgVote => seen.id,
             MessageType::MsgVoteResp if !message.is_reject() => to,
             MessageType::MsgAppResp if !message.is_reject() => {
                 return self.ledger.acknowledged(seen, to, message.term(), message.index());
@@ -275,9 +278,9 @@ impl Observer {
         };
         self.internals.votes.push(VoteSent {
             at: seen.at,
-            cluster: seen.identity.1.0,
+            cluster: seen.cluster.0,
             member: seen.member,
-            identity: seen.identity.0.0,
+            identity: seen.id.0,
             term: message.term(),
             candidate: candidate.0,
             durable: self.ledger.durable_vote(seen.member),
@@ -289,9 +292,9 @@ impl Observer {
         self.ledger.raft(seen, before, view);
         let state = RaftState {
             at: seen.at,
-            cluster: seen.identity.1.0,
+            cluster: seen.cluster.0,
             member: seen.member,
-            identity: seen.identity.0.0,
+            identity: seen.id.0,
             incarnation: seen.incarnation,
             term: view.term,
             vote: view.vote,
@@ -348,6 +351,7 @@ impl Observer {
     /// Records a member's state in full. Returns its number of keys.
     pub fn sample(&mut self, seen: Seen, member: &Member) -> u64 {
         let Some((view, raft)) = member.view().zip(raft_view(member)) else { return 0 };
+        // In etcd's API, the range from `\0` to `\0` means all keys.
         let all = Bytes::from_static(b"\0");
         let everything =
             RangeRequest { key: all.clone(), range_end: all, ..RangeRequest::default() };
@@ -360,7 +364,7 @@ impl Observer {
         let keys = same.map_or_else(|| keys.into(), |last| last.keys.clone());
         self.internals.samples.push(Sample {
             at: seen.at,
-            cluster: seen.identity.1.0,
+            cluster: seen.cluster.0,
             generation: seen.generation,
             member: seen.member,
             index: raft.applied,

@@ -20,7 +20,7 @@ use super::{Seen, raft_view, trace};
 
 /// The number of applied entries between full samples of a member's state. A larger state waits for
 /// as many entries as it has keys, or samples would take quadratic time and memory.
-const SAMPLED: u64 = 1_024;
+const SAMPLE_INTERVAL: u64 = 1_024;
 
 /// A member has exceeded the limit on work in one step.
 #[derive(Debug, Error)]
@@ -73,7 +73,7 @@ pub struct Probe {
     /// The number of log entries kept for slow followers.
     catchup_entries: u64,
     /// The log is compacted as entries are applied, not only when a snapshot is saved.
-    cuts_early: bool,
+    compacts_early: bool,
     /// How many snapshots, and how many segments of the log, are kept; 0 for all.
     files_max: (u64, u64),
     request_timeout: Duration,
@@ -94,10 +94,12 @@ impl Probe {
             recorded: None,
             next_sample: 0,
             catchup_entries: config.snapshot_catchup_entries,
-            cuts_early: config.compat >= CompatVersion::V3_6,
+            compacts_early: config.compat >= CompatVersion::V3_6,
             files_max: (config.max_snapshots as u64, config.max_wals as u64),
             request_timeout: config.request_timeout(),
             quota_bytes: match config.quota_backend_bytes {
+                // As in etcd, 0 selects the default of 2 GiB, and a negative value disables the
+                // quota.
                 0 => Some(2 << 30),
                 bytes => bytes.try_into().ok(),
             },
@@ -109,8 +111,10 @@ impl Probe {
     /// The member and the time, once its identity is known.
     #[inline]
     pub fn seen(&self, world: &Shared) -> Option<Seen> {
+        let (id, cluster) = self.identity?;
         Some(Seen {
-            identity: self.identity?,
+            id,
+            cluster,
             at: world.now(),
             member: self.index,
             incarnation: world.testbed.kernel.incarnation(host_of(self.index)) - 1,
@@ -118,6 +122,7 @@ impl Probe {
         })
     }
 
+    /// Records the member's IDs and flags, as soon as the member knows its IDs.
     #[inline]
     fn identify(&mut self, world: &mut Shared, member: &Member) {
         if self.identity.is_none()
@@ -125,7 +130,8 @@ impl Probe {
         {
             self.identity = Some(identity);
             let host = &mut world.hosts[self.index];
-            (host.identity, host.runs_member) = (Some(identity), true);
+            host.identity = Some(identity);
+            host.runs_member = true;
             world.observer.identified(self.index, identity.0);
             let at = world.now();
             world.observer.internals.flags.push(ProcessFlags { at, ..self.flags });
@@ -196,20 +202,24 @@ impl Probe {
         }
         self.identify(world, node.member);
         let Some(seen) = self.seen(world) else { return Ok(()) };
-        if self.meter.is_due(seen.at) {
+        if self.meter.start_measurement(seen.at) {
             let workers = workers(world);
             self.measure(world, seen, node, workers);
         }
         let Some(view) = raft_view(node.member) else { return Ok(()) };
         let before = self.recorded.replace(view);
         world.observer.ledger.record_step(seen, before, view);
+        // A change of the applied index alone is not recorded here.
         if before.map(|before| RaftView { applied: view.applied, ..before }) != Some(view) {
             world.observer.raft(seen, before, view);
         }
-        let is_due = before.is_some_and(|before| before.applied / SAMPLED < view.applied / SAMPLED);
+        let is_due = before.is_some_and(|before| {
+            before.applied / SAMPLE_INTERVAL < view.applied / SAMPLE_INTERVAL
+        });
         if is_due && view.applied >= self.next_sample {
             let keys = world.observer.sample(seen, node.member);
-            self.next_sample = (view.applied / SAMPLED + keys / SAMPLED + 1) * SAMPLED;
+            self.next_sample =
+                (view.applied / SAMPLE_INTERVAL + keys / SAMPLE_INTERVAL + 1) * SAMPLE_INTERVAL;
         }
         Ok(())
     }
@@ -229,7 +239,7 @@ impl Probe {
         let syncs = world.testbed.kernel.disk(host_of(self.index)).syncs();
         world.observer.internals.measured.push(ResourceSample {
             at: seen.at,
-            cluster: seen.identity.1.0,
+            cluster: seen.cluster.0,
             member: seen.member,
             incarnation: seen.incarnation,
             log: LogStats {
@@ -241,7 +251,7 @@ impl Probe {
                 holds: stats.holds,
                 is_held: stats.is_log_held,
                 catchup_entries: self.catchup_entries,
-                is_cut_early: self.cuts_early,
+                is_cut_early: self.compacts_early,
             },
             streams: (stats.all_streams, counted.streams),
             watchers: (stats.watchers, counted.watchers),

@@ -11,15 +11,20 @@ use detsim_record::MemberIndex;
 
 /// Traces an input of the member with this index.
 pub fn input(trace: &mut Trace, time: Time, member: MemberIndex, input: &Input) {
-    trace.record(time, |it| hash_input(input, it), || format!("{member} < {}", input_line(input)));
+    trace.record(
+        time,
+        |hasher| hash_input(input, hasher),
+        || format!("{member} < {}", input_line(input)),
+    );
 }
 
 /// Traces an output of the member with this index.
 pub fn output(trace: &mut Trace, time: Time, member: MemberIndex, output: &Output) {
     let line = || format!("{member} > {}", output_line(output));
-    trace.record(time, |it| hash_output(output, it), line);
+    trace.record(time, |hasher| hash_output(output, hasher), line);
 }
 
+/// An input as a line of the trace. Of background work, only the ID and the result are shown.
 fn input_line(input: &Input) -> String {
     match input {
         Input::WorkDone(done) => format!("WorkDone({:?}, {:?})", done.id, done.result),
@@ -34,91 +39,93 @@ fn output_line(output: &Output) -> String {
     }
 }
 
-fn hash_input(input: &Input, h: &mut TraceHasher) {
-    std::mem::discriminant(input).hash(h);
+fn hash_input(input: &Input, hasher: &mut TraceHasher) {
+    std::mem::discriminant(input).hash(hasher);
     match input {
-        Input::Request { id, request, options } => (id, request, options).hash(h),
-        Input::Cancel(id) => id.hash(h),
+        Input::Request { id, request, options } => (id, request, options).hash(hasher),
+        Input::Cancel(id) => id.hash(hasher),
         Input::StreamOpen { id, kind, options, window_bytes } => {
-            (id, kind, options, window_bytes).hash(h);
+            (id, kind, options, window_bytes).hash(hasher);
         }
-        Input::StreamMessage { id, message } => (id, message).hash(h),
-        Input::StreamWindow { id, bytes } => (id, bytes).hash(h),
-        Input::StreamClose(id) => id.hash(h),
+        Input::StreamMessage { id, message } => (id, message).hash(hasher),
+        Input::StreamWindow { id, bytes } => (id, bytes).hash(hasher),
+        Input::StreamClose(id) => id.hash(hasher),
         // The message was hashed in full as the sender's output.
         Input::Raft { from, message } => {
-            (from, message.kind() as i32, message.to(), message.term()).hash(h);
-            (message.index(), message.commit(), message.is_reject()).hash(h);
+            (from, message.kind() as i32, message.to(), message.term()).hash(hasher);
+            (message.index(), message.commit(), message.is_reject()).hash(hasher);
         }
-        Input::PeerDial { id, header } => (id, header).hash(h),
-        Input::DialRefused { peer, refusal } => (peer, refusal).hash(h),
+        Input::PeerDial { id, header } => (id, header).hash(hasher),
+        Input::DialRefused { peer, refusal } => (peer, refusal).hash(hasher),
         Input::PeerActive(peer) | Input::PeerUnreachable(peer) | Input::MessageLost(peer) => {
-            peer.hash(h);
+            peer.hash(hasher);
         }
-        Input::SnapshotStatus { peer, delivered } => (peer, delivered).hash(h),
-        Input::PeerCall { id, call } => (id, call).hash(h),
-        Input::PeerCallDone { id, result } => (id, result).hash(h),
-        Input::Resolved(resolution) => resolution.hash(h),
-        Input::LogDurable(durable) => durable.number().hash(h),
-        Input::DatabaseDurable(receipt) => receipt.hash(h),
-        Input::SnapshotDone(mark) => mark.hash(h),
-        Input::DatabaseTaskDone { id, answer } => (id, answer).hash(h),
-        Input::SnapshotPinned { pin, mark } => (pin, mark).hash(h),
-        Input::SnapshotRead { pin, chunk } => (pin, chunk).hash(h),
-        Input::SnapshotArrived { from, message, .. } => (from, message).hash(h),
-        Input::WorkDone(done) => (done.id, &done.result).hash(h),
+        Input::SnapshotStatus { peer, delivered } => (peer, delivered).hash(hasher),
+        Input::PeerCall { id, call } => (id, call).hash(hasher),
+        Input::PeerCallDone { id, result } => (id, result).hash(hasher),
+        Input::Resolved(resolution) => resolution.hash(hasher),
+        Input::LogDurable(durable) => durable.number().hash(hasher),
+        Input::DatabaseDurable(receipt) => receipt.hash(hasher),
+        Input::SnapshotDone(mark) => mark.hash(hasher),
+        Input::DatabaseTaskDone { id, answer } => (id, answer).hash(hasher),
+        Input::SnapshotPinned { pin, mark } => (pin, mark).hash(hasher),
+        Input::SnapshotRead { pin, chunk } => (pin, chunk).hash(hasher),
+        Input::SnapshotArrived { from, message, .. } => (from, message).hash(hasher),
+        Input::WorkDone(done) => (done.id, &done.result).hash(hasher),
         Input::Deadline | Input::Shutdown => {}
     }
 }
 
-fn hash_output(output: &Output, h: &mut TraceHasher) {
-    std::mem::discriminant(output).hash(h);
+fn hash_output(output: &Output, hasher: &mut TraceHasher) {
+    std::mem::discriminant(output).hash(hasher);
     match output {
-        Output::Reply { id, result } => (id, result).hash(h),
-        Output::StreamItem { id, item, bytes } => (id, item, bytes).hash(h),
-        Output::StreamEnd { id, result } => (id, result).hash(h),
-        Output::Send { to, message } => (to, message).hash(h),
-        Output::Log(staged) => hash_log_write(staged, h),
-        Output::Database(write) => write.hash(h),
-        Output::DatabaseTask { id, task } => (id, task).hash(h),
-        Output::Snapshot(task) => hash_snapshot_task(task, h),
-        Output::Peers(change) => change.hash(h),
-        Output::DialAnswer { id, result } => (id, result).hash(h),
-        Output::PeerCall { id, url, call, timeout } => (id, url, call, timeout).hash(h),
-        Output::PeerAnswer { id, result } => (id, result).hash(h),
-        Output::Work(work) => (work.id, &work.job).hash(h),
-        Output::Resolve(host) => host.hash(h),
-        Output::LogLine(line) => line.hash(h),
-        Output::Broadcast(broadcast) => broadcast.hash(h),
+        Output::Reply { id, result } => (id, result).hash(hasher),
+        Output::StreamItem { id, item, bytes } => (id, item, bytes).hash(hasher),
+        Output::StreamEnd { id, result } => (id, result).hash(hasher),
+        Output::Send { to, message } => (to, message).hash(hasher),
+        Output::Log(staged) => hash_log_write(staged, hasher),
+        Output::Database(write) => write.hash(hasher),
+        Output::DatabaseTask { id, task } => (id, task).hash(hasher),
+        Output::Snapshot(task) => hash_snapshot_task(task, hasher),
+        Output::Peers(change) => change.hash(hasher),
+        Output::DialAnswer { id, result } => (id, result).hash(hasher),
+        Output::PeerCall { id, url, call, timeout } => (id, url, call, timeout).hash(hasher),
+        Output::PeerAnswer { id, result } => (id, result).hash(hasher),
+        Output::Work(work) => (work.id, &work.job).hash(hasher),
+        Output::Resolve(host) => host.hash(hasher),
+        Output::LogLine(line) => line.hash(hasher),
+        Output::Broadcast(broadcast) => broadcast.hash(hasher),
         Output::Ready => {}
-        Output::Stop(stop) => stop.hash(h),
+        Output::Stop(stop) => stop.hash(hasher),
         Output::Note(Note::Applied { entry, revision, digest }) => {
-            (entry.index, entry.term, revision, digest).hash(h);
+            (entry.index, entry.term, revision, digest).hash(hasher);
         }
-        Output::Note(note) => note.hash(h),
+        Output::Note(note) => note.hash(hasher),
     }
 }
 
-/// Payloads are left to the disk, which hashes every byte that reaches it.
-fn hash_log_write(staged: &Staged, h: &mut TraceHasher) {
-    staged.number().hash(h);
+/// Hashes a log write without its payloads, because the disk hashes every byte that reaches it.
+fn hash_log_write(staged: &Staged, hasher: &mut TraceHasher) {
+    staged.number().hash(hasher);
     match staged.write() {
         LogWrite::Save { entries, hard_state, sync } => {
-            (entries.len(), hard_state, sync).hash(h);
+            (entries.len(), hard_state, sync).hash(hasher);
             for entry in entries {
-                (entry.kind, entry.term, entry.index, entry.data.len()).hash(h);
+                (entry.kind, entry.term, entry.index, entry.data.len()).hash(hasher);
             }
         }
-        write => write.hash(h),
+        write => write.hash(hasher),
     }
 }
 
-fn hash_snapshot_task(task: &SnapshotTask, h: &mut TraceHasher) {
-    std::mem::discriminant(task).hash(h);
+fn hash_snapshot_task(task: &SnapshotTask, hasher: &mut TraceHasher) {
+    std::mem::discriminant(task).hash(hasher);
     match task {
-        SnapshotTask::Save { mark, .. } => mark.hash(h),
-        SnapshotTask::Pin(pin) | SnapshotTask::Read(pin) | SnapshotTask::Unpin(pin) => pin.hash(h),
-        SnapshotTask::Send { to, message, pin } => (to, message, pin).hash(h),
+        SnapshotTask::Save { mark, .. } => mark.hash(hasher),
+        SnapshotTask::Pin(pin) | SnapshotTask::Read(pin) | SnapshotTask::Unpin(pin) => {
+            pin.hash(hasher)
+        }
+        SnapshotTask::Send { to, message, pin } => (to, message, pin).hash(hasher),
         SnapshotTask::Purge => {}
     }
 }

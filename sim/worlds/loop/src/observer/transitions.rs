@@ -11,11 +11,13 @@ const OPEN: &str = "open";
 pub struct Transitions {
     /// Each lane's latest job.
     latest: [Option<&'static str>; 2],
+    /// The pairs of consecutive jobs that were already reported.
     seen: Vec<(&'static str, &'static str)>,
 }
 
 impl Transitions {
-    /// Takes note of a job. Names the transition if this process has not made it before.
+    /// Notes that a lane has run a job. Returns the name of the transition from the lane's previous
+    /// job, if this process has not made it before.
     pub fn note(&mut self, lane: Lane, job: &'static str) -> Option<String> {
         let before = self.latest[lane as usize].replace(job).unwrap_or(OPEN);
         if before == job || self.seen.contains(&(before, job)) {

@@ -1,12 +1,14 @@
-//! Decides, before anything is sent, whether a script leaves a cluster as it is.
+//! Refuses scripts that could affect an existing cluster beyond the run's own keys. This is decided
+//! before anything is sent.
 
 use detsim_language::Script;
 use detsim_language::ast::{Action, Expect, Named, Request, Statement};
 
+/// The reason for refusing a statement that has no more specific one.
 const CHANGES: &str = "it would change the cluster, or needs control over its members";
 
-/// The first statement that an external cluster must not or cannot get, with its line and the
-/// reason.
+/// Describes the first statement that may not run against an external cluster, with its line and
+/// the reason. Returns `None` if the script may run.
 pub fn refusal(script: &Script) -> Option<String> {
     script.steps().iter().find_map(|step| {
         let why = why_not(step.statement)?;
@@ -15,6 +17,7 @@ pub fn refusal(script: &Script) -> Option<String> {
     })
 }
 
+/// The reason for refusing a statement, if there is one. Unknown kinds of statements are refused.
 fn why_not(statement: &Statement) -> Option<&'static str> {
     match statement {
         Statement::Cluster { flags, .. } => {

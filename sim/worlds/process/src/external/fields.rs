@@ -19,19 +19,20 @@ pub enum Field<'a> {
 
 use Field::{End, Key, Lease, Revision, Since};
 
+/// The function that is called with each field.
 pub type Visit<'v> = &'v mut dyn FnMut(Field<'_>);
 
 /// Visits a request. Returns false if it could reach beyond the keys and leases that it names.
 pub fn of_call(call: &mut Call, visit: Visit<'_>) -> bool {
     match call {
-        Call::Range(it) => range(it, visit),
-        Call::Put(it) => put(it, visit),
-        Call::DeleteRange(it) => delete(it, visit),
-        Call::Txn(it) => txn(it, visit),
-        Call::Watch(it) => {
-            [Key(&mut it.key), End(&mut it.range_end), Since(&mut it.start_revision)]
-                .into_iter()
-                .for_each(visit);
+        Call::Range(request) => range(request, visit),
+        Call::Put(request) => put(request, visit),
+        Call::DeleteRange(request) => delete(request, visit),
+        Call::Txn(request) => txn(request, visit),
+        Call::Watch(watch) => {
+            visit(Key(&mut watch.key));
+            visit(End(&mut watch.range_end));
+            visit(Since(&mut watch.start_revision));
         }
         Call::LeaseGrant { id, .. }
         | Call::LeaseRevoke { id }
@@ -44,43 +45,42 @@ pub fn of_call(call: &mut Call, visit: Visit<'_>) -> bool {
     true
 }
 
-fn range(it: &mut Range, visit: Visit<'_>) {
-    [
-        Key(&mut it.key),
-        End(&mut it.range_end),
-        Revision(&mut it.revision),
-        Since(&mut it.min_mod_revision),
-        Since(&mut it.min_create_revision),
-        Revision(&mut it.max_mod_revision),
-        Revision(&mut it.max_create_revision),
-    ]
-    .into_iter()
-    .for_each(visit);
+fn range(request: &mut Range, visit: Visit<'_>) {
+    visit(Key(&mut request.key));
+    visit(End(&mut request.range_end));
+    visit(Revision(&mut request.revision));
+    visit(Since(&mut request.min_mod_revision));
+    visit(Since(&mut request.min_create_revision));
+    visit(Revision(&mut request.max_mod_revision));
+    visit(Revision(&mut request.max_create_revision));
 }
 
-fn put(it: &mut Put, visit: Visit<'_>) {
-    [Key(&mut it.key), Lease(&mut it.lease)].into_iter().for_each(visit);
+fn put(request: &mut Put, visit: Visit<'_>) {
+    visit(Key(&mut request.key));
+    visit(Lease(&mut request.lease));
 }
 
-fn delete(it: &mut DeleteRange, visit: Visit<'_>) {
-    [Key(&mut it.key), End(&mut it.range_end)].into_iter().for_each(visit);
+fn delete(request: &mut DeleteRange, visit: Visit<'_>) {
+    visit(Key(&mut request.key));
+    visit(End(&mut request.range_end));
 }
 
-fn txn(it: &mut Txn, visit: Visit<'_>) {
-    for compare in &mut it.compare {
-        [Key(&mut compare.key), End(&mut compare.range_end)].into_iter().for_each(&mut *visit);
+fn txn(request: &mut Txn, visit: Visit<'_>) {
+    for compare in &mut request.compare {
+        visit(Key(&mut compare.key));
+        visit(End(&mut compare.range_end));
         match &mut compare.target {
             Target::Create(revision) | Target::Mod(revision) => visit(Revision(revision)),
             Target::Lease(id) => visit(Lease(id)),
             Target::Version(_) | Target::Value(_) => {}
         }
     }
-    for op in it.success.iter_mut().chain(&mut it.failure) {
+    for op in request.success.iter_mut().chain(&mut request.failure) {
         match op {
-            TxnOp::Range(it) => range(it, visit),
-            TxnOp::Put(it) => put(it, visit),
-            TxnOp::DeleteRange(it) => delete(it, visit),
-            TxnOp::Txn(it) => txn(it, visit),
+            TxnOp::Range(request) => range(request, visit),
+            TxnOp::Put(request) => put(request, visit),
+            TxnOp::DeleteRange(request) => delete(request, visit),
+            TxnOp::Txn(request) => txn(request, visit),
         }
     }
 }
@@ -89,13 +89,16 @@ fn txn(it: &mut Txn, visit: Visit<'_>) {
 pub fn of_reply(reply: &mut Reply, visit: Visit<'_>) {
     visit(Revision(&mut reply.header.revision));
     match &mut reply.body {
-        Body::Range(it) => pairs(&mut it.kvs, visit),
+        Body::Range(range) => pairs(&mut range.kvs, visit),
         Body::Put { prev_kv } => pairs(prev_kv, visit),
         Body::DeleteRange { prev_kvs, .. } => pairs(prev_kvs, visit),
-        Body::Txn(it) => txn_reply(it, visit),
+        Body::Txn(txn) => txn_reply(txn, visit),
         Body::LeaseGrant { id, .. } | Body::LeaseKeepAlive { id, .. } => visit(Lease(id)),
         Body::LeaseTimeToLive { id, keys, .. } => {
-            keys.iter_mut().map(Key).chain([Lease(id)]).for_each(visit)
+            for key in keys {
+                visit(Key(key));
+            }
+            visit(Lease(id));
         }
         _ => {}
     }
@@ -103,20 +106,21 @@ pub fn of_reply(reply: &mut Reply, visit: Visit<'_>) {
 
 fn pairs<'a>(all: impl IntoIterator<Item = &'a mut KeyValue>, visit: Visit<'_>) {
     for KeyValue { key, create_revision, mod_revision, lease, .. } in all {
-        [Key(key), Revision(create_revision), Revision(mod_revision), Lease(lease)]
-            .into_iter()
-            .for_each(&mut *visit);
+        visit(Key(key));
+        visit(Revision(create_revision));
+        visit(Revision(mod_revision));
+        visit(Lease(lease));
     }
 }
 
-fn txn_reply(it: &mut TxnReply, visit: Visit<'_>) {
-    for response in &mut it.responses {
+fn txn_reply(reply: &mut TxnReply, visit: Visit<'_>) {
+    for response in &mut reply.responses {
         let (revision, kvs): (_, &mut [KeyValue]) = match response {
             TxnOpReply::Range { revision, reply } => (revision, &mut reply.kvs),
             TxnOpReply::Put { revision, prev_kv } => (revision, prev_kv.as_mut_slice()),
             TxnOpReply::DeleteRange { revision, prev_kvs, .. } => (revision, prev_kvs),
-            TxnOpReply::Txn(it) => {
-                txn_reply(it, visit);
+            TxnOpReply::Txn(nested) => {
+                txn_reply(nested, visit);
                 continue;
             }
         };
@@ -127,9 +131,8 @@ fn txn_reply(it: &mut TxnReply, visit: Visit<'_>) {
 
 /// Visits a message of a watch.
 pub fn of_message(message: &mut WatchMessage, visit: Visit<'_>) {
-    [Revision(&mut message.revision), Since(&mut message.compact_revision)]
-        .into_iter()
-        .for_each(&mut *visit);
+    visit(Revision(&mut message.revision));
+    visit(Since(&mut message.compact_revision));
     for event in &mut message.events {
         pairs([&mut event.kv].into_iter().chain(&mut event.prev_kv), visit);
     }

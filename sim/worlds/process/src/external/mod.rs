@@ -8,7 +8,7 @@ mod admission;
 mod fields;
 mod namespace;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -74,7 +74,7 @@ pub struct ExternalWorld {
     waiting: VecDeque<WorldEvent>,
     last_own: OpId,
     /// The outcomes of the world's own requests, until `ask` collects them.
-    answers: Vec<(OpId, Outcome)>,
+    answers: BTreeMap<OpId, Outcome>,
     /// The request that renews the token, while there is one.
     logging_in: Option<OpId>,
     observer: Option<Observer>,
@@ -90,7 +90,9 @@ struct Observer {
     watch: Result<OpId, Time>,
     /// The first revision that the watch has not seen.
     next: i64,
+    /// The revisions at which the run's keys have changed.
     revisions: BTreeSet<i64>,
+    /// The cluster has compacted revisions that the watch had not seen.
     is_compacted: bool,
 }
 
@@ -105,8 +107,10 @@ impl ExternalWorld {
     pub fn use_options(&mut self, options: &detsim_world::options::Options) {
         self.clients.use_connections(options.connections());
         self.sockets.set_window(options.client_window());
-        // The connections that have examined the cluster have the default window.
-        self.sockets.endpoints.iter_mut().for_each(|endpoint| endpoint.generation += 1);
+        // Retire the connections that `connect` has opened, because they have the default window.
+        for endpoint in &mut self.sockets.endpoints {
+            endpoint.generation += 1;
+        }
     }
 
     /// Connects, logs in, and chooses a prefix without keys. If the history is to be `checked`, the
@@ -132,7 +136,9 @@ impl ExternalWorld {
         }
         sockets.tls = cluster.tls;
         let mut capabilities = Capabilities::of(CAPABILITIES);
-        cluster.tls.into_iter().for_each(|_| capabilities.deny(Capability::Http, NO_HTTP));
+        if cluster.tls.is_some() {
+            capabilities.deny(Capability::Http, NO_HTTP);
+        }
 
         let (version, names, waiting, answers, logging_in, observer, leases) = Default::default();
         let mut world = ExternalWorld {
@@ -181,11 +187,13 @@ impl ExternalWorld {
                 "the prefix {prefix} has keys already: run again, which chooses another prefix"
             ));
         }
+        // The run can do without the version, so a failure is ignored.
         let _ = self.ask(&Call::Status, Duration::ZERO);
         let fields = self.clients.response(self.last_own).fields.into_iter();
-        let version = fields.filter(|it| it.0 == "version").map(|it| it.1).next_back();
-        self.version =
-            if let Some(FieldValue::Text(it)) = version { it } else { "unknown".to_owned() };
+        self.version = match fields.rev().find(|(name, _)| *name == "version") {
+            Some((_, FieldValue::Text(version))) => version,
+            _ => "unknown".to_owned(),
+        };
         Ok(reply.header.revision)
     }
 
@@ -217,21 +225,29 @@ impl ExternalWorld {
         let until = self.now().after(patience);
         for tried in 1.. {
             let op = self.send(call);
-            while self.answers.iter().all(|it| it.0 != op) {
+            let outcome = loop {
+                if let Some(outcome) = self.answers.remove(&op) {
+                    break outcome;
+                }
                 self.turn(PAUSE);
-            }
-            let error = match self.answers.drain(..).find(|it| it.0 == op).expect("it has come").1 {
+            };
+            // The other outcomes are those of logins and watches, for which nobody waits.
+            self.answers.clear();
+            let error = match outcome {
                 Outcome::Ok(reply) => return Ok(reply),
                 Outcome::Fail(error) | Outcome::Unknown(error) => error,
             };
+            // Lost connections, timeouts and etcd's own errors may pass with time. Any other error
+            // is final.
             let is_refused = !error.starts_with("connection")
                 && !error.contains("deadline")
                 && !error.starts_with("etcdserver");
             if tried >= self.cluster.endpoints.len() && (is_refused || self.now() >= until) {
                 let cause = self.sockets.failure.take().filter(|_| error.starts_with("connection"));
-                return Err(
-                    cause.map_or_else(|| error.clone(), |cause| format!("{error} ({cause})"))
-                );
+                return Err(match cause {
+                    Some(cause) => format!("{error} ({cause})"),
+                    None => error,
+                });
             }
             self.turn(if patience.is_zero() { patience } else { PAUSE });
         }
@@ -240,6 +256,7 @@ impl ExternalWorld {
 
     /// Waits up to `limit` for the clients, and queues what has happened to the run's operations.
     fn turn(&mut self, limit: Duration) {
+        // Open the watch of the run's prefix, or reopen it if it has ended.
         if let Some(Observer { watch: Err(at), next, is_compacted: false, .. }) = self.observer
             && at <= self.now()
         {
@@ -252,7 +269,9 @@ impl ExternalWorld {
                 ..Watch::default()
             };
             let op = self.send(&Call::Watch(watch));
-            self.observer.iter_mut().for_each(|it| it.watch = Ok(op));
+            if let Some(observer) = &mut self.observer {
+                observer.watch = Ok(op);
+            }
         }
         self.sockets.turn(&mut self.clients, limit);
         while let Some(event) = self.clients.events.pop_front() {
@@ -287,7 +306,9 @@ impl ExternalWorld {
         }
         match self.observer.as_mut().filter(|it| it.watch == Ok(op)) {
             Some(observer) => observer.watch = Err(now.after(PAUSE)),
-            None if op.0 >= OWN_MIN => self.answers.push((op, outcome)),
+            None if op.0 >= OWN_MIN => {
+                self.answers.insert(op, outcome);
+            }
             None => self.waiting.push_back(WorldEvent::Completed { op, outcome }),
         }
     }
@@ -302,8 +323,7 @@ impl ExternalWorld {
     /// Waits until the watch has seen all of the run's revisions. The error says why it could not.
     fn catch_up(&mut self) -> Result<(), String> {
         let key = Blob::text(&format!("{}end", self.namespace.prefix));
-        let last =
-            self.ask(&Call::Put(Put { key, value: Blob::text("end"), ..Put::default() }), PATIENCE);
+        let last = self.ask(&Call::Put(Put::new(key, Blob::text("end"))), PATIENCE);
         let last = last.map_err(|error| {
             format!("the cluster did not accept a write at the end of the run: {error}")
         })?;
@@ -334,9 +354,9 @@ impl ExternalWorld {
         let all = DeleteRange { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
         if self.ask(&Call::DeleteRange(all), PATIENCE).is_ok() {
             // Errors are ignored, because revoking a lease that has expired fails.
-            std::mem::take(&mut self.leases)
-                .into_iter()
-                .for_each(|id| _ = self.ask(&Call::LeaseRevoke { id }, Duration::ZERO));
+            for id in std::mem::take(&mut self.leases) {
+                let _ = self.ask(&Call::LeaseRevoke { id }, Duration::ZERO);
+            }
             return Ok(());
         }
         // kine deletes only as Kubernetes does: one key, if it has not changed.
@@ -355,7 +375,7 @@ impl ExternalWorld {
                 key: key.clone(),
                 ..DeleteRange::default()
             })];
-            let failure = vec![TxnOp::Range(Range { key, ..Range::default() })];
+            let failure = vec![TxnOp::Range(Range::get(key))];
             self.ask(
                 &Call::Txn(Box::new(Txn { compare: vec![compare], success, failure })),
                 Duration::ZERO,
@@ -471,11 +491,12 @@ impl Clients for ExternalWorld {
             let what = format!("send {call:?}, which reaches beyond the run's keys");
             let outcome = Outcome::Fail("it was not sent".to_owned());
             self.waiting.push_back(WorldEvent::Completed { op, outcome });
-            return self
-                .waiting
-                .push_back(WorldEvent::Failed(WorldError::Unsupported { world: NAME, what }));
+            let error = WorldError::Unsupported { world: NAME, what };
+            self.waiting.push_back(WorldEvent::Failed(error));
+            return;
         }
-        if !sent.is_read() && !std::mem::replace(&mut self.is_dirty, true) {
+        if !sent.is_read() && !self.is_dirty {
+            self.is_dirty = true;
             eprintln!("writing below {}", self.namespace.prefix);
         }
         if let Call::LeaseGrant { id, .. } = sent

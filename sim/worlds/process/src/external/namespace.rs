@@ -19,16 +19,18 @@ impl Namespace {
     /// A namespace below `parent`, named after a random number.
     pub fn new(parent: &str, random: u64) -> Namespace {
         let prefix = format!("{}/{random:016x}/", parent.trim_end_matches('/'));
+        // The salt is positive, and its high bit keeps a small lease ID from becoming 0.
         Namespace { prefix, salt: (random >> 2 | 1 << 61) as i64 }
     }
 
     /// The `key` and `range_end` of all its keys.
     pub fn all(&self) -> (Blob, Blob) {
+        // `0` is the character after `/`.
         let end = format!("{}0", &self.prefix[..self.prefix.len() - 1]);
         (Blob::text(&self.prefix), Blob::text(&end))
     }
 
-    /// Translates a field of the run for the cluster.
+    /// Translates a field of a request: keys get the prefix, and lease IDs get the salt.
     pub fn outward(&self, field: Field<'_>) {
         match field {
             Field::End(end) if end.0.is_empty() => {}
@@ -41,7 +43,7 @@ impl Namespace {
         }
     }
 
-    /// Translates a field of the cluster for the run. A key outside the prefix stays as it is.
+    /// Undoes `outward` for a field of a response. A key outside the prefix stays as it is.
     pub fn inward(&self, field: Field<'_>) {
         match field {
             Field::Key(key) if key.0.starts_with(self.prefix.as_bytes()) => {
@@ -58,8 +60,14 @@ impl Namespace {
 pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {
     let own = Vec::from_iter(own.iter().copied());
     let visit = &mut |field: Field<'_>| match field {
-        Field::Revision(it @ 1..) => *it = 1 + own.partition_point(|own| own <= it) as i64,
-        Field::Since(it @ 2..) => *it = 2 + own.partition_point(|own| own < it) as i64,
+        // An empty cluster is at revision 1, and its first change gets revision 2. Lower values
+        // mean "not set", and stay.
+        Field::Revision(revision @ 1..) => {
+            *revision = 1 + own.partition_point(|change| change <= revision) as i64
+        }
+        Field::Since(bound @ 2..) => {
+            *bound = 2 + own.partition_point(|change| change < bound) as i64
+        }
         _ => {}
     };
     for operation in &mut history.operations {
@@ -68,7 +76,9 @@ pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {
             fields::of_reply(reply, visit);
         }
     }
-    history.watched.iter_mut().for_each(|it| fields::of_message(&mut it.message, visit));
+    for watched in &mut history.watched {
+        fields::of_message(&mut watched.message, visit);
+    }
     own
 }
 

@@ -13,7 +13,13 @@ pub struct Cores(Vec<usize>);
 /// Changes whether the current thread may run on these cores.
 fn allow(cores: &[usize], is_allowed: bool) -> io::Result<()> {
     let mut own = sched_getaffinity(None)?;
-    cores.iter().for_each(|core| if is_allowed { own.set(*core) } else { own.unset(*core) });
+    for &core in cores {
+        if is_allowed {
+            own.set(core);
+        } else {
+            own.unset(core);
+        }
+    }
     Ok(sched_setaffinity(None, &own)?)
 }
 
@@ -35,9 +41,12 @@ impl Cores {
         allow(&cores, false).map(|()| Cores(cores))
     }
 
+    /// The reserved cores as an affinity mask.
     pub fn set(&self) -> CpuSet {
         let mut set = CpuSet::new();
-        self.0.iter().for_each(|core| set.set(*core));
+        for core in &self.0 {
+            set.set(*core);
+        }
         set
     }
 }

@@ -30,8 +30,9 @@ pub struct Hardware {
     syncs: Option<SlowSyncs>,
     throttle: Option<Throttle>,
     /// The duration of a sync on the real disk. It is measured only if disks can be throttled.
-    own_sync: Duration,
+    real_sync_time: Duration,
     cores: Option<Cores>,
+    /// The disk's speed without faults.
     usual: DiskModel,
     /// The parts of the disk model that faults currently override.
     faults: DiskModel,
@@ -43,8 +44,14 @@ impl Hardware {
         let throttle =
             capabilities.has(Capability::ThrottledDisks).then(|| Throttle::new(directory));
         let syncs = capabilities.has(Capability::SlowDisks).then(SlowSyncs::default);
-        let own_sync = throttle.as_ref().map_or(Ok(Duration::ZERO), |_| own_time(directory))?;
-        Ok(Hardware { syncs, own_sync, throttle: throttle.transpose()?, ..Hardware::default() })
+        let real_sync_time =
+            throttle.as_ref().map_or(Ok(Duration::ZERO), |_| own_time(directory))?;
+        Ok(Hardware {
+            syncs,
+            real_sync_time,
+            throttle: throttle.transpose()?,
+            ..Hardware::default()
+        })
     }
 
     /// Sets the disk's speed without faults.
@@ -72,7 +79,7 @@ impl Hardware {
             syncs.set(sync.map(|time| Delay {
                 time,
                 is_serial,
-                performed: is_limited.then_some(self.own_sync),
+                performed: is_limited.then_some(self.real_sync_time),
             }));
         }
         self.throttle.as_ref().map_or(Ok(()), |it| it.limit(bandwidth, iops))
@@ -84,8 +91,10 @@ impl Hardware {
             + self.throttle.as_ref().map_or(0, Throttle::requests)
     }
 
-    /// Confines its next processes to `count` cores, after those that other hosts have `taken`.
+    /// Confines the host's future processes to `count` cores, after those that other hosts have
+    /// `taken`.
     pub fn take_cores(&mut self, count: usize, taken: usize) -> io::Result<()> {
+        // Give the old cores back first, so that they can be reserved again.
         self.cores = None;
         self.cores = Some(Cores::take(count, taken)?);
         Ok(())
@@ -100,6 +109,7 @@ impl Hardware {
             None => spawn()?,
         };
         if let Some(Err(error)) = self.throttle.as_ref().map(|it| it.admit(child.id())) {
+            // The process must not run without its limits.
             let _ = (child.kill(), child.wait());
             return Err(error);
         }

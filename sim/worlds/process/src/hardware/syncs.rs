@@ -76,15 +76,18 @@ impl SlowSyncs {
         let shared = Arc::clone(&self.shared);
         let wanted = Arc::downgrade(&self.current);
         let (sender, started) = mpsc::channel();
-        std::thread::Builder::new().name("syncs".to_owned()).spawn(
-            move || match install_filter() {
+        std::thread::Builder::new().name("syncs".to_owned()).spawn(move || {
+            // The sends cannot fail, because the caller waits for the result.
+            match install_filter() {
                 Ok(listener) => {
                     let _ = sender.send(spawn());
                     serve(&listener, &shared, &wanted);
                 }
-                Err(error) => _ = sender.send(Err(error)),
-            },
-        )?;
+                Err(error) => {
+                    let _ = sender.send(Err(error));
+                }
+            }
+        })?;
         started.recv().expect("the thread answers")
     }
 }
@@ -97,6 +100,7 @@ pub fn own_time(directory: &Path) -> io::Result<Duration> {
         let began = Instant::now();
         file.write_all(&[0; 512]).and_then(|()| file.sync_data()).map(|()| began.elapsed())
     };
+    // Take the median of 15 syncs.
     let times: io::Result<BTreeSet<Duration>> = (0..15).map(|_| timed()).collect();
     std::fs::remove_file(path)?;
     Ok(times?.into_iter().nth(7).unwrap_or_default())
@@ -106,6 +110,8 @@ pub fn own_time(directory: &Path) -> io::Result<Duration> {
 /// each waiting call.
 fn install_filter() -> io::Result<OwnedFd> {
     let step = |code: u32, jt: u8, k: u32| libc::sock_filter { code: code as u16, jt, jf: 0, k };
+    // The program loads the number of the system call. For either sync it jumps `jt` instructions
+    // ahead to the last one, and it allows every other call.
     let mut filter = [
         step(BPF_LD | BPF_W | BPF_ABS, 0, 0),
         step(BPF_JMP | BPF_JEQ, 2, libc::SYS_fsync as u32),
@@ -145,29 +151,36 @@ fn release(listener: &OwnedFd, id: u64, reaches_disk: bool) {
     unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &answer) };
 }
 
+/// Answers each sync after its delay, until `wanted` is dropped.
 fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
     let mut draws = Streams::new(listener.as_raw_fd() as u64).stream("disk");
+    // The delayed calls, in order: when each is due, its ID, and whether it then goes on to the
+    // disk.
     let mut waiting = BTreeSet::<(Instant, u64, bool)>::new();
     while wanted.strong_count() > 0 {
         let left =
-            waiting.first().map_or(IDLE, |it| it.0.saturating_duration_since(Instant::now()));
+            waiting.first().map_or(IDLE, |(due, ..)| due.saturating_duration_since(Instant::now()));
         let limit = Timespec::try_from(left.min(IDLE)).expect("it is short");
         if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&limit)) == Ok(1)
             && let Some(id) = receive(listener)
         {
             let now = Instant::now();
             let Shared { delay, delayed } = &mut *lock(shared);
-            *delayed += u64::from(delay.is_some());
-            waiting.insert(delay.as_ref().map_or((now, id, true), |delay| {
-                let before =
-                    waiting.last().filter(|_| delay.is_serial).map_or(now, |it| it.0.max(now));
+
+            let mut due = now;
+            let mut reaches_disk = true;
+            if let Some(delay) = delay {
+                if delay.is_serial
+                    && let Some((previous, ..)) = waiting.last()
+                {
+                    due = now.max(*previous);
+                }
                 let time = Duration::from_nanos(delay.time.draw(&mut draws));
-                (
-                    before + time.saturating_sub(delay.performed.unwrap_or_default()),
-                    id,
-                    delay.performed.is_some(),
-                )
-            }));
+                due += time.saturating_sub(delay.performed.unwrap_or_default());
+                reaches_disk = delay.performed.is_some();
+                *delayed += 1;
+            }
+            waiting.insert((due, id, reaches_disk));
         }
         while let Some(&(due, id, reaches_disk)) = waiting.first()
             && due <= Instant::now()

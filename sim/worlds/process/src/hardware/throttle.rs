@@ -23,15 +23,14 @@ impl Throttle {
     pub fn new(directory: &Path) -> io::Result<Throttle> {
         static MADE: AtomicU32 = AtomicU32::new(0);
         let number = fs::metadata(directory)?.dev();
-        let device =
-            format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number));
-        let is_partition = Path::new(&device).join("partition").exists();
-        let device = fs::read_to_string(Path::new(&device).join(if is_partition {
-            "../dev"
-        } else {
-            "dev"
-        }));
-        let device = device
+        let block = PathBuf::from(format!(
+            "/sys/dev/block/{}:{}",
+            rustix::fs::major(number),
+            rustix::fs::minor(number)
+        ));
+        // Limits apply to whole disks, and a partition's disk is its parent directory.
+        let file = if block.join("partition").exists() { "../dev" } else { "dev" };
+        let device = fs::read_to_string(block.join(file))
             .map_err(|_| io::Error::other("the temporary directory is not on a block device: set TMPDIR to a directory on a disk"))?;
         let legacy = Path::new(ROOT).join("blkio");
         let is_legacy = legacy.exists();
@@ -47,14 +46,15 @@ impl Throttle {
     pub fn limit(&self, bandwidth: Option<u64>, iops: Option<u64>) -> io::Result<()> {
         let none = if self.is_legacy { "0" } else { "max" };
         let [bandwidth, iops] =
-            [bandwidth, iops].map(|it| it.map_or(none.to_owned(), |it| it.to_string()));
+            [bandwidth, iops].map(|limit| limit.map_or(none.to_owned(), |rate| rate.to_string()));
         let set = |file: &str, limits: &str| {
             fs::write(self.group.join(file), format!("{} {limits}", self.device))
         };
-        match self.is_legacy {
-            true => set("blkio.throttle.write_bps_device", &bandwidth)
-                .and(set("blkio.throttle.write_iops_device", &iops)),
-            false => set("io.max", &format!("wbps={bandwidth} wiops={iops}")),
+        if self.is_legacy {
+            set("blkio.throttle.write_bps_device", &bandwidth)
+                .and(set("blkio.throttle.write_iops_device", &iops))
+        } else {
+            set("io.max", &format!("wbps={bandwidth} wiops={iops}"))
         }
     }
 

@@ -63,14 +63,14 @@ impl Caller {
         if size == 0 {
             return Err(io::Error::other("the server closed the connection"));
         }
-        let mut all = Vec::new();
+        let mut events = Vec::new();
         let mut plain = Vec::new();
         let received = match &mut self.tls {
             Some(tls) => tls.decrypt(&self.buffer[..size], &mut plain).map(|()| &plain[..])?,
             None => &self.buffer[..size],
         };
-        self.channel.receive(received, &mut all).map_err(io::Error::other)?;
-        for event in &all {
+        self.channel.receive(received, &mut events).map_err(io::Error::other)?;
+        for event in &events {
             match event {
                 ChannelEvent::Message { stream, bytes, .. } => {
                     self.channel.consumed(*stream, *bytes)
@@ -84,6 +84,6 @@ impl Caller {
                 ChannelEvent::Ended { ending: Ending::Done, .. } | ChannelEvent::Ready => {}
             }
         }
-        Ok(all)
+        Ok(events)
     }
 }

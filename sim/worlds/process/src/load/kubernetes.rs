@@ -97,8 +97,13 @@ pub struct ApiServer {
     pod_writes: u64,
 }
 
+fn kind_of(number: usize) -> &'static str {
+    KINDS[number % KINDS.len()]
+}
+
+/// The key of an object. Objects are spread over 100 namespaces, and their names are scattered.
 fn key(number: usize) -> Bytes {
-    let kind = KINDS[number % KINDS.len()];
+    let kind = kind_of(number);
     let namespace = number / KINDS.len() % 100;
     let name = (number as u64 * STRIDE) as u32;
     format!("/registry/{kind}/namespace-{namespace:03}/object-{name:08x}-{number}").into()
@@ -114,17 +119,17 @@ fn pods() -> pb::RangeRequest {
     pb::RangeRequest { key, range_end, ..Default::default() }
 }
 
-fn expect(what: &str, found: u64, expected: u64) -> io::Result<()> {
-    let wrong = || {
-        io::Error::other(format!(
-            "the server's response is wrong: {found} {what}, but expected {expected}"
-        ))
-    };
-    (found == expected).then_some(()).ok_or_else(wrong)
+fn check_count(what: &str, found: u64, expected: u64) -> io::Result<()> {
+    if found == expected {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "the server's response is wrong: {found} {what}, but expected {expected}"
+    )))
 }
 
 impl ApiServer {
-    /// Connects round-robin to the members of an empty cluster, for so many objects.
+    /// Connects round-robin to the members of an empty cluster, for a load of `objects` objects.
     ///
     /// # Errors
     ///
@@ -157,7 +162,7 @@ impl ApiServer {
     /// If a call fails, an answer is wrong, or a connection is lost.
     pub fn run(&mut self, phase: Phase) -> io::Result<Vec<u64>> {
         let objects = self.revisions.len();
-        let times = match phase {
+        let repetitions = match phase {
             Phase::Create => return self.write(objects),
             Phase::Update => return Ok([self.write(objects)?, self.write(objects / 2)?].concat()),
             Phase::Get => return self.get(),
@@ -169,7 +174,7 @@ impl ApiServer {
             let began = Instant::now();
             self.run_once(phase).map(|()| began.elapsed().as_nanos() as u64)
         };
-        (0..times).map(timed).collect()
+        (0..repetitions).map(timed).collect()
     }
 
     fn run_once(&mut self, phase: Phase) -> io::Result<()> {
@@ -200,8 +205,8 @@ impl ApiServer {
             }
             _ => return self.maintain(phase),
         }
-        let is_pod = |number: &usize| KINDS[number % KINDS.len()] == "pods";
-        expect("pods", found as u64, (0..self.revisions.len()).filter(is_pod).count() as u64)
+        let is_pod = |&number: &usize| kind_of(number) == "pods";
+        check_count("pods", found as u64, (0..self.revisions.len()).filter(is_pod).count() as u64)
     }
 
     fn maintain(&mut self, phase: Phase) -> io::Result<()> {
@@ -211,7 +216,7 @@ impl ApiServer {
                 let mut left = u64::MAX;
                 let note = |response: pb::SnapshotResponse| left = response.remaining_bytes;
                 self.ask("/etcdserverpb.Maintenance/Snapshot", &request, note)?;
-                expect("bytes of the snapshot are left", left, 0)
+                check_count("bytes of the snapshot are left", left, 0)
             }
             Phase::Compact => {
                 let revision = self.revisions.iter().copied().max().unwrap_or(1);
@@ -244,11 +249,14 @@ impl ApiServer {
     /// Writes the first `count` objects, and waits until the watchers have seen it.
     fn write(&mut self, count: usize) -> io::Result<Vec<u64>> {
         let next = self.revisions.iter().copied().max().unwrap_or(0).max(1) + 1;
-        KINDS[2..].iter().for_each(|kind| self.watch(kind, next));
-        let take = |own: &mut ApiServer, number: usize, answer: pb::TxnResponse| {
-            own.revisions[number] = answer.header.map_or(0, |header| header.revision);
-            own.pod_writes += u64::from(KINDS[number % KINDS.len()] == "pods");
-            expect("writes succeeded", answer.succeeded.into(), 1)
+        // From index 2 on, `KINDS` has each kind once.
+        for kind in &KINDS[2..] {
+            self.watch(kind, next);
+        }
+        let take = |server: &mut ApiServer, number: usize, answer: pb::TxnResponse| {
+            server.revisions[number] = answer.header.map_or(0, |header| header.revision);
+            server.pod_writes += u64::from(kind_of(number) == "pods");
+            check_count("writes succeeded", answer.succeeded.into(), 1)
         };
         let latencies = self.ask_all("/etcdserverpb.KV/Txn", count, ApiServer::update, take)?;
         self.writes += count as u64;
@@ -258,11 +266,12 @@ impl ApiServer {
     /// Puts an object if it is unchanged, and otherwise reads it.
     fn update(&self, number: usize) -> pb::TxnRequest {
         let seed = number + self.writes as usize;
+        // The primes scatter the value's position in `noise`, and its size between 2 and 8 KB.
         let at = seed * 7_919 % (self.noise.len() - 8_192);
         let bytes = 2_048 + seed * 104_729 % 6_144;
         let key = key(number);
         let revision = self.revisions[number];
-        let lease = if KINDS[number % KINDS.len()] == "events" { LEASE } else { 0 };
+        let lease = if kind_of(number) == "events" { LEASE } else { 0 };
         let value = self.noise.slice(at..at + bytes);
         let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
         let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
@@ -279,8 +288,9 @@ impl ApiServer {
     fn get(&mut self) -> io::Result<Vec<u64>> {
         let request =
             |_: &ApiServer, number| pb::RangeRequest { key: key(number), ..Default::default() };
-        let take =
-            |_: &mut ApiServer, _, it: pb::RangeResponse| expect("objects", it.kvs.len() as u64, 1);
+        let take = |_: &mut ApiServer, _, it: pb::RangeResponse| {
+            check_count("objects", it.kvs.len() as u64, 1)
+        };
         self.ask_all(RANGE, self.revisions.len(), request, take)
     }
 
@@ -299,14 +309,16 @@ impl ApiServer {
         self.watches.insert((index, stream), 0);
     }
 
-    /// Waits until the watches have had so many events together, and ends them.
+    /// Waits until the watches have received `count` events in total, and ends them.
     fn await_events(&mut self, count: u64) -> io::Result<()> {
         while self.watches.values().sum::<u64>() < count {
             self.exchange()?;
         }
         let watches = std::mem::take(&mut self.watches);
-        watches.keys().for_each(|&(index, stream)| self.callers[index].cancel(stream));
-        expect("events", watches.values().sum(), count)
+        for &(index, stream) in watches.keys() {
+            self.callers[index].cancel(stream);
+        }
+        check_count("events", watches.values().sum(), count)
     }
 
     /// Makes `count` unary calls, `WRITERS` at a time. Returns their latencies.

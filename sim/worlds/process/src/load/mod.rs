@@ -131,6 +131,7 @@ impl Clients {
         };
         let create = pb::WatchCreateRequest {
             key: "key".into(),
+            // This range covers all keys with the prefix `key`.
             range_end: "kez".into(),
             ..Default::default()
         };
@@ -144,8 +145,8 @@ impl Clients {
         Ok(clients)
     }
 
-    /// Makes the calls. Returns how long they took. `progress` is told now and
-    /// then how many have been answered.
+    /// Makes the calls, and returns their latencies. Every `PROGRESS`, it calls `progress` with the
+    /// number of answered calls.
     ///
     /// # Errors
     ///
@@ -169,18 +170,21 @@ impl Clients {
                 report_at = now + PROGRESS;
                 progress(latencies.len() as usize);
             }
+            // Start the calls that are due. In an open loop, `next` is when the next call is due.
+            // In a closed loop it is `None`, and a call needs an idle client.
             while calls < calls_max
                 && next.unwrap_or(now) - began < time
                 && next.is_none_or(|due| due <= now)
             {
-                let any = next.map(|_| calls as usize % self.callers.len());
-                let Some(index) = any.or_else(|| self.idle.pop_front()) else { break };
+                let round_robin = next.map(|_| calls as usize % self.callers.len());
+                let Some(index) = round_robin.or_else(|| self.idle.pop_front()) else { break };
                 let (method, message) = ask.request(calls, keys);
                 self.waiting.insert(
                     (index, self.callers[index].call(method, &message)),
                     next.unwrap_or(now),
                 );
-                (calls, next) = (calls + 1, arrive());
+                calls = calls + 1;
+                next = arrive();
             }
             let next = next.filter(|due| *due - began < time && calls < calls_max);
             if next.is_none() && latencies.len() == calls {
@@ -188,12 +192,15 @@ impl Clients {
             }
             self.exchange(next)?;
             let now = Instant::now();
+            // A call is complete once it is answered and the slowest watcher has seen its event.
             let seen = self.events.values().copied().min();
             while seen.is_none_or(|seen| latencies.len() < seen as u64)
                 && let Some((index, due)) = self.answered.pop_front()
             {
                 latencies.record((now - due).as_nanos() as u64);
-                self.idle.extend((pace == Pace::Closed).then_some(index));
+                if pace == Pace::Closed {
+                    self.idle.push_back(index);
+                }
             }
         }
     }

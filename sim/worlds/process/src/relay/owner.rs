@@ -16,8 +16,8 @@ const BY_FAMILY: u16 = 20;
 const REQUEST: u16 = 1;
 /// The sizes of the netlink header and the request, and the offset of the inode in a response.
 const HEADER: usize = 16;
-const QUESTION: usize = 56;
-const NUMBER_AT: usize = HEADER + 68;
+const REQUEST_BYTES: usize = 56;
+const INODE_AT: usize = HEADER + 68;
 
 /// The inode of the socket at `here` that is connected to `there`.
 pub fn socket_between(here: SocketAddr, there: SocketAddr) -> Option<u64> {
@@ -29,36 +29,37 @@ pub fn socket_between(here: SocketAddr, there: SocketAddr) -> Option<u64> {
     sendto(&kernel, &request(here, there), SendFlags::empty(), &to).ok()?;
     let mut answer = [0; 1024];
     let (length, _) = recv(&kernel, &mut answer, RecvFlags::empty()).ok()?;
-    number(&answer[..length])
+    inode_in(&answer[..length])
 }
 
+/// Encodes an `nlmsghdr` and an `inet_diag_req_v2` that ask for one TCP socket (`man 7 sock_diag`).
 fn request(here: SocketAddrV4, there: SocketAddrV4) -> Vec<u8> {
-    let mut requested = Vec::with_capacity(HEADER + QUESTION);
-    requested.extend(((HEADER + QUESTION) as u32).to_ne_bytes());
-    requested.extend(BY_FAMILY.to_ne_bytes());
-    requested.extend(REQUEST.to_ne_bytes());
+    let mut message = Vec::with_capacity(HEADER + REQUEST_BYTES);
+    message.extend(((HEADER + REQUEST_BYTES) as u32).to_ne_bytes());
+    message.extend(BY_FAMILY.to_ne_bytes());
+    message.extend(REQUEST.to_ne_bytes());
     // The sequence number and the sender's port ID are zero.
-    requested.extend([0; 8]);
+    message.extend([0; 8]);
     let every_state = u32::MAX;
-    requested.extend([AddressFamily::INET.as_raw() as u8, TCP, 0, 0]);
-    requested.extend(every_state.to_ne_bytes());
-    requested.extend(here.port().to_be_bytes());
-    requested.extend(there.port().to_be_bytes());
+    message.extend([AddressFamily::INET.as_raw() as u8, TCP, 0, 0]);
+    message.extend(every_state.to_ne_bytes());
+    message.extend(here.port().to_be_bytes());
+    message.extend(there.port().to_be_bytes());
     for address in [here, there] {
-        requested.extend(address.ip().octets());
+        message.extend(address.ip().octets());
         // Padding to the size of an IPv6 address.
-        requested.extend([0; 12]);
+        message.extend([0; 12]);
     }
     // Any interface, and no socket cookie.
-    requested.extend([0; 4]);
-    requested.extend([u8::MAX; 8]);
-    requested
+    message.extend([0; 4]);
+    message.extend([u8::MAX; 8]);
+    message
 }
 
 /// The socket inode in a response; `None` for an error or an orphaned socket.
-fn number(answer: &[u8]) -> Option<u64> {
+fn inode_in(answer: &[u8]) -> Option<u64> {
     let kind = answer.get(4..6)?;
-    let number = answer.get(NUMBER_AT..NUMBER_AT + 4)?;
+    let number = answer.get(INODE_AT..INODE_AT + 4)?;
     let number = u32::from_ne_bytes(number.try_into().ok()?);
     (kind == BY_FAMILY.to_ne_bytes() && number != 0).then_some(u64::from(number))
 }

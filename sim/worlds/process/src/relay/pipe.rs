@@ -15,7 +15,7 @@ use super::{Link, Overheard, Shared, close};
 
 const CHUNK: usize = 16 * 1024;
 /// The maximum number of chunks in flight.
-const UNDER_WAY: usize = 64;
+const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 
 /// The direction of a connection whose traffic is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
     let number = ends.number;
     let tap = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests));
     let link = ends.link;
-    let (send, receive) = sync_channel(UNDER_WAY);
+    let (send, receive) = sync_channel(CHUNKS_IN_FLIGHT_MAX);
     let writer = {
         let shared = Arc::clone(shared);
         std::thread::spawn(move || write(ends, &receive, &shared))
@@ -60,7 +60,10 @@ pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
         if read == 0 {
             break;
         }
-        tap.iter().for_each(|tap| tap.sent(number, &chunk[..read]));
+        if let Some(tap) = tap {
+            tap.sent(number, &chunk[..read]);
+        }
+        // A chunk is never due before its predecessor, because TCP keeps the order.
         last = last.max(shared.due(link, read, &mut draws));
         if send.send((last, chunk[..read].to_vec())).is_err() {
             break;
@@ -71,6 +74,7 @@ pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
     let _ = writer.join();
 }
 
+/// Writes each chunk to the sink when it is due and the link is open.
 fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared) {
     for (due, chunk) in chunks {
         if !shared.await_passage(ends.link, due) {
@@ -85,7 +89,9 @@ fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared)
         }
     }
     // Forward the EOF once the link is open, unless the receiver must stay half-open.
-    if shared.await_passage(ends.link, Instant::now()) && !shared.is_untold(ends.number, ends.to) {
+    if shared.await_passage(ends.link, Instant::now())
+        && !shared.is_unnotified(ends.number, ends.to)
+    {
         let _ = ends.sink.shutdown(Shutdown::Write);
     }
 }

@@ -14,9 +14,11 @@ pub enum Overheard {
     Sent(u64, Vec<u8>, SyncSender<()>),
     /// The client is about to receive bytes.
     Received(u64, Vec<u8>),
+    /// Both directions of the connection have ended.
     Closed(u64),
 }
 
+/// The relays' end of the queue to the world.
 #[derive(Debug)]
 pub struct Tap {
     world: Sender<Overheard>,
@@ -35,7 +37,8 @@ impl Tap {
         let _ = self.waker.wake();
     }
 
-    /// Waits until the calls in these bytes are in the history: none may take effect before that.
+    /// Reports a client's bytes, and blocks until the world has put their calls into the history.
+    /// No call may take effect before it is recorded.
     pub fn sent(&self, number: u64, bytes: &[u8]) {
         let (hold, held) = sync_channel(0);
         self.tell(Overheard::Sent(number, bytes.to_vec(), hold));

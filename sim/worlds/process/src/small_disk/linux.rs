@@ -79,6 +79,7 @@ fn release_reserved(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Frees the preallocated ranges of a file that were never written, which tmpfs reports as holes.
 fn punch_unwritten(file: &File) -> io::Result<()> {
     let length = file.metadata()?.len();
     let mut at = 0;

@@ -29,6 +29,11 @@ impl Add<Duration> for Time {
     }
 }
 
+/// Formats nanoseconds as seconds, for the lines of a trace.
+pub(crate) fn seconds(time: u64) -> String {
+    format!("{:4}.{:09}", time / 1_000_000_000, time % 1_000_000_000)
+}
+
 /// A reading of one host's `CLOCK_MONOTONIC` in nanoseconds. It is 0 when the run begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Monotonic(pub u64);

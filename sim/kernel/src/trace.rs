@@ -7,6 +7,7 @@
 use std::hash::{Hash, Hasher};
 
 use crate::Time;
+use crate::clock::seconds;
 use crate::disk::{Lines, digest};
 
 /// An odd constant with well spread bits.
@@ -134,11 +135,6 @@ pub fn first_difference<'a>(
     let longest = one.len().max(other.len());
     let at = (0..longest).find(|&at| one.get(at) != other.get(at))?;
     Some((at + 1, one.get(at).map(String::as_str), other.get(at).map(String::as_str)))
-}
-
-/// Seconds with nanoseconds.
-pub(crate) fn seconds(time: u64) -> String {
-    format!("{:4}.{:09}", time / 1_000_000_000, time % 1_000_000_000)
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use super::pages::LENGTH_MAX;
 use super::power::Survival;
 use super::timing::{DiskTimes, Kind, Queue, Shift, Slot};
 use super::{Attributes, Lines};
+use crate::clock::seconds;
 use crate::seed::{Draw, Stream, Streams};
-use crate::trace::seconds;
 
 /// The factor by which operations in flight speed up when a slow device recovers.
 const RECOVERY_SPEEDUP: u64 = 100;

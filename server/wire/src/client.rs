@@ -50,11 +50,11 @@ enum Protocol {
 pub struct ClientConnection {
     number: u32,
     settings: ClientSettings,
-    offer: PortRole,
+    role: PortRole,
     is_secure: bool,
     /// The client's identity, from its certificate.
     caller: Credentials,
-    speaks: Protocol,
+    protocol: Protocol,
     /// The port does not serve the protocol, or shutdown began before it was detected.
     is_rejected: bool,
     /// Bytes received but not yet consumed.
@@ -67,16 +67,16 @@ impl ClientConnection {
     pub fn new(
         number: u32,
         settings: ClientSettings,
-        offer: PortRole,
+        role: PortRole,
         is_secure: bool,
     ) -> ClientConnection {
         ClientConnection {
             number,
             settings,
-            offer,
+            role,
             is_secure,
             caller: Credentials::None,
-            speaks: Protocol::None(Vec::new()),
+            protocol: Protocol::None(Vec::new()),
             is_rejected: false,
             backlog: 0,
             health: Health::Serving,
@@ -86,14 +86,14 @@ impl ClientConnection {
     /// Changes what the gRPC health service reports.
     pub fn set_health(&mut self, health: Health) {
         self.health = health;
-        if let Protocol::Grpc(grpc) = &mut self.speaks {
+        if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.set_health(health);
         }
     }
 
     /// Whether the protocol is still undetected.
     pub fn is_new(&self) -> bool {
-        matches!(self.speaks, Protocol::None(_)) && !self.is_rejected
+        matches!(self.protocol, Protocol::None(_)) && !self.is_rejected
     }
 
     /// Records that the connection uses TLS, before anything is received.
@@ -110,7 +110,7 @@ impl ClientConnection {
 
     /// Bytes to write to the socket. Call `drained` after writing any.
     pub fn output(&mut self) -> &mut Vec<u8> {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(output) => output,
             Protocol::Grpc(grpc) => grpc.output(),
             Protocol::Http(http) => http.output(),
@@ -119,7 +119,7 @@ impl ClientConnection {
 
     /// Whether to keep reading. False while responses or requests are backed up.
     pub fn wants_read(&mut self) -> bool {
-        let is_held_up = match &self.speaks {
+        let is_held_up = match &self.protocol {
             Protocol::None(_) => false,
             Protocol::Grpc(grpc) => grpc.is_paused(),
             Protocol::Http(http) => self.backlog > BACKLOG_MAX && !http.takes_input(),
@@ -129,12 +129,12 @@ impl ClientConnection {
 
     /// Whether there is output that takes time to encode, so that it should take turns.
     pub fn is_encoding(&self) -> bool {
-        matches!(&self.speaks, Protocol::Http(http) if http.is_encoding())
+        matches!(&self.protocol, Protocol::Http(http) if http.is_encoding())
     }
 
     /// Whether the socket is to be closed once the output is written.
     pub fn is_over(&self) -> bool {
-        match &self.speaks {
+        match &self.protocol {
             Protocol::None(_) => self.is_rejected,
             Protocol::Grpc(grpc) => grpc.is_over(),
             Protocol::Http(http) => http.is_over(),
@@ -143,12 +143,12 @@ impl ClientConnection {
 
     /// Whether the socket is to be closed at once.
     pub fn is_timed_out(&self) -> bool {
-        matches!(&self.speaks, Protocol::Grpc(grpc) if grpc.is_timed_out())
+        matches!(&self.protocol, Protocol::Grpc(grpc) if grpc.is_timed_out())
     }
 
     /// Takes the calls started and the calls finished since the last invocation.
     pub fn take_calls(&mut self) -> (Vec<&'static str>, Vec<Handled>) {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::Grpc(grpc) => {
                 (std::mem::take(&mut grpc.started), std::mem::take(&mut grpc.handled))
             }
@@ -159,7 +159,7 @@ impl ClientConnection {
 
     /// The connection's counters, once its protocol is known.
     pub(crate) fn tally(&mut self) -> Option<&mut Tally> {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::Grpc(grpc) => Some(&mut grpc.tally),
             Protocol::Http(http) => Some(&mut http.counts.tally),
             Protocol::None(_) => None,
@@ -168,22 +168,22 @@ impl ClientConnection {
 
     /// Takes the trace data of the calls finished since the last invocation.
     pub fn take_traced(&mut self) -> Vec<(Handled, Traced)> {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::Grpc(grpc) => std::mem::take(&mut grpc.traced),
             Protocol::None(_) | Protocol::Http(_) => Vec::new(),
         }
     }
 
-    /// Takes the unary calls that have ended by `now`, and were slow.
+    /// Takes the unary calls that were slow. A call that has just finished is timed up to `now`.
     pub fn take_slow(&mut self, now: Monotonic) -> Vec<UnaryCall> {
-        let Protocol::Grpc(grpc) = &mut self.speaks else { return Vec::new() };
+        let Protocol::Grpc(grpc) = &mut self.protocol else { return Vec::new() };
         grpc.time_calls(now);
         std::mem::take(&mut grpc.slow)
     }
 
     /// The handler of a non-gRPC request.
     fn http_of(&mut self, id: u64) -> Option<&mut HttpConnection> {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(_) => None,
             Protocol::Grpc(grpc) => Bridge::of(grpc)?.get(ids::split(id).1),
             Protocol::Http(http) => Some(http),
@@ -192,7 +192,7 @@ impl ClientConnection {
 
     /// The handler that may be waiting for metrics or a profile.
     fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(_) => None,
             Protocol::Grpc(grpc) => Bridge::of(grpc)?.waiting(for_profile),
             Protocol::Http(http) => Some(http),
@@ -220,37 +220,41 @@ impl ClientConnection {
         }
     }
 
+    /// Sets up the handler of the detected protocol, or rejects the connection if its port does not
+    /// serve that protocol.
+    fn start_protocol(&mut self, is_http2: bool) {
+        if is_http2 && (self.is_secure || matches!(self.role, PortRole::All | PortRole::Grpc)) {
+            let caller = std::mem::take(&mut self.caller);
+            let mut grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
+            grpc.set_health(self.health);
+            grpc.compressor = self.settings.compressor.clone();
+            // As in etcd, HTTP endpoints are served over HTTP/2 only with TLS.
+            if self.is_secure && self.role != PortRole::Grpc {
+                let bridge = Bridge::new(self.number, self.settings.clone(), self.role);
+                grpc.bridge = Some(Box::new(bridge));
+            }
+            self.protocol = Protocol::Grpc(Box::new(grpc));
+        } else if !is_http2 && self.role != PortRole::Grpc {
+            let settings = self.settings.clone();
+            let http = HttpConnection::new(self.number, settings, self.role, self.is_secure);
+            self.protocol = Protocol::Http(Box::new(http));
+        } else {
+            self.is_rejected = true;
+        }
+    }
+
     /// Processes received bytes.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         if self.is_new() {
+            // Four bytes decide, since no HTTP/1.1 request line starts like the HTTP/2 preface.
             let known = PREFACE.len().min(bytes.len());
-            // No HTTP/1.1 request line starts like the HTTP/2 preface.
-            self.speaks = match bytes[..known] == PREFACE[..known] {
-                true if known < 4 => return,
-                true if self.is_secure || matches!(self.offer, PortRole::All | PortRole::Grpc) => {
-                    let caller = std::mem::take(&mut self.caller);
-                    let mut grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
-                    grpc.set_health(self.health);
-                    grpc.compressor = self.settings.compressor.clone();
-                    if self.is_secure && self.offer != PortRole::Grpc {
-                        let bridge = Bridge::new(self.number, self.settings.clone(), self.offer);
-                        grpc.bridge = Some(Box::new(bridge));
-                    }
-                    Protocol::Grpc(Box::new(grpc))
-                }
-                false if self.offer != PortRole::Grpc => {
-                    let settings = self.settings.clone();
-                    let offer = self.offer;
-                    let http = HttpConnection::new(self.number, settings, offer, self.is_secure);
-                    Protocol::Http(Box::new(http))
-                }
-                _ => {
-                    self.is_rejected = true;
-                    Protocol::None(Vec::new())
-                }
-            };
+            let is_http2 = bytes[..known] == PREFACE[..known];
+            if is_http2 && known < 4 {
+                return;
+            }
+            self.start_protocol(is_http2);
         }
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.receive(bytes, now, inputs),
             Protocol::Http(http) => http.receive(bytes, now, inputs),
@@ -263,7 +267,7 @@ impl ClientConnection {
 
     /// Resumes sending when the socket can accept more.
     pub fn drained(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.drained(now, inputs),
             Protocol::Http(http) => http.drained(inputs),
@@ -272,7 +276,7 @@ impl ClientConnection {
 
     /// When `tick` is due, if ever.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        match &self.speaks {
+        match &self.protocol {
             Protocol::None(_) => None,
             Protocol::Grpc(grpc) => grpc.next_deadline(),
             Protocol::Http(http) => http.next_deadline(),
@@ -281,7 +285,7 @@ impl ClientConnection {
 
     /// Handles expired deadlines.
     pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.tick(now, inputs),
             Protocol::Http(http) => http.tick(now, inputs),
@@ -290,7 +294,7 @@ impl ClientConnection {
 
     /// Cancels all open calls after the socket has closed.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.close(inputs),
             Protocol::Http(http) => http.close(inputs),
@@ -299,7 +303,7 @@ impl ClientConnection {
 
     /// Starts a graceful shutdown: finishes open requests and accepts no new ones.
     pub fn shut_down(&mut self) {
-        match &mut self.speaks {
+        match &mut self.protocol {
             Protocol::None(_) => self.is_rejected = true,
             Protocol::Grpc(grpc) => grpc.shut_down(),
             Protocol::Http(http) => http.shut_down(),
@@ -315,7 +319,7 @@ impl ClientConnection {
     ) {
         if let Some(http) = self.http_of(id.0) {
             http.reply(id, result, inputs);
-        } else if let Protocol::Grpc(grpc) = &mut self.speaks {
+        } else if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.reply(id, result);
         }
     }
@@ -331,7 +335,7 @@ impl ClientConnection {
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         if let Some(http) = self.http_of(id.0) {
             http.item(id, item, bytes, inputs);
-        } else if let Protocol::Grpc(grpc) = &mut self.speaks {
+        } else if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.item(id, item, bytes, inputs);
         }
     }
@@ -348,7 +352,7 @@ impl ClientConnection {
                 let bytes = (message.len() - PREFIX_BYTES) as u64;
                 http.message(to.stream, message, bytes, inputs);
             }
-        } else if let Protocol::Grpc(grpc) = &mut self.speaks {
+        } else if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.shared_items(to, shared, inputs);
         }
     }
@@ -357,7 +361,7 @@ impl ClientConnection {
     pub fn stream_end(&mut self, id: StreamId, result: &Result<(), CallError>) {
         if let Some(http) = self.http_of(id.0) {
             http.stream_end(id, result);
-        } else if let Protocol::Grpc(grpc) = &mut self.speaks {
+        } else if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.stream_end(id, result);
         }
     }

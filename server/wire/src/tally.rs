@@ -16,15 +16,15 @@ const VERSION_BYTES_MAX: usize = 32;
 pub(crate) struct MessageCounts {
     pub received: u64,
     pub sent: u64,
-    /// Malformed or too large; each ends its call.
+    /// Messages that were malformed or too large. Each one ends its call.
     pub unreadable: u64,
-    /// Of gRPC messages, without their prefixes and uncompressed, as in etcd.
+    /// The bytes of received messages. As in etcd, sizes are uncompressed and exclude the prefix.
     pub received_bytes: u64,
     pub sent_bytes: u64,
 }
 
 impl MessageCounts {
-    /// Counts gRPC messages that are so long together, with their prefixes.
+    /// Counts `count` sent messages, whose total size including prefixes is `framed_bytes`.
     pub fn send(&mut self, count: u64, framed_bytes: usize) {
         self.sent += count;
         self.sent_bytes += framed_bytes as u64 - count * PREFIX_BYTES as u64;
@@ -44,9 +44,10 @@ impl MessageCounts {
 pub(crate) struct Tally {
     /// Keyed by the address of the path string, so a path may appear more than once.
     pub methods: Vec<(&'static str, MessageCounts)>,
-    /// Taken every turn, because their order matters.
+    /// The results of health checks. They are collected in every turn, because the metrics show the
+    /// latest result.
     pub checks: Vec<Checked>,
-    /// Why checks failed. Taken with them.
+    /// The log lines of failed health checks, collected together with `checks`.
     pub warnings: Vec<LogLine>,
     pub unary_calls: u64,
     pub stream_calls: u64,
@@ -62,9 +63,10 @@ impl Tally {
                 .filter(|it| it.len() <= VERSION_BYTES_MAX && it.iter().all(u8::is_ascii_graphic))
                 .map(|it| String::from_utf8_lossy(it).into_owned());
         }
-        match is_stream {
-            false => self.unary_calls += 1,
-            true => self.stream_calls += 1,
+        if is_stream {
+            self.stream_calls += 1;
+        } else {
+            self.unary_calls += 1;
         }
     }
 

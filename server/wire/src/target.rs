@@ -1,7 +1,7 @@
 //! Request targets (RFC 9112, section 3.2), and what Go's HTTP server and router answer for them
 //! before any of etcd's handlers runs. The client, peer and metrics ports share these rules.
 
-/// A response that no handler is asked for.
+/// A response that the router gives itself, without calling a handler.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Detour {
     pub status: u16,
@@ -43,7 +43,7 @@ impl Detour {
     }
 }
 
-/// Splits a target into the host that a whole URL names, and the path with its query. Letters,
+/// Splits a target into the host that an absolute URL names, and the path with its query. Letters,
 /// digits, `-` and `_` are unescaped. `None` if the target is malformed.
 pub fn normalize(target: &str) -> Option<(Option<&str>, String)> {
     if target == "*" || target.starts_with('/') {
@@ -55,7 +55,8 @@ pub fn normalize(target: &str) -> Option<(Option<&str>, String)> {
     Some((Some(host).filter(|host| !host.is_empty()), unescape(rest)?))
 }
 
-/// Other characters stay escaped, so that they cannot change the structure of the target.
+/// Unescapes letters, digits, `-` and `_`. Other characters stay escaped, so that they cannot
+/// change the structure of the target.
 fn unescape(target: &str) -> Option<String> {
     let mut parts = target.split('%');
     let mut plain = parts.next()?.to_owned();
@@ -66,7 +67,8 @@ fn unescape(target: &str) -> Option<String> {
                 plain.push(byte.into());
                 plain += &part[2..];
             }
-            // A query is only ever searched for known parameters.
+            // A malformed escape is an error only in the path. The query is merely searched for
+            // known parameters.
             None if !plain.contains('?') => return None,
             _ => plain.extend(["%", part]),
         }
@@ -80,7 +82,9 @@ fn clean(path: &str) -> String {
     for segment in path.split('/') {
         match segment {
             "" | "." => {}
-            ".." => drop(segments.pop()),
+            ".." => {
+                segments.pop();
+            }
             _ => segments.push(segment),
         }
     }

@@ -19,15 +19,21 @@ pub struct GatewayCapture {
     responses: Direction,
     /// The requests whose responses are not complete.
     unanswered: VecDeque<Call>,
-    /// The last request, and whether its body has had a message.
-    last: (Call, bool),
+    /// The latest request.
+    last: Call,
+    /// Whether the body of the latest request has contained a message so far.
+    has_message: bool,
     /// The status of the current response.
     status: u16,
 }
 
-/// A request with its number, and its method unless it is for something like `/health`.
+/// A captured request.
 #[derive(Clone, Debug, Default)]
-struct Call(u32, Option<Gateway>);
+struct Call {
+    number: u32,
+    /// The method; `None` for a path outside the gateway, such as `/health`.
+    gateway: Option<Gateway>,
+}
 
 #[derive(Debug)]
 struct Direction {
@@ -42,24 +48,26 @@ impl Default for GatewayCapture {
         let of = |reader| Direction { reader, input: BytesMut::new(), body: BytesMut::new() };
         let requests = of(Reader::of_requests());
         let responses = of(Reader::of_responses());
-        let (unanswered, last, status) = Default::default();
-        GatewayCapture { requests, responses, unanswered, last, status }
+        let (unanswered, last, has_message, status) = Default::default();
+        GatewayCapture { requests, responses, unanswered, last, has_message, status }
     }
 }
 
 impl Direction {
-    /// Adds what has come of a body to `body`. Returns that, and whether the body has ended.
+    /// Appends the newly received bytes of a body to `body`. Returns those bytes, and whether the
+    /// body has ended.
     fn part(&mut self) -> Result<(Bytes, bool), Opaque> {
         let (part, is_whole) = self.reader.part(&mut self.input)?;
         self.body.extend_from_slice(&part);
         Ok((part, is_whole))
     }
 
-    /// The JSON values that have come of a body, and whether that has ended. What is not JSON, such
-    /// as the text of a refusal, stays in `body`.
+    /// Returns the newly completed JSON values of a body, and whether the body has ended. Text that
+    /// is not JSON, such as a plain error message, stays in `body`.
     fn values(&mut self) -> Result<(Vec<Value>, bool), Opaque> {
         let (part, is_whole) = self.part()?;
-        // Streams end each value with a line. A large one is not parsed anew for each segment.
+        // Parse only where a value may have ended, or a large value would be parsed again for each
+        // TCP segment. Streams end each value with a newline.
         if !is_whole && !part.contains(&b'\n') && !part.ends_with(b"}") {
             return Ok((Vec::new(), false));
         }
@@ -70,7 +78,7 @@ impl Direction {
         Ok((values, is_whole))
     }
 
-    /// The head of the next message, if the last one is over and that has come.
+    /// The head of the next message, once it is complete. The previous body must have ended.
     fn head(&mut self) -> Result<Option<Head>, Opaque> {
         self.body.clear();
         Ok(self.reader.begun(&mut self.input)?.cloned())
@@ -86,12 +94,12 @@ impl GatewayCapture {
                 self.begin(&head, events)?;
             }
             let (values, is_whole) = self.requests.values()?;
-            if let (Call(number, Some(gateway)), has_message) = &mut self.last {
+            if let Call { number, gateway: Some(gateway) } = &self.last {
                 for value in values {
                     events.push((*number, Captured::Request(decoded(gateway.request(value))?)));
-                    *has_message = true;
+                    self.has_message = true;
                 }
-                if is_whole && !*has_message {
+                if is_whole && !self.has_message {
                     if !self.requests.body.trim_ascii().is_empty() {
                         return Err(Opaque::Message("a request is not JSON".to_owned()));
                     }
@@ -108,15 +116,16 @@ impl GatewayCapture {
         if head.websocket_key().is_some() {
             return Err(Opaque::WebSocket);
         }
-        let call = Call(self.last.0.0 + 1, Gateway::find(head.path()));
-        if let Some(Ok(method)) =
-            call.1.as_ref().map(|it| find_method(it.method, CompatVersion::V3_7))
+        let call = Call { number: self.last.number + 1, gateway: Gateway::find(head.path()) };
+        if let Some(gateway) = &call.gateway
+            && let Ok(method) = find_method(gateway.method, CompatVersion::V3_7)
         {
             let requires_leader = head.field("grpc-metadata-hasleader") == Some("true");
-            events.push((call.0, Captured::Began(method, requires_leader)));
+            events.push((call.number, Captured::Began(method, requires_leader)));
         }
         self.unanswered.push_back(call.clone());
-        self.last = (call, false);
+        self.last = call;
+        self.has_message = false;
         Ok(())
     }
 
@@ -127,11 +136,14 @@ impl GatewayCapture {
                 let Some(head) = self.responses.head()? else { return Ok(()) };
                 let Start::Response { status } = head.start else { unreachable!("it reads those") };
                 self.status = status;
-                let call = self.unanswered.front().filter(|_| head.is_last());
-                events.extend(call.map(|Call(number, _)| (*number, Captured::Last)));
+                if head.is_last()
+                    && let Some(call) = self.unanswered.front()
+                {
+                    events.push((call.number, Captured::Last));
+                }
             }
             let is_whole = match self.unanswered.front() {
-                Some(Call(number, Some(gateway))) => {
+                Some(Call { number, gateway: Some(gateway) }) => {
                     let (values, is_whole) = self.responses.values()?;
                     for value in values {
                         events.push((*number, answer(gateway, self.status, value)?));
@@ -143,7 +155,8 @@ impl GatewayCapture {
             if !is_whole {
                 return Ok(());
             }
-            if let Some(Call(number, gateway)) =
+            // An informational response (1xx) precedes the real one, and ends no call.
+            if let Some(Call { number, gateway }) =
                 self.unanswered.pop_front_if(|_| self.status >= 200)
             {
                 let end = match (gateway, self.status) {
@@ -162,7 +175,7 @@ fn answer(gateway: &Gateway, status: u16, mut value: Value) -> Result<Captured, 
     let error =
         if status != 200 && value["message"].is_string() { &value } else { &value["error"] };
     if let Some(text) = error["message"].as_str() {
-        // In a stream, etcd 3.5 has another name for it.
+        // In a stream, etcd 3.5 names the field `grpc_code`.
         let number = error["code"].as_u64().or(error["grpc_code"].as_u64());
         return Ok(failed(Code::of_number(number), text.to_owned()));
     }

@@ -65,8 +65,10 @@ impl GrpcCapture {
                     self.end(stream, Captured::Ended(Ending::of_reset(frame.number()?)), events);
                 }
                 (Some(Kind::GoAway), _) => {
-                    let unheard = self.calls.split_off(&(frame.number()? + 1)).into_keys();
-                    events.extend(unheard.map(|it| (it, Captured::Ended(Ending::Unprocessed))));
+                    let unprocessed = self.calls.split_off(&(frame.number()? + 1)).into_keys();
+                    events.extend(
+                        unprocessed.map(|stream| (stream, Captured::Ended(Ending::Unprocessed))),
+                    );
                 }
                 _ => {}
             }

@@ -19,15 +19,15 @@ const TLS_HANDSHAKE: u8 = 22;
 /// An event of a captured call. Messages are protobuf, even if they were sent as JSON.
 #[derive(Clone, Debug)]
 pub enum Captured {
-    /// The client has begun it, with or without the `hasleader` metadata.
+    /// The client has begun the call, with or without the `hasleader` metadata.
     Began(Method, bool),
     /// The client has sent a message.
     Request(Bytes),
-    /// The client has cancelled it.
+    /// The client has cancelled the call.
     Cancelled,
     /// The server has sent a message.
     Response(Bytes),
-    /// The server has ended it.
+    /// The server has ended the call.
     Ended(Ending),
     /// The status and body of the response to a request for no method, such as `/health`.
     Page(u16, Bytes),
@@ -35,8 +35,8 @@ pub enum Captured {
     Last,
 }
 
-/// Events, each with the number of its call. A call that is over may still have some, and so may
-/// one that never began, because it is to no method of etcd's.
+/// Events, each with the number of its call. Events may follow the end of a call. A request that
+/// names no etcd method has events but no `Began`.
 pub type Events = Vec<(u32, Captured)>;
 
 /// Why the rest of a connection cannot be read.
@@ -59,8 +59,10 @@ pub enum Opaque {
 /// One connection.
 #[derive(Debug, Default)]
 pub struct Capture {
-    /// The bytes that each side sent before the protocol was known. A gRPC server may speak first.
-    early: (Vec<u8>, Vec<u8>),
+    /// The bytes that the client sent before the protocol was known.
+    early_sent: Vec<u8>,
+    /// The bytes that the server sent before the protocol was known. A gRPC server may speak first.
+    early_received: Vec<u8>,
     protocol: Option<Protocol>,
 }
 
@@ -75,21 +77,22 @@ impl Capture {
     ///
     /// # Errors
     ///
-    /// If they cannot be read. The capture is of no use afterwards.
+    /// If the bytes cannot be decoded. The capture is unusable afterwards.
     pub fn sent(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), Opaque> {
         match &mut self.protocol {
             Some(Protocol::Grpc(capture)) => return capture.sent(bytes, events),
             Some(Protocol::Gateway(capture)) => return capture.sent(bytes, events),
-            None => self.early.0.extend_from_slice(bytes),
+            None => self.early_sent.extend_from_slice(bytes),
         }
-        let (protocol, skipped) = match &self.early.0[..] {
+        let (protocol, skipped) = match &self.early_sent[..] {
             [TLS_HANDSHAKE, ..] => return Err(Opaque::Tls),
             first if first.starts_with(PREFACE) => (Protocol::Grpc(Box::default()), PREFACE.len()),
             first if PREFACE.starts_with(first) => return Ok(()),
             _ => (Protocol::Gateway(Box::default()), 0),
         };
         self.protocol = Some(protocol);
-        let (sent, received) = std::mem::take(&mut self.early);
+        let sent = std::mem::take(&mut self.early_sent);
+        let received = std::mem::take(&mut self.early_received);
         self.received(&received, events)?;
         self.sent(&sent[skipped..], events)
     }
@@ -103,7 +106,7 @@ impl Capture {
         match &mut self.protocol {
             Some(Protocol::Grpc(capture)) => return capture.received(bytes, events),
             Some(Protocol::Gateway(capture)) => return capture.received(bytes, events),
-            None => self.early.1.extend_from_slice(bytes),
+            None => self.early_received.extend_from_slice(bytes),
         }
         Ok(())
     }

@@ -10,25 +10,29 @@ use detcd::api::{Request, check};
 use detcd::proto::etcdserverpb as pb;
 use pb::request_op::Request as Op;
 
-/// The room reserved for an answer that may hold any number of values, in messages of the maximum
-/// size.
+/// The buffer space reserved for a list, that is, a response with any number of values, in
+/// multiples of the maximum message size.
 const LIST_MESSAGES: usize = 32;
 
-/// The room that a call has for its answer, or waits for.
+/// A repeated read may exceed its claim by this factor, because the store may have grown while the
+/// read waited. Without some slack it could be delayed again and again.
+const GROWTH_FACTOR: usize = 2;
+
+/// The buffer space that a call has reserved for its response, or is waiting for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Claim {
     pub bytes: usize,
     pub is_waiting: bool,
 }
 
-/// Calls whose answers are of a similar size.
+/// A queue of calls whose responses are of a similar size.
 #[derive(Debug, Default)]
 struct Lane {
-    /// No call starts while more bytes are unsent or granted.
+    /// No call starts while the connection's unsent bytes plus `granted` exceed this limit.
     limit: usize,
-    /// The claims of the calls that the member has.
+    /// The bytes reserved for the calls that the member is executing.
     granted: usize,
-    /// The streams of the others, the oldest first.
+    /// The stream IDs of the delayed calls. The lowest ID is the oldest call.
     waiting: BTreeSet<u32>,
 }
 
@@ -36,62 +40,72 @@ struct Lane {
 #[derive(Debug)]
 pub(super) struct Backlog {
     message_bytes: usize,
-    /// For answers of up to `message_bytes`, and for lists. The former have twice the room, so
-    /// that they pass the latter.
-    lanes: [Lane; 2],
+    /// Calls whose responses have at most `message_bytes`. This lane's limit is twice that of
+    /// `lists`, so small calls still start while lists wait.
+    small: Lane,
+    /// Calls with larger responses.
+    lists: Lane,
 }
 
 impl Backlog {
-    /// Lists wait beyond `limit` bytes.
+    /// `message_bytes` is the maximum size of a request, and so of one value. Lists are delayed
+    /// once more than `limit` bytes are unsent or reserved.
     pub fn new(message_bytes: usize, limit: usize) -> Backlog {
-        let lanes = [limit.saturating_mul(2), limit].map(|limit| Lane { limit, ..Lane::default() });
-        Backlog { message_bytes, lanes }
+        let lane = |limit| Lane { limit, ..Lane::default() };
+        Backlog { message_bytes, small: lane(limit.saturating_mul(2)), lists: lane(limit) }
     }
 
-    fn lane(&self, bytes: usize) -> usize {
-        usize::from(bytes > self.message_bytes)
+    /// The lane for a response of `bytes`.
+    fn lane(&mut self, bytes: usize) -> &mut Lane {
+        if bytes > self.message_bytes { &mut self.lists } else { &mut self.small }
     }
 
     pub fn add(&mut self, stream: u32, claim: Claim) {
-        let lane = &mut self.lanes[self.lane(claim.bytes)];
-        match claim.is_waiting {
-            true => _ = lane.waiting.insert(stream),
-            false => lane.granted += claim.bytes,
+        let lane = self.lane(claim.bytes);
+        if claim.is_waiting {
+            lane.waiting.insert(stream);
+        } else {
+            lane.granted += claim.bytes;
         }
     }
 
     pub fn remove(&mut self, stream: u32, claim: Claim) {
-        let lane = &mut self.lanes[self.lane(claim.bytes)];
-        match claim.is_waiting {
-            true => _ = lane.waiting.remove(&stream),
-            false => lane.granted -= claim.bytes,
+        let lane = self.lane(claim.bytes);
+        if claim.is_waiting {
+            lane.waiting.remove(&stream);
+        } else {
+            lane.granted -= claim.bytes;
         }
     }
 
-    /// The claim of a new call.
-    pub fn claim(&self, request: &Request, unsent: usize) -> Claim {
-        let bytes = values(request).min(LIST_MESSAGES) * self.message_bytes;
-        let lane = &self.lanes[self.lane(bytes)];
+    /// Decides how much space a new call needs, and whether it must wait for that space.
+    pub fn claim(&mut self, request: &Request, unsent: usize) -> Claim {
+        let bytes = max_values(request).min(LIST_MESSAGES) * self.message_bytes;
+        let lane = self.lane(bytes);
         let is_waiting = match bytes {
+            // A read, or a write that returns no value, reserves nothing. It takes no space from
+            // earlier calls, so it need not queue behind them.
             0 => unsent > lane.limit,
             _ => unsent + lane.granted > lane.limit || !lane.waiting.is_empty(),
         };
         Claim { bytes, is_waiting }
     }
 
-    /// Whether there is room for the answer to a read. One that has waited may have grown a little.
-    pub fn takes(&self, bytes: usize, claim: Claim, unsent: usize) -> bool {
-        bytes <= 2 * claim.bytes || unsent <= self.lanes[self.lane(bytes)].limit
+    /// Whether a read's response of `bytes` fits its claim or the buffer.
+    pub fn has_room(&mut self, bytes: usize, claim: Claim, unsent: usize) -> bool {
+        bytes <= GROWTH_FACTOR * claim.bytes || unsent <= self.lane(bytes).limit
     }
 
     /// The stream of a waiting call that has room now.
     pub fn next(&self, unsent: usize) -> Option<u32> {
-        let mut open = self.lanes.iter().filter(|lane| unsent + lane.granted <= lane.limit);
+        let mut open = [&self.small, &self.lists]
+            .into_iter()
+            .filter(|lane| unsent + lane.granted <= lane.limit);
         open.find_map(|lane| lane.waiting.first().copied())
     }
 }
 
-/// Whether a request has no effect, and may have a large answer.
+/// Whether a request has no effect, and may have a large response.
 pub(super) fn is_repeatable(request: &Request) -> bool {
     match request {
         Request::Txn(txn) => check::is_read_only(txn),
@@ -104,8 +118,9 @@ pub(super) fn is_repeatable(request: &Request) -> bool {
     }
 }
 
-/// How many values an answer that cannot be made again may hold.
-fn values(request: &Request) -> usize {
+/// How many values the response to a write may hold. Reads count as 0, because they can be
+/// repeated.
+fn max_values(request: &Request) -> usize {
     match request {
         Request::Put(put) => usize::from(put.prev_kv),
         Request::DeleteRange(delete) => deleted_values(delete),
@@ -121,7 +136,7 @@ fn deleted_values(delete: &pb::DeleteRangeRequest) -> usize {
 
 fn txn_values(txn: &pb::TxnRequest) -> usize {
     let of_op = |op: &pb::RequestOp| match &op.request {
-        Some(Op::RequestRange(it)) if it.range_end.is_empty() || it.limit == 1 => 1,
+        Some(Op::RequestRange(range)) if range.range_end.is_empty() || range.limit == 1 => 1,
         Some(Op::RequestRange(_)) => LIST_MESSAGES,
         Some(Op::RequestPut(put)) => usize::from(put.prev_kv),
         Some(Op::RequestDeleteRange(delete)) => deleted_values(delete),

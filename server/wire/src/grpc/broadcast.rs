@@ -42,7 +42,9 @@ impl Broadcasts {
 
     /// Adds a broadcast for which `accepts` returned true.
     pub fn push(&mut self, Broadcast { mut response, mut recipients }: Broadcast) {
-        recipients.iter_mut().zip(&self.recipients).for_each(|(to, sum)| to.bytes += sum.bytes);
+        for (to, earlier) in recipients.iter_mut().zip(&self.recipients) {
+            to.bytes += earlier.bytes;
+        }
         self.recipients = recipients;
         let header = response.header.take();
         let events = response.encode_to_vec().into();
@@ -60,7 +62,8 @@ impl Broadcasts {
 pub struct SharedResponses {
     /// Each response with its encoded events.
     all: Vec<(WatchResponse, Bytes)>,
-    /// The gRPC messages for the last watch id: each stream counts its ids from 0, so they repeat.
+    /// A cache of the gRPC messages for the last watch id. Each stream numbers its watches from 0,
+    /// so many recipients have the same id.
     encoded: Option<(i64, Vec<Bytes>)>,
 }
 
@@ -79,7 +82,8 @@ impl SharedResponses {
         })
     }
 
-    /// The responses for a recipient that converts them as its client reads. It shares the events.
+    /// The responses for a recipient of the JSON gateway, which converts them as its client reads.
+    /// The encoded events are shared, not copied.
     pub(crate) fn lazily(&self, watch_id: i64) -> impl Iterator<Item = Framed> {
         self.all.iter().map(move |(response, events)| {
             let mut first = Vec::new();
@@ -101,9 +105,10 @@ impl SharedResponses {
             let mut part = Vec::new();
             for (response, events) in &self.all {
                 write_head(&mut part, response, watch_id, events.len());
-                match events.len() < SHARED_BYTES {
-                    true => part.extend_from_slice(events),
-                    false => parts.extend([std::mem::take(&mut part).into(), events.clone()]),
+                if events.len() < SHARED_BYTES {
+                    part.extend_from_slice(events);
+                } else {
+                    parts.extend([std::mem::take(&mut part).into(), events.clone()]);
                 }
             }
             parts.extend((!part.is_empty()).then(|| part.into()));

@@ -58,9 +58,9 @@ pub(super) struct Call {
     pub request: Option<Bytes>,
     /// The decoded request, from its arrival until the connection starts or delays the call.
     pub arrived: Option<Box<Request>>,
-    /// Whether the member may be asked again.
+    /// Whether the request has no effect, so that it can be passed to the member again.
     pub is_repeatable: bool,
-    /// The room for its answer. `Calls` keeps the sum.
+    /// The buffer space reserved for the response. `Backlog` keeps the connection's total.
     pub claim: Claim,
     /// The size of the response, for the log.
     pub answer: Option<AnswerSize>,
@@ -202,7 +202,7 @@ impl Call {
         Ok(if self.is_over() { Taken::All } else { Taken::More })
     }
 
-    /// The bytes that were decompressed since the last call.
+    /// Takes the number of bytes decompressed since the last invocation.
     pub fn take_inflated(&mut self) -> usize {
         std::mem::take(&mut self.messages.inflated)
     }
@@ -217,14 +217,15 @@ impl Call {
     pub fn start(&mut self, id: u64, request: Box<Request>) -> Input {
         self.is_dispatched = true;
         self.is_repeatable = backlog::is_repeatable(&request);
-        let options = match self.is_repeatable {
-            true => self.options.clone(),
-            false => std::mem::take(&mut self.options),
+        let options = if self.is_repeatable {
+            self.options.clone()
+        } else {
+            std::mem::take(&mut self.options)
         };
         Input::Request { id: RequestId(id), request, options }
     }
 
-    /// Makes a unary call wait until an answer of `bytes` has room.
+    /// Makes a unary call wait until the buffer has room for a response of `bytes`.
     pub fn delay(&mut self, bytes: usize) {
         self.is_dispatched = false;
         self.claim = Claim { bytes, is_waiting: true };

@@ -20,7 +20,7 @@ pub(super) struct Calls {
     deadlines: BTreeSet<(Monotonic, u32)>,
     /// Buffered bytes of incomplete messages, and of requests that wait.
     pub unfinished: usize,
-    /// The room that the calls have, or wait for.
+    /// The buffer space that the calls have reserved for their responses, or are waiting for.
     pub backlog: Backlog,
 }
 
@@ -57,7 +57,8 @@ impl Calls {
         Some(call)
     }
 
-    /// Starts or delays the request that has arrived on a stream, behind `unsent` bytes of answers.
+    /// Starts or delays the request that has arrived on a stream. `unsent` is the number of
+    /// response bytes queued on the connection.
     pub fn admit(&mut self, stream: u32, id: u64, unsent: usize) -> Option<Input> {
         let call = self.calls.get_mut(&stream)?;
         let request = call.arrived.take()?;
@@ -73,7 +74,7 @@ impl Calls {
         Some(call.start(id, request))
     }
 
-    /// Starts the delayed calls of a connection that have room behind `unsent` bytes of answers.
+    /// Starts the delayed calls whose responses now fit, given `unsent` queued response bytes.
     pub fn resume(&mut self, connection: u32, unsent: usize, inputs: &mut Vec<Input>) {
         while let Some(stream) = self.backlog.next(unsent) {
             let mut call = self.remove(stream).expect("only an open call waits");

@@ -69,13 +69,16 @@ impl Call {
         }
         let more = lacking.max(self.unacknowledged);
         self.ahead += more - self.unacknowledged;
-        (self.window, self.unacknowledged) = (self.window + more, 0);
+        self.window += more;
+        self.unacknowledged = 0;
         more
     }
 
+    /// Records consumed bytes. Window that was granted in advance is not granted a second time.
     fn consumed(&mut self, bytes: u32) {
         let paid = self.ahead.min(bytes);
-        (self.ahead, self.unacknowledged) = (self.ahead - paid, self.unacknowledged + bytes - paid);
+        self.ahead -= paid;
+        self.unacknowledged += bytes - paid;
         self.untaken = self.untaken.saturating_sub(bytes);
     }
 }
@@ -97,7 +100,7 @@ impl Channel {
         Channel::over(Caller::new(window_bytes), window_bytes)
     }
 
-    /// Like [`Channel::new`], with another layout of requests.
+    /// Like [`Channel::new`], but `framer` decides how requests are split into frames.
     pub fn with_framer(window_bytes: u32, framer: Box<dyn Framer>) -> Channel {
         Channel::over(Caller::with_framer(window_bytes, framer), window_bytes)
     }
@@ -112,11 +115,13 @@ impl Channel {
         self.window_bytes
     }
 
-    /// Raises that, for open calls too. A smaller value is ignored.
+    /// Raises the receive window of all streams, including open ones. A smaller value is ignored.
     pub fn widen(&mut self, window_bytes: u32) {
         if window_bytes > self.window_bytes {
             let more = window_bytes - std::mem::replace(&mut self.window_bytes, window_bytes);
-            self.calls.values_mut().for_each(|call| call.window += more);
+            for call in self.calls.values_mut() {
+                call.window += more;
+            }
             self.caller.set_window(window_bytes);
         }
     }
@@ -214,9 +219,9 @@ impl Channel {
                 Answer::GoAway { last } => {
                     self.is_ready = false;
                     received.push(ChannelEvent::GoAway);
-                    let unheard: Vec<u32> =
-                        self.calls.range(last.saturating_add(1)..).map(|(it, _)| *it).collect();
-                    unheard.into_iter().for_each(|it| self.end(it, Ending::Unprocessed, received));
+                    for stream in self.calls.split_off(&last.saturating_add(1)).into_keys() {
+                        received.push(ChannelEvent::Ended { stream, ending: Ending::Unprocessed });
+                    }
                 }
             }
         }

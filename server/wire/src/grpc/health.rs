@@ -39,7 +39,7 @@ struct HealthList {
     statuses: Vec<HealthEntry>,
 }
 
-/// An entry of that map. Go encodes its key even if it is empty.
+/// An entry of the map `HealthList::statuses`. Go encodes its key even if it is empty.
 #[derive(Clone, PartialEq, Message)]
 struct HealthEntry {
     #[prost(string, optional, tag = "1")]
@@ -63,17 +63,18 @@ pub(super) enum Question {
 }
 
 impl Question {
-    /// Reads the request of one of the service's methods. `Check` refuses to name a service.
+    /// Reads the request of one of the service's methods. `Check` fails with `NotFound` if the
+    /// request names a service.
     pub fn of(method: Method, message: Bytes) -> Result<Question, Status> {
         if let Method::HealthList = method {
             return <()>::decode(message).map(|()| Question::List).map_err(unreadable);
         }
-        match method {
-            _ if HealthRequest::decode(message).map_err(unreadable)?.service.is_empty() => {
-                Ok(Question::Server)
-            }
-            Method::HealthWatch => Ok(Question::Service),
-            _ => Err(Status::new(Code::NotFound, "unknown service")),
+        if HealthRequest::decode(message).map_err(unreadable)?.service.is_empty() {
+            Ok(Question::Server)
+        } else if let Method::HealthWatch = method {
+            Ok(Question::Service)
+        } else {
+            Err(Status::new(Code::NotFound, "unknown service"))
         }
     }
 

@@ -13,8 +13,8 @@ use super::methods;
 use super::parts::{Divisible, Parts};
 use super::unary::AnswerSize;
 
-/// A slice has this many times `Config::step_keys_max` keys, which takes 2 to 5 ms.
-const SLICE_FACTOR: usize = 16;
+/// One step measures or frees this many times `Config::step_keys_max` keys, which takes 2 to 5 ms.
+const BATCH_FACTOR: usize = 16;
 
 /// The response to a unary call.
 #[derive(Debug)]
@@ -52,7 +52,8 @@ impl Answer {
 pub struct LargeResponses {
     keys_max: usize,
     unmeasured: VecDeque<(RequestId, AnswerSize, Parts)>,
-    /// Each is shared with its connection, until that has sent or abandoned it.
+    /// The responses that are being sent. A connection holds a second reference until it has sent
+    /// or abandoned the response, so a reference count of 1 means that the response can be freed.
     measured: Vec<Arc<Mutex<Parts>>>,
 }
 
@@ -61,7 +62,7 @@ fn locked(parts: &Mutex<Parts>) -> MutexGuard<'_, Parts> {
 }
 
 impl LargeResponses {
-    /// For responses of more than `keys_max` keys.
+    /// A response counts as large if it has more than `keys_max` keys.
     pub fn new(keys_max: usize) -> LargeResponses {
         LargeResponses { keys_max, unmeasured: VecDeque::new(), measured: Vec::new() }
     }
@@ -87,12 +88,13 @@ impl LargeResponses {
         !self.unmeasured.is_empty() || self.measured.iter().any(|it| Arc::strong_count(it) == 1)
     }
 
-    /// Frees one slice and measures another. Returns a response if that completes its measure.
+    /// Frees one batch of keys and measures another. Returns a response once its length is known.
     pub fn advance(&mut self) -> Option<(RequestId, Answer)> {
-        let slice = self.keys_max.saturating_mul(SLICE_FACTOR);
-        let mut budget = slice;
+        let batch = self.keys_max.saturating_mul(BATCH_FACTOR);
+        let mut budget = batch;
         self.measured.retain(|it| Arc::strong_count(it) > 1 || !locked(it).discard(&mut budget));
-        let length = self.unmeasured.front_mut()?.2.measure(&mut { slice })?;
+        let (_, _, parts) = self.unmeasured.front_mut()?;
+        let length = parts.measure(&mut { batch })?;
         let (id, size, parts) = self.unmeasured.pop_front()?;
         let parts = Arc::new(Mutex::new(parts));
         self.measured.push(Arc::clone(&parts));

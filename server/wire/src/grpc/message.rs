@@ -19,11 +19,11 @@ use detcd::api::Code;
 /// The largest response, as for etcd's clients.
 const MESSAGE_MAX: usize = i32::MAX as usize;
 
-/// A larger response is encoded in parts. One of this size fits a frame of HTTP/2.
+/// A larger response is encoded in parts. A response of this size fits into one HTTP/2 frame.
 const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;
 
-/// How many bytes of responses a step of the node compresses, at 15 ms a mebibyte. The others are
-/// sent uncompressed, which gRPC allows for each message.
+/// How many bytes of responses a step of the node compresses, at 15 ms per MiB. Further responses
+/// are sent uncompressed, which gRPC allows for each message.
 const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
 /// Setting up a compressor takes as long as compressing this many bytes.
@@ -68,7 +68,7 @@ impl Framed {
         Framed { first, later: Some(Later::new(length, parts)) }
     }
 
-    /// Checks that it may be sent.
+    /// Checks that the message is small enough to send.
     ///
     /// # Errors
     ///
@@ -105,7 +105,7 @@ impl From<Bytes> for Framed {
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     parts: BytesMut,
-    /// How many bytes were decompressed, at most.
+    /// How many bytes were decompressed. A failed attempt counts as the maximum message size.
     pub inflated: usize,
 }
 
@@ -157,15 +157,17 @@ impl Messages {
         }
     }
 
-    /// Adds a chunk, and hands over each message that it completes, of any size that etcd's clients
-    /// take, with the bytes that it had on the wire.
+    /// Adds a chunk, and calls `each` with every completed message and its size on the wire.
+    /// Messages may have up to 2 GiB, as for etcd's clients.
     ///
     /// # Errors
     ///
     /// As [`Messages::next`].
     pub fn feed(&mut self, part: Bytes, mut each: impl FnMut(Bytes, usize)) -> Result<(), Status> {
         let mut unread = self.parts.len() + part.len();
-        self.push(part).into_iter().for_each(|message| each(message, unread));
+        if let Some(message) = self.push(part) {
+            each(message, unread);
+        }
         while let Some(message) = self.next(MESSAGE_MAX)? {
             each(message, unread - self.parts.len());
             unread = self.parts.len();
@@ -245,6 +247,7 @@ pub(super) fn frame_in_parts(message: impl Divisible + 'static) -> Framed {
 
 /// Compresses an encoded message, and adds its prefix.
 fn pack(message: &[u8]) -> Bytes {
+    // The first byte of the prefix is the compression flag, 1. The length is filled in below.
     let mut packer = GzEncoder::new(vec![1; PREFIX_BYTES], Compression::fast());
     let mut framed = packer.write_all(message).and(packer.finish()).expect("a vector grows");
     let length = (framed.len() - PREFIX_BYTES) as u32;

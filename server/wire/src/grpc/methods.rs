@@ -18,7 +18,7 @@ pub enum UnknownMethod {
     /// No service has this name.
     #[error("unknown service {0}")]
     Service(String),
-    /// The service, which comes second, lacks the method.
+    /// The service exists but lacks the method. The fields are the method and the service.
     #[error("unknown method {0} for service {1}")]
     Method(String, String),
 }
@@ -299,9 +299,10 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> 
     };
     let prefix = &path[..path.len() - method.len()];
     let mut paths = UNARY.iter().chain(AUTH).map(|method| method.path).chain([HEALTH_CHECK]);
-    Err(match paths.any(|path| path.starts_with(prefix)) {
-        true => UnknownMethod::Method(method.to_owned(), service.to_owned()),
-        false => UnknownMethod::Service(service.to_owned()),
+    Err(if paths.any(|path| path.starts_with(prefix)) {
+        UnknownMethod::Method(method.to_owned(), service.to_owned())
+    } else {
+        UnknownMethod::Service(service.to_owned())
     })
 }
 

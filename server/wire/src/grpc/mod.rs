@@ -1,5 +1,8 @@
 //! gRPC on the client port: decodes received bytes into member inputs and encodes member outputs.
 //! Sources: contract-api.md, sections 1, 7 and 9.
+//!
+//! Long because `GrpcConnection` is one state machine, with a handler for each HTTP/2 event and
+//! each output of the member.
 
 mod backlog;
 mod broadcast;
@@ -70,8 +73,8 @@ const OVERHEAD_BYTES: usize = 512 * 1024;
 /// Cap on concurrent calls per connection, even if the flags allow more.
 pub const STREAMS_MAX: u32 = 1 << 17;
 
-/// Limit on a connection's incomplete and waiting requests, beyond which calls fail, and on its
-/// unsent responses, beyond which lists wait; in multiples of the maximum message size.
+/// Two limits of a connection, in multiples of the maximum message size. Calls fail once incomplete
+/// and delayed requests exceed it, and lists are delayed once unsent responses exceed it.
 const KEPT_MESSAGES_MAX: usize = 512;
 
 /// After decompressing this many bytes, a connection waits for the node's next step. The data of
@@ -151,7 +154,8 @@ pub struct GrpcConnection {
     /// Serves requests that are not gRPC; without it they are refused.
     pub(crate) bridge: Option<Box<dyn OtherStreams>>,
     pub(crate) compressor: Compressor,
-    /// The bytes that `receive` has decompressed. Beyond a limit, it waits for `tick`.
+    /// The bytes that `receive` has decompressed. Beyond `INFLATED_BYTES_MAX`, `receive` pauses
+    /// until `tick` resets this count.
     inflated: usize,
     events: Vec<Event>,
     /// When the last ping arrived. Cleared whenever a response is sent.
@@ -227,7 +231,7 @@ impl GrpcConnection {
         self.events = events;
     }
 
-    /// Whether `receive` takes nothing until `tick` is called, which is due.
+    /// Whether `receive` consumes nothing until the next `tick`, which is then due at once.
     pub fn is_paused(&self) -> bool {
         self.inflated > INFLATED_BYTES_MAX
     }
@@ -252,8 +256,8 @@ impl GrpcConnection {
         self.time_calls(now);
     }
 
-    /// Keeps the slow ones of the calls that have ended by `now`. A reply has no time of its own,
-    /// and the step that makes it may be what took long.
+    /// Moves the slow calls from `ended` to `slow`, taking `now` as their end. They are timed here
+    /// and not in `reply`, because the step that produced the response may itself have been slow.
     pub fn time_calls(&mut self, now: Monotonic) {
         let is_slow = |call: &UnaryCall| now.since(call.began_at) > self.settings.slow_after;
         self.slow.extend(self.ended.drain(..).filter(is_slow));
@@ -276,8 +280,8 @@ impl GrpcConnection {
             return Some(Monotonic::ZERO);
         }
         let silence = self.silence.due(self.settings.keep_alive);
-        let pages = self.bridge.as_ref().and_then(|bridge| bridge.next_deadline());
-        self.calls.next_deadline().into_iter().chain(silence).chain(pages).min()
+        let http_requests = self.bridge.as_ref().and_then(|bridge| bridge.next_deadline());
+        self.calls.next_deadline().into_iter().chain(silence).chain(http_requests).min()
     }
 
     /// Whether a keepalive ping timed out. Such a client will not read pending output either.
@@ -337,7 +341,7 @@ impl GrpcConnection {
                     }
                 }
                 Event::Sent { stream, bytes } => {
-                    (self.pinged_at, self.strikes) = (None, 0);
+                    self.reset_ping_strikes();
                     let id = StreamId(self.id(stream));
                     let taken = self.calls.get_mut(stream).and_then(|call| call.sent(bytes));
                     inputs.extend(taken.map(|bytes| Input::StreamWindow { id, bytes }));
@@ -347,18 +351,26 @@ impl GrpcConnection {
         }
     }
 
+    /// As in grpc-go, sending headers or data to the client excuses its earlier pings.
+    fn reset_ping_strikes(&mut self) {
+        self.pinged_at = None;
+        self.strikes = 0;
+    }
+
     /// Counts pings that come too early (contract-api.md, section 9.4).
     fn ping(&mut self, now: Monotonic) {
-        let has_pages = self.bridge.as_ref().is_some_and(|bridge| !bridge.is_empty());
-        let apart = match self.calls.is_empty() && !has_pages {
-            true => IDLE_PINGS_APART.max(self.settings.pings_apart),
-            false => self.settings.pings_apart,
+        let has_http_requests = self.bridge.as_ref().is_some_and(|bridge| !bridge.is_empty());
+        let apart = if self.calls.is_empty() && !has_http_requests {
+            IDLE_PINGS_APART.max(self.settings.pings_apart)
+        } else {
+            self.settings.pings_apart
         };
         let is_early = self.pinged_at.is_some_and(|before| now < before.after(apart));
         self.pinged_at = Some(now);
-        match is_early {
-            true => self.strikes += 1,
-            false => self.http.refill_flood_budget(),
+        if is_early {
+            self.strikes += 1;
+        } else {
+            self.http.refill_flood_budget();
         }
         if self.strikes > PING_STRIKES {
             self.http.fail(ErrorCode::EnhanceYourCalm, b"too_many_pings");
@@ -404,7 +416,7 @@ impl GrpcConnection {
 
     /// Rejects an invalid call with a trailers-only response (contract-api.md, section 8.1).
     fn refuse(&mut self, stream: u32, http_status: &'static str, head: &Head, status: &Status) {
-        (self.pinged_at, self.strikes) = (None, 0);
+        self.reset_ping_strikes();
         let mut fields = first_fields(http_status, answer_type(head));
         fields.extend(status.fields());
         self.http.refuse(stream, &fields);
@@ -444,7 +456,9 @@ impl GrpcConnection {
     /// Changes what the health service reports, and tells its watchers.
     pub fn set_health(&mut self, health: Health) {
         if std::mem::replace(&mut self.health, health) != health {
-            self.calls.health_watches().into_iter().for_each(|stream| self.send_health(stream));
+            for stream in self.calls.health_watches() {
+                self.send_health(stream);
+            }
         }
     }
 
@@ -466,7 +480,7 @@ impl GrpcConnection {
         self.end(stream, &call, Status::OK);
     }
 
-    /// Answers a request, or delays a read whose answer has no room.
+    /// Answers a request, or delays a read if the buffer has no room for its response.
     pub fn reply(&mut self, id: RequestId, result: Result<Answer, CallError>) {
         let (_, stream) = ids::split(id.0);
         let Some(mut call) = self.calls.remove(stream) else { return };
@@ -479,7 +493,7 @@ impl GrpcConnection {
             Err(status) => return self.end(stream, &call, status),
         };
         let unsent = self.http.unsent_bytes();
-        if call.is_repeatable && !self.calls.backlog.takes(answer.len(), call.claim, unsent) {
+        if call.is_repeatable && !self.calls.backlog.has_room(answer.len(), call.claim, unsent) {
             call.delay(answer.len());
             if self.calls.unfinished + call.unfinished() > self.settings.kept_max() {
                 return self.end(stream, &call, Status::too_much_kept());
@@ -519,16 +533,18 @@ impl GrpcConnection {
         let (_, stream) = ids::split(to.stream.0);
         let Some(call) = self.calls.get_mut(stream).filter(|it| it.has_begun && !it.compresses)
         else {
-            return shared
-                .items(to.watch_id)
-                .for_each(|(item, bytes)| self.item(to.stream, item, bytes, inputs));
+            // The shared encoding has no response headers and is not compressed.
+            for (item, bytes) in shared.items(to.watch_id) {
+                self.item(to.stream, item, bytes, inputs);
+            }
+            return;
         };
         let count = shared.count();
         let parts = shared.messages(to.watch_id);
         let bytes = parts.iter().map(Bytes::len).sum();
         self.tally.of(call.method.path()).send(count, bytes);
         call.record_queued(bytes as u64, to.bytes);
-        (self.pinged_at, self.strikes) = (None, 0);
+        self.reset_ping_strikes();
         self.http.send(stream, parts.iter().cloned(), &mut self.events);
     }
 
@@ -547,17 +563,17 @@ impl GrpcConnection {
         if let Some(fields) = first_fields {
             self.http.respond(stream, &fields);
         }
-        (self.pinged_at, self.strikes) = (None, 0);
+        self.reset_ping_strikes();
         let events = &mut self.events;
-        match message {
-            Framed { first, later: Some(later) } => {
-                self.http.send_later(stream, first, later, events)
-            }
-            Framed { first, .. } if self.http.send_at_once(stream, &first, events) => {}
-            Framed { first, .. } => self.http.send(stream, [first], events),
+        let Framed { first, later } = message;
+        if let Some(later) = later {
+            self.http.send_later(stream, first, later, events);
+        } else if !self.http.send_at_once(stream, &first, events) {
+            self.http.send(stream, [first], events);
         }
     }
 
+    /// Records a finished call for the metrics, the slow-request log and traces.
     fn ended(&mut self, call: &Call, code: Code) {
         let handled = (call.method.path(), code);
         self.handled.push(handled);
@@ -572,7 +588,7 @@ impl GrpcConnection {
 
     /// Ends a call, with a trailers-only response if no headers were sent yet.
     fn end(&mut self, stream: u32, call: &Call, status: Status) {
-        (self.pinged_at, self.strikes) = (None, 0);
+        self.reset_ping_strikes();
         self.ended(call, status.code);
         if call.has_begun {
             self.http.end(stream, status.fields(), &mut self.events);

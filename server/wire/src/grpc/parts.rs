@@ -23,7 +23,8 @@ pub(crate) struct Parts(VecDeque<Piece>);
 
 enum Piece {
     Bytes(Bytes),
-    /// The key and the length of a field that ends before this piece. Measuring makes it `Bytes`.
+    /// The key and length of a nested field, whose value is the following pieces up to the index
+    /// `end`. `measure` replaces it with `Bytes`.
     Head {
         tag: u32,
         end: usize,
@@ -33,10 +34,10 @@ enum Piece {
 
 /// A message that may hold any number of keys.
 pub(super) trait Divisible: Message {
-    /// How many elements its lists have.
+    /// How many elements the message's repeated fields have.
     fn elements(&self) -> usize;
 
-    /// Adds its fields, in the order of their numbers.
+    /// Adds the message's fields to `parts`, in the order of their protobuf field numbers.
     fn divide(self, parts: &mut Parts);
 }
 
@@ -48,9 +49,10 @@ impl Parts {
     }
 
     /// Measures further elements, and takes them off the budget. Returns the length of the message
-    /// once all are measured. No part may be taken before.
+    /// once all are measured. No part may be taken until then.
     pub fn measure(&mut self, budget: &mut usize) -> Option<usize> {
-        // The length of a field needs those of the fields within it, so the last comes first.
+        // A field's length depends on the fields nested in it, so the pieces are measured from last
+        // to first. `from[i]` is the total size of the pieces from index `i` on.
         let mut from = vec![0; self.0.len() + 1];
         for (at, piece) in self.0.iter_mut().enumerate().rev() {
             if let Piece::Head { tag, end } = *piece {
@@ -135,7 +137,7 @@ fn field(tag: u32, length: usize, bytes: &mut Vec<u8>) {
 trait List: Send {
     fn measure(&mut self, budget: &mut usize) -> Option<usize>;
     fn discard(&mut self, budget: &mut usize) -> bool;
-    /// Empty after the last.
+    /// The next part of the encoding; empty once all elements are encoded.
     fn next_part(&mut self) -> Bytes;
 }
 
@@ -185,7 +187,8 @@ impl<T: Element> List for Repeated<T> {
 trait Element: Send + 'static {
     fn length(&self) -> usize;
 
-    /// Appends it to `part`, or up to a value that it returns; what follows that goes to `tail`.
+    /// Appends the element's encoding to `part`. A large value is returned instead of copied, and
+    /// the bytes that follow it go to `tail`.
     fn write(self, part: &mut Vec<u8>, tail: &mut Vec<u8>) -> Option<Bytes>;
 }
 
@@ -289,10 +292,13 @@ impl Divisible for pb::TxnResponse {
         let operations = std::mem::take(&mut self.responses);
         parts.fields(&self);
         for operation in operations {
+            // The numbers are those of `TxnResponse.responses` and of the variants of `ResponseOp`.
             parts.nested(3, |parts| match operation.response {
                 Some(Response::ResponseRange(it)) => parts.nested(1, |parts| it.divide(parts)),
                 Some(Response::ResponsePut(it)) => parts.nested(2, |parts| it.divide(parts)),
-                Some(Response::ResponseDeleteRange(it)) => parts.nested(3, |all| it.divide(all)),
+                Some(Response::ResponseDeleteRange(it)) => {
+                    parts.nested(3, |parts| it.divide(parts))
+                }
                 Some(Response::ResponseTxn(it)) => parts.nested(4, |parts| it.divide(parts)),
                 None => {}
             });

@@ -18,7 +18,8 @@ pub struct Status {
 }
 
 impl Status {
-    /// A connection has too many bytes of requests that are incomplete or wait.
+    /// The status of a call whose connection buffers too many bytes of incomplete or delayed
+    /// requests.
     pub(super) fn too_much_kept() -> Status {
         Status::new(Code::ResourceExhausted, "grpc: too many unfinished messages on a connection")
     }

@@ -32,6 +32,7 @@ impl Parent {
         let flags = parts.next()?;
         let [version] = bytes(version)?;
         let [flags] = bytes(flags)?;
+        // Version ff is invalid, and only versions after 00 may have further fields.
         let is_known = version < 0xff && (version > 0 || parts.next().is_none());
         let parent =
             Parent { trace: bytes(trace)?, span: bytes(span)?, is_sampled: flags & 1 == 1 };

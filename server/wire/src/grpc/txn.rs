@@ -5,19 +5,23 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 pub(super) const PATH: &str = "/etcdserverpb.KV/Txn";
 
-/// The default of `--max-txn-ops`. A lower one does not lower the limit.
+/// The default of `--max-txn-ops`. Setting the flag lower does not lower the limit of
+/// `is_too_large`.
 const OPS_MIN: usize = 128;
 
-/// `prost` decodes no deeper message.
+/// `prost`'s recursion limit: it refuses messages that are nested more deeply.
 const DEPTH_MAX: usize = 100;
 
-/// Whether a `TxnRequest` has more comparisons and operations, with those of nested transactions,
-/// than the square of `--max-txn-ops`. What is malformed is left to the decoder.
+/// Whether a `TxnRequest` has more comparisons and operations, including nested ones,
+/// than the square of `--max-txn-ops`. Malformed input is left for the decoder to reject.
 pub(super) fn is_too_large(txn: &[u8], txn_ops: usize) -> bool {
     let limit = txn_ops.max(OPS_MIN).saturating_pow(2);
+    // An operation takes at least two bytes, so a short request needs no counting.
     txn.len() / 2 > limit && count(txn, DEPTH_MAX) > limit
 }
 
+/// Counts the comparisons and operations of an encoded `TxnRequest`. Its fields 1, 2 and 3 are
+/// `compare`, `success` and `failure`, and field 4 of a `RequestOp` is a nested transaction.
 fn count(txn: &[u8], depth: usize) -> usize {
     let nested = |op| fields(op).filter(|(tag, _)| *tag == 4).map(|(_, it)| count(it, depth - 1));
     let each = |(tag, value)| match tag {

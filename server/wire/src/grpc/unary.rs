@@ -13,9 +13,9 @@ pub struct UnaryCall {
     pub method: &'static Unary,
     /// The encoded request.
     pub request: Bytes,
-    /// When its headers arrived.
+    /// When the request headers arrived.
     pub began_at: Monotonic,
-    /// The response, if it had one.
+    /// The size of the response; `None` if the call failed.
     pub answer: Option<AnswerSize>,
 }
 
@@ -33,7 +33,7 @@ pub struct AnswerSize {
 }
 
 impl AnswerSize {
-    /// All but the length.
+    /// Summarizes a response. `bytes` stays 0 until the response is encoded.
     pub(super) fn of(response: &Response) -> AnswerSize {
         let (count, pairs, has_succeeded) = match response {
             Response::Range(range) => (range.count, range.kvs.len(), false),

@@ -72,6 +72,11 @@ impl Head {
         target.split('?').next().unwrap_or_default()
     }
 
+    /// A response's status code; 0 for a request.
+    pub fn status(&self) -> u16 {
+        if let Start::Response { status } = self.start { status } else { 0 }
+    }
+
     fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
         let fields = self.fields.iter().filter(move |(known, _)| known.eq_ignore_ascii_case(name));
         fields.map(|(_, value)| value.as_str())
@@ -83,8 +88,8 @@ impl Head {
     }
 
     fn has_token(&self, name: &str, word: &str) -> bool {
-        let words = self.field(name).into_iter().flat_map(|value| value.split(','));
-        words.into_iter().any(|given| given.trim().eq_ignore_ascii_case(word))
+        let mut words = self.field(name).into_iter().flat_map(|value| value.split(','));
+        words.any(|given| given.trim().eq_ignore_ascii_case(word))
     }
 
     /// Whether the client prefers a body that is compressed with gzip to a plain one.
@@ -290,19 +295,19 @@ impl Reader {
         // Reparse once per line, not once per byte, if the peer sends a byte at a time.
         let seen = std::mem::replace(&mut self.seen, input.len());
         if seen > 0 && input.get(seen..).is_some_and(|new| !new.contains(&b'\n')) {
-            return too_long(input);
+            return incomplete_head(input);
         }
         let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
         let (start, version, known, length) = if self.reads_requests {
             let mut request = httparse::Request::new(&mut fields);
             let httparse::Status::Complete(length) = request.parse(input)? else {
-                return too_long(input);
+                return incomplete_head(input);
             };
             let method = request.method.unwrap_or_default().to_owned();
             let target = target::normalize(request.path.unwrap_or_default());
             let (host, target) = target.ok_or(Malformed::Target)?;
             let mut fields = owned(request.headers);
-            // The host of a whole URL overrides the header.
+            // The host of an absolute URL overrides the `Host` header.
             if let Some(host) = host {
                 fields.insert(0, ("Host".to_owned(), host.to_owned()));
             }
@@ -310,7 +315,7 @@ impl Reader {
         } else {
             let mut response = httparse::Response::new(&mut fields);
             let httparse::Status::Complete(length) = response.parse(input)? else {
-                return too_long(input);
+                return incomplete_head(input);
             };
             let start = Start::Response { status: response.code.unwrap_or_default() };
             (start, response.version, owned(response.headers), length)
@@ -318,7 +323,7 @@ impl Reader {
         input.advance(length);
         self.seen = 0;
         let head = Head { start, is_http_1_0: version == Some(0), fields: known };
-        self.left = Some(left(&head)?);
+        self.left = Some(body_length(&head)?);
         self.must_send_continue = head.has_token("expect", "100-continue")
             && !head.is_http_1_0
             && self.left != Some(Left::Bytes(0));
@@ -382,13 +387,14 @@ impl Reader {
     }
 }
 
+/// Moves up to `left` bytes from `input` to `body`, and returns how many it moved.
 fn take(input: &mut BytesMut, body: &mut BytesMut, left: u64) -> u64 {
     let size = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
     body.extend_from_slice(&input.split_to(size));
     size as u64
 }
 
-fn too_long(input: &BytesMut) -> Result<Option<Head>, Malformed> {
+fn incomplete_head(input: &BytesMut) -> Result<Option<Head>, Malformed> {
     unfinished(input, HEAD_MAX).map(|_| None)
 }
 
@@ -403,7 +409,7 @@ fn owned(fields: &[httparse::Header<'_>]) -> Vec<(String, String)> {
 }
 
 /// Where a message's body ends (RFC 9112, section 6.3).
-fn left(head: &Head) -> Result<Left, Malformed> {
+fn body_length(head: &Head) -> Result<Left, Malformed> {
     let length = head.field("content-length");
     // Conflicting lengths enable request smuggling.
     if head.values("content-length").any(|other| Some(other) != length) {
@@ -411,10 +417,10 @@ fn left(head: &Head) -> Result<Left, Malformed> {
     }
     let mut encodings = head.values("transfer-encoding");
     if let Some(encoding) = encodings.next() {
-        let is_clear = encoding.eq_ignore_ascii_case("chunked")
+        let is_unambiguous = encoding.eq_ignore_ascii_case("chunked")
             && encodings.next().is_none()
             && length.is_none();
-        return if is_clear { Ok(Left::Chunks) } else { Err(Malformed::Length) };
+        return if is_unambiguous { Ok(Left::Chunks) } else { Err(Malformed::Length) };
     }
     match (&head.start, length) {
         (Start::Response { status: 100..=199 | 204 | 304 }, _) => Ok(Left::Bytes(0)),

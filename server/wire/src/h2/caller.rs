@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 
 use super::connection::PREFACE;
-use super::frame::{ErrorCode, Kind, PAYLOAD_MAX, WINDOW, flag, write};
+use super::frame::{ErrorCode, Kind, PAYLOAD_MAX, WINDOW, flag, setting, write};
 use super::frames::{Broken, Frame, Frames};
 use super::hpack::{Encoder, Field, Fields};
 
@@ -50,7 +50,7 @@ pub enum Answer {
     },
 }
 
-/// How a client lays its requests out in frames.
+/// Decides how a client splits its requests into frames.
 pub trait Framer: std::fmt::Debug + Send {
     /// Applies the server's limit on the size of the HPACK table.
     fn limit_table(&mut self, bytes: u32);
@@ -58,12 +58,12 @@ pub trait Framer: std::fmt::Debug + Send {
     /// Writes the header block of a request.
     fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields);
 
-    /// Writes data that fits a frame, and whether the request ends with it. Returns how many of the
-    /// windows' `spare` bytes it has used for padding.
+    /// Writes a DATA frame. `data` is the payload and whether it ends the request. Up to `spare`
+    /// further bytes of the flow-control windows may be used for padding; returns how many were.
     fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), spare: usize) -> usize;
 }
 
-/// As few frames as possible.
+/// The default framer, which uses as few frames as possible.
 impl Framer for Encoder {
     fn limit_table(&mut self, bytes: u32) {
         self.limit(bytes);
@@ -81,8 +81,14 @@ impl Framer for Encoder {
         }
     }
 
-    fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), _: usize) -> usize {
-        write(out, Kind::Data, if data.1 { flag::END_STREAM } else { 0 }, stream, data.0);
+    fn data(
+        &mut self,
+        out: &mut Vec<u8>,
+        stream: u32,
+        (data, is_last): (&[u8], bool),
+        _: usize,
+    ) -> usize {
+        write(out, Kind::Data, if is_last { flag::END_STREAM } else { 0 }, stream, data);
         0
     }
 }
@@ -93,7 +99,7 @@ struct OpenRequest {
     /// The stream's send window.
     window: i64,
     unsent: BytesMut,
-    /// The request ends after `unsent`, and has not said so yet.
+    /// The request ends after `unsent`, and END_STREAM is not sent yet.
     is_ending: bool,
 }
 
@@ -123,9 +129,10 @@ impl Caller {
         Caller::with_framer(window_bytes, Box::new(Encoder::default()))
     }
 
-    /// Like [`Caller::new`], with another layout of requests.
+    /// Like [`Caller::new`], but `framer` decides how requests are split into frames.
     pub fn with_framer(window_bytes: u32, framer: Box<dyn Framer>) -> Caller {
         let mut output = PREFACE.to_vec();
+        // ENABLE_PUSH (2) is 0, and INITIAL_WINDOW_SIZE (4) is `window_bytes`.
         let mut settings = vec![0, 2, 0, 0, 0, 0, 0, 4];
         settings.extend_from_slice(&window_bytes.to_be_bytes());
         write(&mut output, Kind::Settings, 0, 0, &settings);
@@ -199,7 +206,7 @@ impl Caller {
         write(&mut self.output, Kind::Ping, 0, 0, &[0; 8]);
     }
 
-    /// Sets the initial receive window, which changes those of open streams by as much.
+    /// Sets INITIAL_WINDOW_SIZE (4). The receive windows of open streams change by the same amount.
     pub fn set_window(&mut self, window_bytes: u32) {
         let setting = [&[0, 4][..], &window_bytes.to_be_bytes()].concat();
         write(&mut self.output, Kind::Settings, 0, 0, &setting);
@@ -227,7 +234,7 @@ impl Caller {
         }
         match head.kind {
             Some(Kind::Data) => self.data(frame, answers)?,
-            Some(Kind::Headers) if self.is_awaited(id, is_last) => {
+            Some(Kind::Headers) if self.advance_stream(id, is_last) => {
                 answers.push(Answer::Fields { stream: id, fields: frame.fields, is_last });
             }
             Some(Kind::ResetStream) => {
@@ -272,14 +279,14 @@ impl Caller {
         if id == 0 || id >= self.next {
             return Err(Broken("a frame on an idle stream"));
         }
-        if self.is_awaited(id, is_last) {
+        if self.advance_stream(id, is_last) {
             answers.push(Answer::Data { stream: id, data, is_last });
         }
         Ok(())
     }
 
-    /// Whether a stream is still open. Removes it if `is_last` is set.
-    fn is_awaited(&mut self, id: u32, is_last: bool) -> bool {
+    /// Records a frame on a stream, which closes if `is_last` is set. Returns whether it was open.
+    fn advance_stream(&mut self, id: u32, is_last: bool) -> bool {
         if is_last { self.requests.remove(&id).is_some() } else { self.requests.contains_key(&id) }
     }
 
@@ -291,11 +298,13 @@ impl Caller {
         for [high, low, value @ ..] in settings {
             let value = u32::from_be_bytes(*value);
             match u16::from_be_bytes([*high, *low]) {
-                1 => self.framer.limit_table(value),
-                4 => {
+                setting::HEADER_TABLE_SIZE => self.framer.limit_table(value),
+                setting::INITIAL_WINDOW_SIZE => {
                     let more = i64::from(value) - self.first_window;
                     self.first_window = value.into();
-                    self.requests.values_mut().for_each(|request| request.window += more);
+                    for request in self.requests.values_mut() {
+                        request.window += more;
+                    }
                 }
                 _ => {}
             }

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::event::{Event, Limits};
 use super::frame::{
     ErrorCode, HEAD_BYTES, Head as FrameHead, Kind, PAYLOAD_LIMIT, PAYLOAD_MAX, WINDOW, WINDOW_MAX,
-    flag, write,
+    flag, setting, write,
 };
 use super::hpack::{Decoder, Encoder, Field};
 use super::request::{Head, are_trailers};
@@ -96,6 +96,7 @@ impl Connection {
     /// Creates a connection and queues the server's SETTINGS.
     pub fn new(limits: Limits) -> Connection {
         let mut output = Vec::new();
+        // Setting 4 is INITIAL_WINDOW_SIZE, and 3 is MAX_CONCURRENT_STREAMS.
         let mut settings = vec![0, 4];
         settings.extend_from_slice(&(STREAM_WINDOW as u32).to_be_bytes());
         if limits.streams < u32::MAX {
@@ -169,7 +170,7 @@ impl Connection {
             (CONNECTION_WINDOW / 2..=CONNECTION_WINDOW).contains(&self.receive_window),
             "the receive window is refilled when half of it is used"
         );
-        let taken = self.frame(input, events).or_else(|wrong| match wrong {
+        let taken = self.frame(input, events).or_else(|violation| match violation {
             Violation::Stream(stream, code) => {
                 if self.streams.contains_key(&stream) {
                     events.push(Event::Reset { stream });
@@ -178,7 +179,7 @@ impl Connection {
                 // Provoking resets costs the server as much as sending them.
                 if self.is_closing { Ok(true) } else { self.charge_flood_budget().map(|()| true) }
             }
-            Violation::Connection(_) => Err(wrong),
+            Violation::Connection(_) => Err(violation),
         });
         if let Err(Violation::Connection(code) | Violation::Stream(_, code)) = taken {
             self.fail(code, b"");
@@ -288,9 +289,10 @@ impl Connection {
         }
         let data = unpad(head, payload)?;
         let is_last = head.has(flag::END_STREAM);
-        match data.is_empty() && !is_last {
-            true => self.charge_flood_budget()?,
-            false => self.refill_flood_budget(),
+        if data.is_empty() && !is_last {
+            self.charge_flood_budget()?;
+        } else {
+            self.refill_flood_budget();
         }
         let stream = self.streams.get_mut(&id).expect("it is open");
         if !stream.is_open {
@@ -310,6 +312,8 @@ impl Connection {
             write(&mut self.output, Kind::WindowUpdate, 0, id, &(more as u32).to_be_bytes());
         }
         if let Some(left) = &mut stream.left {
+            // A body that is too long wraps around, so `end_body` rejects it like one that is too
+            // short.
             *left = left.wrapping_sub(data.len() as u64);
         }
         self.end_body(id, is_last)?;
@@ -399,6 +403,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Decodes a header block. Also returns whether the fields fit `Limits::header_bytes`.
     fn fields(&mut self, block: &[u8]) -> Checked<(Vec<Field>, bool)> {
         let mut fields = Vec::new();
         let fits = self.decoder.decode(block, self.limits.header_bytes, &mut fields);
@@ -446,6 +451,8 @@ impl Connection {
         let (fields, fits) = self.fields(&block)?;
         let head = Head::of(fields).filter(|_| fits);
         let head = Rc::new(head.ok_or(Violation::Stream(id, ErrorCode::ProtocolError))?);
+        // A block that changed the table must be decoded every time. A repeated block consists of
+        // table indexes, so long blocks are not worth caching.
         if self.decoder.changes() == changes && block.len() <= 256 {
             self.known.truncate(BLOCKS_MAX - 1);
             let block = Bytes::copy_from_slice(&block);
@@ -505,13 +512,15 @@ impl Connection {
         for &[high, low, ref value @ ..] in payload.as_chunks::<6>().0 {
             let value = u32::from_be_bytes(*value);
             match u16::from_be_bytes([high, low]) {
-                1 => self.encoder.limit(value),
-                2 if value > 1 => return Err(PROTOCOL),
-                4 if i64::from(value) > WINDOW_MAX => {
+                setting::HEADER_TABLE_SIZE => self.encoder.limit(value),
+                setting::ENABLE_PUSH if value > 1 => return Err(PROTOCOL),
+                setting::INITIAL_WINDOW_SIZE if i64::from(value) > WINDOW_MAX => {
                     return Err(FLOW_CONTROL);
                 }
-                4 => window = Some(i64::from(value)),
-                5 if value < PAYLOAD_MAX as u32 || value > PAYLOAD_LIMIT => return Err(PROTOCOL),
+                setting::INITIAL_WINDOW_SIZE => window = Some(i64::from(value)),
+                setting::MAX_FRAME_SIZE if value < PAYLOAD_MAX as u32 || value > PAYLOAD_LIMIT => {
+                    return Err(PROTOCOL);
+                }
                 // A larger maximum frame size is ignored: such frames would delay other streams.
                 _ => {}
             }
@@ -531,7 +540,9 @@ impl Connection {
             return Ok(());
         }
         // The cost grows with the number of streams.
-        (0..self.streams.len() / STREAMS_PER_FRAME).try_for_each(|_| self.charge_flood_budget())?;
+        for _ in 0..self.streams.len() / STREAMS_PER_FRAME {
+            self.charge_flood_budget()?;
+        }
         let mut due = Vec::new();
         for (id, stream) in &mut self.streams {
             stream.send_window += more;
@@ -540,7 +551,9 @@ impl Connection {
             }
             due.push(*id);
         }
-        due.into_iter().for_each(|id| self.wait(id));
+        for id in due {
+            self.wait(id);
+        }
         Ok(())
     }
 

@@ -69,6 +69,14 @@ codes! {
     }
 }
 
+/// The identifiers of settings (section 6.5.2).
+pub(super) mod setting {
+    pub const HEADER_TABLE_SIZE: u16 = 1;
+    pub const ENABLE_PUSH: u16 = 2;
+    pub const INITIAL_WINDOW_SIZE: u16 = 4;
+    pub const MAX_FRAME_SIZE: u16 = 5;
+}
+
 /// Frame flags. Some share a bit.
 pub(crate) mod flag {
     pub const ACK: u8 = 0x1;
@@ -95,6 +103,7 @@ impl Head {
             length: u32::from_be_bytes([0, a, b, c]) as usize,
             kind: Kind::of(kind),
             flags,
+            // The highest bit is reserved.
             stream: u32::from_be_bytes(stream) & 0x7fff_ffff,
         }
     }

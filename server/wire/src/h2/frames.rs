@@ -13,7 +13,8 @@ const PRIORITY_BYTES: usize = 5;
 #[error("{0}")]
 pub struct Broken(pub(crate) &'static str);
 
-/// A frame without its padding. That of a header block has the head of its HEADERS frame.
+/// A frame without its padding. A whole header block counts as one frame, with the head of its
+/// HEADERS frame.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub head: Head,
@@ -62,7 +63,8 @@ impl Frames {
             if !matches!(head.kind, Some(Kind::Headers | Kind::Continuation)) {
                 return Ok(Some(Frame { head, payload, fields: Vec::new() }));
             }
-            self.block.get_or_insert((head, Vec::new())).1.extend_from_slice(&payload);
+            let (_, block) = self.block.get_or_insert((head, Vec::new()));
+            block.extend_from_slice(&payload);
             if let Some((head, block)) = self.block.take_if(|_| head.has(flag::END_HEADERS)) {
                 let mut fields = Vec::new();
                 let read = self.decoder.decode(&block, usize::MAX, &mut fields);

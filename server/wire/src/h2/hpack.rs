@@ -91,6 +91,8 @@ impl Decoder {
         let mut size = 0;
         let mut may_resize = true;
         while let Some(&first) = left.bytes.first() {
+            // The leading bits select the representation (section 6): 1 is an indexed field, 01 a
+            // literal to index, 001 a table size update, and 000 a literal that is not indexed.
             let field = match first.leading_zeros() {
                 0 => self.indexed(left.integer(7)?)?,
                 1 => {
@@ -216,12 +218,12 @@ pub struct Encoder {
     size: usize,
     capacity: usize,
     /// A table size update must be sent.
-    is_new: bool,
+    must_send_size: bool,
 }
 
 impl Default for Encoder {
     fn default() -> Encoder {
-        Encoder { table: VecDeque::new(), size: 0, capacity: TABLE_BYTES, is_new: false }
+        Encoder { table: VecDeque::new(), size: 0, capacity: TABLE_BYTES, must_send_size: false }
     }
 }
 
@@ -233,11 +235,12 @@ impl Encoder {
     /// Applies the peer's limit on the table size.
     pub fn limit(&mut self, bytes: u32) {
         let capacity = TABLE_BYTES.min(bytes as usize);
-        self.is_new |= capacity != self.capacity;
+        self.must_send_size |= capacity != self.capacity;
         self.capacity = capacity;
         self.evict(0);
     }
 
+    /// Evicts the oldest entries until `bytes` more fit into the table.
     fn evict(&mut self, bytes: usize) {
         while self.size + bytes > self.capacity
             && let Some(entry) = self.table.pop_back()
@@ -248,7 +251,7 @@ impl Encoder {
 
     /// Writes a block.
     pub fn encode(&mut self, fields: &[OwnField], out: &mut Vec<u8>) {
-        if std::mem::take(&mut self.is_new) {
+        if std::mem::take(&mut self.must_send_size) {
             integer(out, 0x20, 5, self.capacity);
         }
         for field in fields {
@@ -256,6 +259,7 @@ impl Encoder {
         }
     }
 
+    /// Writes a field as an index (0x80), as a literal to index (0x40), or as a plain literal.
     fn field(&mut self, (name, value): &OwnField, out: &mut Vec<u8>) {
         let is_same = |(known, constant): &(&str, &str)| known == name && *constant == &**value;
         let index = self.table.iter().position(is_same).map(|index| STATIC.len() + index);
@@ -281,6 +285,7 @@ impl Encoder {
     }
 }
 
+/// Writes an integer with a prefix of `prefix` bits, after the high bits in `first` (section 5.1).
 fn integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
     let full = (1 << prefix) - 1;
     if value < full {

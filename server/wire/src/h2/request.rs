@@ -41,14 +41,15 @@ impl Head {
                 head.fields.push(field);
                 continue;
             }
-            let index = match &*field.name {
+            let slot = match &*field.name {
                 b":method" => &mut method,
                 b":path" => &mut path,
                 b":scheme" => &mut scheme,
                 b":authority" => &mut authority,
                 _ => return None,
             };
-            if !head.fields.is_empty() || index.replace(field.value).is_some() {
+            // A pseudo-header must precede all regular fields, and appear only once.
+            if !head.fields.is_empty() || slot.replace(field.value).is_some() {
                 return None;
             }
         }
@@ -74,10 +75,10 @@ fn is_allowed(Field { name, value }: &Field) -> bool {
     let is_named = !name.is_empty()
         && name.iter().all(|byte| byte.is_ascii_graphic() && !byte.is_ascii_uppercase());
     let is_plain = !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'));
-    let speaks_of_connection = matches!(
+    let is_connection_specific = matches!(
         &**name,
         b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade"
     );
-    let is_te = &**name == b"te" && &**value != b"trailers";
-    is_named && is_plain && !speaks_of_connection && !is_te
+    let is_forbidden_te = &**name == b"te" && &**value != b"trailers";
+    is_named && is_plain && !is_connection_specific && !is_forbidden_te
 }

@@ -45,7 +45,7 @@ impl Connection {
         self.queue(stream, data.into_iter().map(Chunk::Data), events);
     }
 
-    /// Like `send`, for data that begins with `first`, and whose rest is made as it is sent.
+    /// Like `send`, for data that begins with `first` and whose rest is encoded on demand.
     pub fn send_later(&mut self, stream: u32, first: Bytes, later: Later, events: &mut Vec<Event>) {
         self.queue(stream, [Chunk::Data(first), Chunk::Later(later)], events);
     }
@@ -126,38 +126,18 @@ impl Connection {
             assert!(stream.is_waiting, "a stream knows that it waits for its turn");
             match stream.queue.front_mut() {
                 Some(Chunk::Data(data)) => {
-                    let window = stream.send_window.min(self.send_window).max(0);
-                    let capacity = PAYLOAD_MAX.min(window as usize);
-                    if capacity == 0 && !data.is_empty() {
+                    let window = stream.send_window.min(self.send_window).max(0) as usize;
+                    if window == 0 && !data.is_empty() {
                         if stream.send_window > 0 {
                             // The connection window is exhausted; streams keep their order.
                             return;
                         }
+                        // The stream leaves the queue until a window update schedules it again.
                         stream.is_waiting = false;
                         self.waiting.pop_front();
                         continue;
                     }
-                    let start = self.output.len();
-                    // Growing step by step would copy a large response once more.
-                    let ahead = self.unsent_bytes.min(window as usize).min(OUTPUT_BYTES - start);
-                    if ahead > PAYLOAD_MAX {
-                        self.output.reserve(ahead + 2 * PAYLOAD_MAX);
-                    }
-                    write_head(&mut self.output, 0, Kind::Data, 0, id);
-                    let size = stream.take(capacity, &mut self.output);
-                    self.unsent_bytes -= size;
-                    stream.send_window -= size as i64;
-                    self.send_window -= size as i64;
-                    assert!(self.send_window >= 0, "data fits the connection's window");
-                    assert!(size == 0 || stream.send_window >= 0, "data fits its stream's window");
-                    let ends = matches!(stream.queue.front(), Some(Chunk::End));
-                    let flags = if ends { flag::END_STREAM } else { 0 };
-                    complete_head(&mut self.output[start..], size, flags);
-                    events.push(Event::Sent { stream: id, bytes: size as u64 });
-                    self.refill_flood_budget();
-                    if ends {
-                        self.finish(id);
-                    }
+                    self.write_data(id, window, events);
                 }
                 Some(Chunk::Trailers(_)) => {
                     if let Some(Chunk::Trailers(fields)) = stream.queue.pop_front() {
@@ -181,6 +161,33 @@ impl Connection {
                 stream.is_waiting = false;
                 self.wait(id);
             }
+        }
+    }
+
+    /// Writes one DATA frame of a stream, which may send `window` bytes. Closes the stream if the
+    /// frame ends its response.
+    fn write_data(&mut self, id: u32, window: usize, events: &mut Vec<Event>) {
+        let stream = self.streams.get_mut(&id).expect("only an open stream sends");
+        let start = self.output.len();
+        // Growing step by step would copy a large response once more.
+        let ahead = self.unsent_bytes.min(window).min(OUTPUT_BYTES - start);
+        if ahead > PAYLOAD_MAX {
+            self.output.reserve(ahead + 2 * PAYLOAD_MAX);
+        }
+        write_head(&mut self.output, 0, Kind::Data, 0, id);
+        let size = stream.take(PAYLOAD_MAX.min(window), &mut self.output);
+        self.unsent_bytes -= size;
+        stream.send_window -= size as i64;
+        self.send_window -= size as i64;
+        assert!(self.send_window >= 0, "data fits the connection's window");
+        assert!(size == 0 || stream.send_window >= 0, "data fits its stream's window");
+        let ends = matches!(stream.queue.front(), Some(Chunk::End));
+        let flags = if ends { flag::END_STREAM } else { 0 };
+        complete_head(&mut self.output[start..], size, flags);
+        events.push(Event::Sent { stream: id, bytes: size as u64 });
+        self.refill_flood_budget();
+        if ends {
+            self.finish(id);
         }
     }
 

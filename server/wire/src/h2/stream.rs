@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 
 use super::hpack::Fields;
 
-/// Bytes of a body that are made only when their turn has come.
+/// A part of a body whose length is known, but whose bytes are encoded only when they can be sent.
 pub struct Later {
     bytes: usize,
     parts: Box<dyn Iterator<Item = Bytes> + Send>,
@@ -47,7 +47,8 @@ impl fmt::Debug for Later {
 pub(super) enum Chunk {
     /// A part of the body.
     Data(Bytes),
-    /// More of the body. Never at the front of a queue: its next part stands before it.
+    /// Body data that is not encoded yet. It is never at the front of a queue, because `take` puts
+    /// its next part before it as `Data`.
     Later(Later),
     /// Trailers, which end the stream.
     Trailers(Fields),
@@ -107,9 +108,10 @@ impl Stream {
             }
             self.queue.pop_front();
             if let Some(Chunk::Later(later)) = self.queue.front_mut() {
-                match later.next() {
-                    Some(part) => self.queue.push_front(Chunk::Data(part)),
-                    None => drop(self.queue.pop_front()),
+                if let Some(part) = later.next() {
+                    self.queue.push_front(Chunk::Data(part));
+                } else {
+                    self.queue.pop_front();
                 }
             }
         }

@@ -22,9 +22,8 @@ pub struct Access {
 
 impl Default for Access {
     fn default() -> Access {
-        let any = vec![ANY.to_owned()];
-        let hosts = any.clone();
-        let origins = any;
+        let hosts = vec![ANY.to_owned()];
+        let origins = hosts.clone();
         let has_auth = AtomicBool::new(false);
         Access { has_gateway: true, has_profiles: false, hosts, origins, has_auth }
     }
@@ -45,7 +44,7 @@ impl Access {
         Access { has_gateway, has_profiles, hosts, origins, has_auth: AtomicBool::new(false) }
     }
 
-    /// Takes over whether the member has authentication enabled.
+    /// Copies the member's authentication state, for `has_auth`.
     pub fn follow(&self, member: &Member) {
         self.has_auth.store(member.is_auth_enabled(), Ordering::Relaxed);
     }
@@ -55,7 +54,7 @@ impl Access {
         self.has_auth.load(Ordering::Relaxed)
     }
 
-    /// The paths under which a handler takes everything.
+    /// The path prefixes whose handlers serve every path below them.
     pub fn subtrees(&self) -> Vec<&'static str> {
         let gateway = self.has_gateway.then_some("/v3/");
         gateway.into_iter().chain(self.has_profiles.then_some("/debug/pprof/")).collect()

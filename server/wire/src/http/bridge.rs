@@ -17,7 +17,7 @@ use crate::tally::Tally;
 use crate::target;
 
 /// Limit on concurrent requests: each may buffer a body, and every flush visits all of them.
-const PAGES_MAX: usize = 250;
+const REQUESTS_MAX: usize = 250;
 
 /// The response headers that are forwarded over HTTP/2.
 const FIELDS: [&str; 11] = [
@@ -36,7 +36,7 @@ const FIELDS: [&str; 11] = [
 
 /// A request and its response.
 #[derive(Debug)]
-struct Page {
+struct BridgedRequest {
     http: HttpConnection,
     /// The request, buffered until it is complete.
     request: Option<(Head, BytesMut)>,
@@ -44,7 +44,7 @@ struct Page {
     response: Reader,
 }
 
-impl Page {
+impl BridgedRequest {
     /// Sends the available part of the response, subject to flow control.
     fn flush(
         &mut self,
@@ -86,14 +86,14 @@ impl Page {
 pub struct Bridge {
     number: u32,
     settings: ClientSettings,
-    offer: PortRole,
-    pages: BTreeMap<u32, Page>,
+    role: PortRole,
+    requests: BTreeMap<u32, BridgedRequest>,
 }
 
 impl Bridge {
     /// Creates the bridge for connection `number`.
-    pub fn new(number: u32, settings: ClientSettings, offer: PortRole) -> Bridge {
-        Bridge { number, settings, offer, pages: BTreeMap::new() }
+    pub fn new(number: u32, settings: ClientSettings, role: PortRole) -> Bridge {
+        Bridge { number, settings, role, requests: BTreeMap::new() }
     }
 
     /// The bridge that a connection has been given, if any.
@@ -103,17 +103,18 @@ impl Bridge {
 
     /// The handler of a stream.
     pub fn get(&mut self, stream: u32) -> Option<&mut HttpConnection> {
-        self.pages.get_mut(&stream).map(|page| &mut page.http)
+        self.requests.get_mut(&stream).map(|bridged| &mut bridged.http)
     }
 
     /// The handlers of all streams.
     fn all(&mut self) -> impl Iterator<Item = &mut HttpConnection> {
-        self.pages.values_mut().map(|page| &mut page.http)
+        self.requests.values_mut().map(|bridged| &mut bridged.http)
     }
 
-    /// The next request waiting for metrics, or for a profile.
+    /// The next request waiting for metrics, or for a profile. A request that the process is
+    /// already working on comes first.
     pub fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
-        let is_profile = |page| matches!(page, MetricsRequest::Profile(_));
+        let is_profile = |request| matches!(request, MetricsRequest::Profile(_));
         let waiting =
             self.all().filter(|http| http.metrics_request().map(is_profile) == Some(for_profile));
         waiting.max_by_key(|http| {
@@ -121,8 +122,10 @@ impl Bridge {
         })
     }
 
+    /// Whether a request is for the bridge. Only a port that serves everything has gRPC requests
+    /// too.
     fn serves(&self, head: &h2::Head) -> bool {
-        self.offer != PortRole::All
+        self.role != PortRole::All
             || !head.field("content-type").is_some_and(|it| it.starts_with(b"application/grpc"))
     }
 
@@ -135,21 +138,23 @@ impl Bridge {
         let target = target::normalize(&path).map_or_else(|| path.clone(), |(_, target)| target);
         let start = Start::Request { method: text(&head.method), target };
         let request = Some((Head { start, is_http_1_0: false, fields }, BytesMut::new()));
-        let mut http = HttpConnection::new(self.number, self.settings.clone(), self.offer, true);
+        let mut http = HttpConnection::new(self.number, self.settings.clone(), self.role, true);
         http.stream = Some(stream);
         let wants_body = head.method != "HEAD";
-        self.pages
-            .insert(stream, Page { http, request, wants_body, response: Reader::of_responses() });
+        self.requests.insert(
+            stream,
+            BridgedRequest { http, request, wants_body, response: Reader::of_responses() },
+        );
     }
 }
 
 impl OtherStreams for Bridge {
     fn is_empty(&self) -> bool {
-        self.pages.is_empty()
+        self.requests.is_empty()
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        self.pages.values().filter_map(|page| page.http.next_deadline()).min()
+        self.requests.values().filter_map(|bridged| bridged.http.next_deadline()).min()
     }
 
     fn take(
@@ -163,7 +168,7 @@ impl OtherStreams for Bridge {
             Event::Request { stream, head, is_whole } if self.serves(head) => {
                 let size: usize = head.fields.iter().map(h2::Field::size).sum();
                 let size = size + head.method.len() + head.path.len();
-                if self.pages.len() == PAGES_MAX || size > HEAD_MAX {
+                if self.requests.len() == REQUESTS_MAX || size > HEAD_MAX {
                     frames.reset(*stream, ErrorCode::RefusedStream);
                     return true;
                 }
@@ -173,7 +178,9 @@ impl OtherStreams for Bridge {
             Event::Data { stream, data, is_last } => (stream, &data[..], *is_last),
             _ => return false,
         };
-        let Some(Page { http, request, .. }) = self.pages.get_mut(stream) else { return false };
+        let Some(BridgedRequest { http, request, .. }) = self.requests.get_mut(stream) else {
+            return false;
+        };
         let Some((head, mut body)) = request.take() else { return true };
         body.extend_from_slice(data);
         if body.len() > http.body_max() {
@@ -192,8 +199,8 @@ impl OtherStreams for Bridge {
         events: &mut Vec<Event>,
         inputs: &mut Vec<Input>,
     ) {
-        for (stream, page) in &mut self.pages {
-            page.flush(*stream, frames, events, inputs);
+        for (stream, bridged) in &mut self.requests {
+            bridged.flush(*stream, frames, events, inputs);
         }
     }
 
@@ -205,19 +212,21 @@ impl OtherStreams for Bridge {
         tally: &mut Tally,
         inputs: &mut Vec<Input>,
     ) {
-        self.pages.retain(|stream, page| {
+        self.requests.retain(|stream, bridged| {
             if !is_open(*stream) {
-                page.http.close(inputs);
+                bridged.http.close(inputs);
             }
-            let calls = page.http.counts.take();
-            started.extend(calls.0);
-            handled.extend(calls.1);
-            tally.add(&std::mem::take(&mut page.http.counts.tally));
+            let (new_started, new_handled) = bridged.http.counts.take();
+            started.extend(new_started);
+            handled.extend(new_handled);
+            tally.add(&std::mem::take(&mut bridged.http.counts.tally));
             is_open(*stream)
         });
     }
 
     fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
-        self.all().for_each(|http| http.tick(now, inputs));
+        for http in self.all() {
+            http.tick(now, inputs);
+        }
     }
 }

@@ -57,7 +57,8 @@ impl Gateway {
     pub fn read(&self, body: &[u8], txn_ops: usize) -> Result<Vec<Bytes>, Status> {
         let refuse =
             |error: serde_json::Error| Status::new(Code::InvalidArgument, error.to_string());
-        // One of these precedes each value within another. Base64 has none of them.
+        // Estimate the number of values without parsing: every nested value follows one of these
+        // bytes, and base64 strings contain none of them.
         let values = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b',')).count();
         if values > VALUES_MAX.max(txn_ops.saturating_mul(3 * 10)) {
             return Err(Status::new(Code::InvalidArgument, "too many values in a body"));
@@ -86,8 +87,8 @@ impl Gateway {
         protobuf(&self.output, value)
     }
 
-    /// Converts a response to JSON, between a prefix and a suffix: at once if it has at most
-    /// `whole_max` bytes.
+    /// Converts a response to JSON, between a prefix and a suffix. A response of more than
+    /// `whole_max` bytes is converted in parts, on demand.
     pub(super) fn write(
         &self,
         message: Framed,
@@ -104,10 +105,11 @@ impl Gateway {
     }
 }
 
-/// The path and the JSON body with which a client calls a gRPC method through the gateway, if that
-/// has the method. `message` must be the method's request.
+/// The path and the JSON body with which a client calls a gRPC method through the gateway; `None`
+/// if the gateway lacks the method. `message` must be the method's request.
 pub fn gateway_request(method: &str, message: Bytes) -> Option<(String, String)> {
-    let path = format!("/v3{}", PATHS.iter().find(|(_, it)| *it == method)?.0);
+    let (route, _) = PATHS.iter().find(|(_, known)| *known == method)?;
+    let path = format!("/v3{route}");
     let body = json(&Gateway::find(&path)?.input, message);
     Some((path, body))
 }

@@ -84,17 +84,15 @@ impl Health {
         };
         let reads = [SERIALIZABLE, LINEARIZABLE].into_iter();
         let mut open = reads.filter(|name| selected.contains(name) && !is_requested(name));
-        open.find(|name| self.kind == HealthEndpoint::Health || self.is_selected(name)).map(
-            |name| {
-                Request::Range(pb::RangeRequest {
-                    key: "\0".into(),
-                    limit: 1,
-                    keys_only: true,
-                    serializable: name == SERIALIZABLE,
-                    ..pb::RangeRequest::default()
-                })
-            },
-        )
+        let name =
+            open.find(|name| self.kind == HealthEndpoint::Health || self.is_selected(name))?;
+        Some(Request::Range(pb::RangeRequest {
+            key: "\0".into(),
+            limit: 1,
+            keys_only: true,
+            serializable: name == SERIALIZABLE,
+            ..pb::RangeRequest::default()
+        }))
     }
 
     /// Records the member's response.
@@ -111,8 +109,8 @@ impl Health {
     }
 
     fn has_alarm(&self, name: &str) -> bool {
-        let errors = self.status.iter().flat_map(|status| &status.errors);
-        errors.into_iter().any(|error| error.contains(&format!("alarm:{name}")))
+        let mut errors = self.status.iter().flat_map(|status| &status.errors);
+        errors.any(|error| error.contains(&format!("alarm:{name}")))
     }
 
     /// The reason why `/health` fails without attempting a read, if any.
@@ -131,23 +129,23 @@ impl Health {
         if self.kind == HealthEndpoint::Health {
             let failed = self.failed_read().map(|error| format!("RANGE ERROR:{error}"));
             let reason = self.refusal().or(failed);
-            let is_well = reason.is_none();
+            let is_healthy = reason.is_none();
             let reason = reason.unwrap_or_default();
-            let text = format!(r#"{{"health":"{is_well}","reason":"{reason}"}}"#);
-            return if is_well { (200, text) } else { (503, text + "\n") };
+            let text = format!(r#"{{"health":"{is_healthy}","reason":"{reason}"}}"#);
+            return if is_healthy { (200, text) } else { (503, text + "\n") };
         }
         let mut lines = String::new();
-        let mut is_well = true;
+        let mut is_healthy = true;
         for check in checks(self.kind).iter().filter(|check| self.is_selected(check)) {
             match self.check(check) {
                 Ok(()) => lines += &format!("[+]{check} ok\n"),
                 Err(error) => {
-                    is_well = false;
+                    is_healthy = false;
                     lines += &format!("[-]{check} failed: {error}\n");
                 }
             }
         }
-        match (is_well, self.is_verbose) {
+        match (is_healthy, self.is_verbose) {
             (true, true) => (200, lines + "ok\n"),
             (true, false) => (200, "ok\n".to_owned()),
             (false, _) => (503, lines + "\n"),
@@ -156,7 +154,6 @@ impl Health {
 
     /// The lines that etcd logs for a request answered with `status` and `output`.
     pub fn warnings(&self, status: u16, output: &str) -> Vec<LogLine> {
-        let warning = |text: &str| LogLine::warn(text);
         if status == 200 {
             return Vec::new();
         }
@@ -171,15 +168,15 @@ impl Health {
         let refusal = self.refusal();
         let cause = match refusal.as_deref().map(|it| it.strip_prefix("ALARM ")) {
             Some(Some(alarm)) => {
-                warning("serving /health false due to an alarm").with("alarm", alarm)
+                LogLine::warn("serving /health false due to an alarm").with("alarm", alarm)
             }
-            Some(None) => warning("serving /health false; no leader"),
+            Some(None) => LogLine::warn("serving /health false; no leader"),
             None => {
                 let error = self.failed_read().unwrap_or_default();
-                warning("serving /health false; Range fails").with("error", error)
+                LogLine::warn("serving /health false; Range fails").with("error", error)
             }
         };
-        let answer = warning("/health error").with("output", output.trim_end());
+        let answer = LogLine::warn("/health error").with("output", output.trim_end());
         vec![cause, answer.with("status-code", status)]
     }
 

@@ -55,8 +55,8 @@ const JSON: (&str, &str) = ("Content-Type", "application/json");
 const TEXT: (&str, &str) = ("Content-Type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
 
-/// A larger message of a stream is converted to JSON only when its turn has come. One step may send
-/// it to hundreds of watchers.
+/// A larger stream message is converted to JSON only when it reaches the front of the send queue,
+/// because one step may send the same event to hundreds of watchers.
 const WHOLE_ITEM_BYTES_MAX: usize = 1 << 10;
 
 /// How the messages of a stream are delimited.
@@ -93,7 +93,7 @@ enum Exchange {
     Version,
     MetricsRequest {
         page: MetricsRequest,
-        /// `take_wanted` has already returned this request.
+        /// `take_metrics_request` has already returned this request.
         is_requested: bool,
         /// The response is compressed with gzip.
         compresses: bool,
@@ -232,7 +232,8 @@ impl HttpConnection {
                 let (status, text) = health.response();
                 self.counts.tally.checks.extend(health.results(status));
                 self.counts.tally.warnings.extend(health.warnings(status, &text));
-                // Only a passing `/health`, which is JSON in spite of its type, may be sniffed.
+                // As in etcd, only a passing `/health` lacks `nosniff`. Its body is JSON, labeled
+                // as text.
                 let is_json = status == 200 && text.starts_with('{');
                 self.answer(status, if is_json { &[TEXT] } else { &[TEXT, NO_SNIFF] }, &text);
             }
@@ -275,7 +276,7 @@ impl HttpConnection {
                 Ok(timeout) => self.deadline = Some(now.after(timeout)),
                 Err(_) => {
                     let text = format!("invalid grpc-timeout: {field}");
-                    return self.fail(400, &Status::new(Code::InvalidArgument, text));
+                    return self.fail(&Status::new(Code::InvalidArgument, text));
                 }
             }
         }
@@ -286,7 +287,7 @@ impl HttpConnection {
         };
         let messages = match messages {
             Ok(messages) => messages,
-            Err(status) => return self.fail(http_status(status.code), &status),
+            Err(status) => return self.fail(&status),
         };
         self.counts.start(method);
         match method {
@@ -312,7 +313,8 @@ impl HttpConnection {
                     None => Form::Chunks,
                 };
                 inputs.push(Input::StreamOpen { id, kind, options, window_bytes: STREAM_WINDOW });
-                (self.has_begun, self.unanswered) = (false, messages.len());
+                self.has_begun = false;
+                self.unanswered = messages.len();
                 self.exchange = Some(Exchange::Stream(gateway, streaming, form));
                 self.forward(streaming, messages, inputs);
             }
@@ -409,11 +411,10 @@ impl HttpConnection {
         match (self.exchange.take(), result) {
             (Some(Exchange::Call(gateway)), Ok(answer)) => match answer.framed().1.checked() {
                 Ok(message) => self.call_answered(&gateway, message),
-                Err(status) => self.fail(http_status(status.code), &status),
+                Err(status) => self.fail(&status),
             },
             (Some(Exchange::Call(_)), Err(error)) => {
-                let status = Status::of(&error, self.settings.grpc.compat);
-                self.fail(http_status(status.code), &status);
+                self.fail(&Status::of(&error, self.settings.grpc.compat));
             }
             (Some(Exchange::Health(pending)), result) => {
                 let (mut health, request) = *pending;
@@ -466,7 +467,7 @@ impl HttpConnection {
         self.message(id, framed_item(item), bytes, inputs);
     }
 
-    /// Like `item`, for one that is encoded as protobuf.
+    /// Like `item`, for a message that is already encoded as protobuf.
     pub(crate) fn message(
         &mut self,
         id: StreamId,
@@ -532,18 +533,24 @@ impl HttpConnection {
             }
             _ => {}
         }
-        (self.sent, self.is_over) = (0, self.is_over | self.framing.is_last);
+        self.sent = 0;
+        self.is_over |= self.framing.is_last;
     }
 
     /// Rejects a path or HTTP method for which the gateway has no route.
     fn no_route(&mut self, status: u16, code: Code, text: &'static str) {
         match self.settings.grpc.compat {
             CompatVersion::V3_5 => self.answer(status, &[TEXT, NO_SNIFF], &format!("{text}\n")),
-            _ => self.fail(status, &Status::new(code, text)),
+            _ => self.fail_with(status, &Status::new(code, text)),
         }
     }
 
-    fn fail(&mut self, code: u16, status: &Status) {
+    /// Fails a call with the HTTP status that corresponds to its gRPC code.
+    fn fail(&mut self, status: &Status) {
+        self.fail_with(http_status(status.code), status);
+    }
+
+    fn fail_with(&mut self, code: u16, status: &Status) {
         self.counts.end(status.code);
         self.answer(code, &[JSON], &failure(status, self.settings.grpc.compat));
     }

@@ -69,7 +69,7 @@ impl Outbox {
         self.later.is_empty()
     }
 
-    /// Encodes the next part, once all before it is written.
+    /// Encodes the next part of a large text, if `ready` is empty.
     pub fn refill(&mut self) {
         let Some((parts, wrapping, after)) = self.later.front_mut() else { return };
         if !self.ready.is_empty() {

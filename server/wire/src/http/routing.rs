@@ -27,18 +27,18 @@ impl HttpConnection {
         self.framing.is_head &= self.stream.is_none();
         let Start::Request { method, target } = &head.start else { return };
         let path = head.path();
-        let has_methods = self.role != PortRole::Metrics;
-        let has_gateway = has_methods && self.settings.access.has_gateway;
-        let is_of_gateway =
+        let is_client_port = self.role != PortRole::Metrics;
+        let has_gateway = is_client_port && self.settings.access.has_gateway;
+        let is_gateway_path =
             has_gateway && (path.starts_with("/v3/") || path.starts_with("/v3beta/"));
         self.origin = None;
-        if has_methods && (&**method, &**target) != ("OPTIONS", "*") {
+        if is_client_port && (&**method, &**target) != ("OPTIONS", "*") {
             let host = head.field("Host").unwrap_or_default();
             let refusal = self.settings.access.refusal(host).filter(|_| !self.is_secure);
             if let Some(text) = refusal {
                 return self.answer(421, &[TEXT, NO_SNIFF], &text);
             }
-            if is_of_gateway && self.settings.has_common_name && self.settings.access.has_auth() {
+            if is_gateway_path && self.settings.has_common_name && self.settings.access.has_auth() {
                 return self.answer(400, &[TEXT, NO_SNIFF], COMMON_NAME_IGNORED);
             }
             self.origin = self.settings.access.origin(head.field("Origin"));
@@ -46,11 +46,11 @@ impl HttpConnection {
                 return self.answer(200, &[], "");
             }
         }
-        let subtrees = if has_methods { self.settings.access.subtrees() } else { Vec::new() };
+        let subtrees = if is_client_port { self.settings.access.subtrees() } else { Vec::new() };
         if let Some(detour) = Detour::of(method, target, &subtrees) {
             return self.answer(detour.status, &detour.fields(), &detour.body);
         }
-        if !is_of_gateway {
+        if !is_gateway_path {
             return self.page(&head, inputs);
         }
         match Gateway::find(path) {
@@ -63,18 +63,18 @@ impl HttpConnection {
     fn page(&mut self, head: &Head, inputs: &mut Vec<Input>) {
         let Start::Request { method, target } = &head.start else { return };
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let has_methods = self.role != PortRole::Metrics;
+        let is_client_port = self.role != PortRole::Metrics;
         let health = Health::find(path, query);
-        let has_profiles = has_methods && self.settings.access.has_profiles;
+        let has_profiles = is_client_port && self.settings.access.has_profiles;
         let page = MetricsRequest::at(path, query).filter(|page| match page {
             MetricsRequest::Metrics => true,
-            MetricsRequest::Variables => has_methods,
+            MetricsRequest::Variables => is_client_port,
             MetricsRequest::CommandLine | MetricsRequest::Profile(_) => has_profiles,
         });
         if has_profiles && path == "/debug/pprof/" {
             return self.answer(200, &[TEXT], PROFILES);
         }
-        let is_version = has_methods && path == "/version";
+        let is_version = is_client_port && path == "/version";
         if page.is_none() && !is_version && health.is_none() {
             return self.answer(404, &[TEXT, NO_SNIFF], "404 page not found\n");
         }

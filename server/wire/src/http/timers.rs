@@ -6,7 +6,7 @@ use detcd::id::{RequestId, StreamId};
 use detcd::member::io::Input;
 use detcd::time::Monotonic;
 
-use super::{Exchange, HttpConnection, http_status};
+use super::{Exchange, HttpConnection};
 use crate::grpc::Status;
 
 /// How long a head may take from its first byte (contract-api.md, section 8.1). As in etcd, bodies
@@ -33,7 +33,7 @@ impl HttpConnection {
         } else {
             inputs.push(Input::Cancel(RequestId(self.id())));
             self.exchange = None;
-            self.fail(http_status(Status::DEADLINE_EXCEEDED.code), &Status::DEADLINE_EXCEEDED);
+            self.fail(&Status::DEADLINE_EXCEEDED);
         }
     }
 }

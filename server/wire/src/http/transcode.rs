@@ -12,10 +12,10 @@ use super::gateway::json;
 /// A message up to this size is converted as a whole, and a part ends once it has this size.
 pub(super) const PART_BYTES: usize = 64 << 10;
 
-/// The longest key and the longest varint.
+/// The maximum size of a protobuf field's key (5 bytes) and of the varint after it (10 bytes).
 const FIELD_HEAD_BYTES_MAX: usize = 5 + 10;
 
-/// The parts of a message's JSON text, which is the same that `json` makes of the whole.
+/// Produces a message's JSON text in parts. Together they equal the output of `json`.
 pub(super) struct Transcoder {
     source: Box<dyn Iterator<Item = Bytes> + Send>,
     /// Taken from `source` and not converted yet.
@@ -41,17 +41,23 @@ impl Object {
         if last.is_some() && last.as_ref() == next {
             return text.push(',');
         }
-        text.extend(last.as_ref().filter(|last| last.is_list()).map(|_| ']'));
+        if last.as_ref().is_some_and(|last| last.is_list()) {
+            text.push(']');
+        }
         let Some(next) = next else { return text.push('}') };
-        text.extend(last.map(|_| ','));
+        if last.is_some() {
+            text.push(',');
+        }
         write!(text, r#""{}":"#, next.name()).expect("a string grows");
-        text.extend(next.is_list().then_some('['));
+        if next.is_list() {
+            text.push('[');
+        }
     }
 }
 
 impl Transcoder {
-    /// `source` must be a `kind` of `bytes` bytes as `prost` encodes it, without maps. Its text is
-    /// put between a prefix and a suffix.
+    /// `source` must yield a message of type `kind`, `bytes` long, encoded by `prost` and without
+    /// map fields. Its text is put between a prefix and a suffix.
     pub fn new(
         kind: MessageDescriptor,
         (bytes, source): (usize, impl Iterator<Item = Bytes> + Send + 'static),

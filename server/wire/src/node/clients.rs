@@ -67,8 +67,8 @@ impl Clients {
     }
 
     /// Adds an accepted connection.
-    pub fn accept(&mut self, number: u32, offer: PortRole, is_secure: bool) {
-        let mut wire = ClientConnection::new(number, self.settings.clone(), offer, is_secure);
+    pub fn accept(&mut self, number: u32, role: PortRole, is_secure: bool) {
+        let mut wire = ClientConnection::new(number, self.settings.clone(), role, is_secure);
         wire.set_health(self.health);
         self.clients.insert(number, wire);
     }
@@ -155,7 +155,7 @@ impl Clients {
         if self.large.is_due() { Monotonic::ZERO } else { self.timers.next_at() }
     }
 
-    /// Handles expired timers, and a slice of the large responses.
+    /// Handles expired timers, and measures or frees one batch of the large responses.
     pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         if let Some((id, answer)) = self.large.advance()
             && let Some(client) = self.client(id.0)
@@ -216,7 +216,9 @@ impl Clients {
 
     /// Moves what the connections have counted into the metrics.
     pub fn collect(&mut self, metrics: &mut Metrics) {
-        self.clients.values_mut().for_each(|client| metrics.collect(client.tally()));
+        for client in self.clients.values_mut() {
+            metrics.collect(client.tally());
+        }
     }
 
     /// Returns a client's pending metrics request, only once.
@@ -253,6 +255,7 @@ impl Clients {
         result: Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
+        // `admit` keeps a large response, which `tick` sends once its length is known.
         if let Some(result) = result.map(|response| self.large.admit(id, response)).transpose()
             && let Some(client) = self.client(id.0)
         {
@@ -313,8 +316,12 @@ fn note_calls(
     }
     let (started, handled) = client.take_calls();
     // Consecutive calls mostly share a method, so look up each counter once per run.
-    started.chunk_by(PartialEq::eq).for_each(|run| metrics.started(run[0], run.len()));
-    handled.chunk_by(PartialEq::eq).for_each(|run| metrics.handled(run[0], run.len()));
+    for run in started.chunk_by(PartialEq::eq) {
+        metrics.started(run[0], run.len());
+    }
+    for run in handled.chunk_by(PartialEq::eq) {
+        metrics.handled(run[0], run.len());
+    }
     for (handled, traced) in client.take_traced() {
         metrics.record_latency(handled.0, now.since(traced.began_at));
         traces.push(EndedCall { handled, traced, ended_at: now, client: address() });

@@ -59,7 +59,9 @@ impl Node {
     /// Starts the member from the opened data directory, or fails the node if opening failed.
     /// `seed` seeds the member's random numbers.
     pub fn opened(&mut self, opened: Result<DiskImage, OpenError>, seed: [u8; 32], now: Now) {
-        self.wire.traces.iter_mut().for_each(|traces| traces.reseed(seed));
+        if let Some(traces) = &mut self.wire.traces {
+            traces.reseed(seed);
+        }
         self.core.opened(opened, seed, now);
         self.wire.peers.begin();
     }
@@ -86,11 +88,11 @@ impl Node {
                 self.wire.peers.accept(number);
                 number
             }
-            Port::Clients(offer) => {
+            Port::Clients(role) => {
                 let number = ids::next_connection(&mut self.wire.last_client, |number| {
                     self.wire.clients.has(number)
                 });
-                self.wire.clients.accept(number, offer, is_secure);
+                self.wire.clients.accept(number, role, is_secure);
                 number
             }
         }
@@ -265,13 +267,17 @@ impl Node {
 
     /// Reports the result and duration of a log job.
     pub fn log_done(&mut self, done: Result<LogDone, Failure>, took: Duration) {
-        done.iter().for_each(|done| self.wire.metrics.log_done(done, took));
+        if let Ok(done) = &done {
+            self.wire.metrics.log_done(done, took);
+        }
         self.core.log_done(done);
     }
 
     /// Reports the result and duration of a database job.
     pub fn database_done(&mut self, done: Result<DatabaseDone, Failure>, took: Duration) {
-        done.iter().for_each(|done| self.wire.metrics.database_done(done, took));
+        if let Ok(done) = &done {
+            self.wire.metrics.database_done(done, took);
+        }
         self.core.database_done(done);
     }
 

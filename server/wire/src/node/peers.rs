@@ -29,7 +29,7 @@ use self::probing::{Probe, Prober};
 use self::writing::Unsent;
 use super::NodeAction;
 use super::metrics::PeerCounts;
-use crate::h1::{self, Head, Message, Reader, Start};
+use crate::h1::{self, Head, Message, Reader};
 use crate::ids;
 use crate::peer::{self, Envelope, RaftRequest, StreamReader, StreamWriter};
 
@@ -37,7 +37,7 @@ use crate::peer::{self, Envelope, RaftRequest, StreamReader, StreamWriter};
 const NO_TIMEOUT: Duration = Duration::from_nanos(u64::MAX);
 
 /// The TCP keepalive time and interval of dialed connections; etcd's is 30 s. A snapshot's response
-/// has no timeout, so only a probe tells its sender that the receiver has lost power meanwhile.
+/// has no timeout, so only a keepalive probe can show the sender that the receiver has lost power.
 pub const PEER_KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Reading from a peer pauses while this many response bytes are buffered for it.
@@ -283,7 +283,9 @@ impl PeerConnections {
                     self.peers.lost(to, true, more);
                 }
             }
-            PeerAction::Close(stream) => drop(self.forget(context, stream)),
+            PeerAction::Close(stream) => {
+                self.forget(context, stream);
+            }
             PeerAction::Deliver(input) => {
                 if let Input::PeerUnreachable(to) | Input::MessageLost(to) = *input {
                     self.counts.traffic.entry(to).or_default().sent_failures += 1;
@@ -365,6 +367,8 @@ impl PeerConnections {
         self.connect(context, url, purpose, (request, None), limits);
     }
 
+    /// Sends the request in `output` on an idle or a new connection. `timeout` starts now. An
+    /// `answer_timeout` replaces it at the first successful write.
     fn connect(
         &mut self,
         context: &mut PeerContext<'_>,
@@ -464,10 +468,7 @@ impl PeerConnections {
 
     /// Handles the response to an outbound request.
     fn answered(&mut self, context: &mut PeerContext<'_>, purpose: Purpose, message: &Message) {
-        let status = match message.head.start {
-            Start::Response { status } => status,
-            Start::Request { .. } => 0,
-        };
+        let status = message.head.status();
         let refusal = peer::read_refusal(status, &message.body);
         match purpose {
             Purpose::Dial(attempt) => {
@@ -500,6 +501,7 @@ impl PeerConnections {
         }
     }
 
+    /// Consumes input according to the connection's role. An error means malformed traffic.
     fn process_input(
         &mut self,
         context: &mut PeerContext<'_>,
@@ -544,9 +546,10 @@ impl PeerConnections {
                         *head = reader.head(input).map_err(|error| error.to_string())?;
                     }
                     let Some(known) = head else { return Ok(()) };
-                    let is_stream = known.start == Start::Response { status: 200 };
-                    if is_stream && let Purpose::Dial(attempt) = &*purpose {
-                        let attempt = *attempt;
+                    // A dial that is answered with 200 becomes a raft stream.
+                    if known.status() == 200
+                        && let Purpose::Dial(attempt) = *purpose
+                    {
                         self.start_reading(context, number, attempt);
                         continue;
                     }

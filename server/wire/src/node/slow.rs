@@ -24,7 +24,7 @@ use prost::Message as _;
 
 use crate::grpc::{AnswerSize, UnaryCall};
 
-/// A call that took longer than one of the two limits.
+/// A call that took longer than `--warning-unary-request-duration` or `--warning-apply-duration`.
 #[derive(Debug)]
 pub struct SlowCall {
     pub call: UnaryCall,
@@ -32,14 +32,15 @@ pub struct SlowCall {
     pub client: Option<SocketAddr>,
 }
 
-/// Words the lines.
+/// Builds the log lines for slow requests.
 #[derive(Debug)]
 pub struct SlowLog {
     call_limit: Duration,
     apply_limit: Duration,
-    /// The start of work, with the `prefix` and the `request` of its line.
+    /// For each job on a worker: its start time, and the `prefix` and `request` fields of its log
+    /// line.
     working: BTreeMap<WorkId, (Monotonic, &'static str, String)>,
-    /// How often `apply request took too long`.
+    /// How many `apply request took too long` lines were logged.
     pub applies: u64,
     /// Lines that are yet to be logged.
     pub lines: Vec<LogLine>,
@@ -111,8 +112,8 @@ impl SlowLog {
     }
 }
 
-/// The count and size of the request and of the response, and the request as text. Other requests
-/// than those of keys have -1 and no text.
+/// The count and size of the request and of the response, and the request as text. Requests other
+/// than range, put, delete and txn report -1 and no text.
 fn statistics(request: &Request, call: &UnaryCall) -> ([i64; 4], String) {
     let AnswerSize { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
     let (operations, size, content) = match request {
@@ -156,7 +157,7 @@ impl Text {
     }
 }
 
-/// No more of a key is shown.
+/// Keys are truncated to this length in the log.
 const KEY_BYTES_MAX: usize = 1_024;
 
 /// Once a transaction's text has about this size, `...` stands for the rest of each list.
@@ -238,7 +239,9 @@ fn write_txn(request: &pb::TxnRequest, text: &mut String) {
 fn write_list<T>(name: &str, list: &[T], write: impl Fn(&T, &mut String), text: &mut String) {
     *text += &format!("{name}:<");
     for (at, element) in list.iter().enumerate() {
-        text.extend((at > 0).then_some(' '));
+        if at > 0 {
+            text.push(' ');
+        }
         if text.len() > TXN_BYTES_MAX {
             *text += "...";
             break;

@@ -17,7 +17,7 @@ use super::clients::EndedCall;
 use crate::grpc::{Handled, framed};
 
 /// A batch is exported after this delay, or once it has `BATCH` spans.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const EXPORT_DELAY: Duration = Duration::from_secs(5);
 const BATCH: usize = 512;
 
 /// The maximum number of buffered spans. Further ones are dropped.
@@ -98,9 +98,10 @@ impl Traces {
 
     /// Samples by trace id, so that all processes decide alike, as in OpenTelemetry's SDKs.
     fn samples(&self, trace: [u8; 16]) -> bool {
-        let [.., a, b, c, d, e, f, g, h] = trace;
-        let drawn = u64::from_be_bytes([a, b, c, d, e, f, g, h]) >> 1;
-        u128::from(drawn) * 1_000_000 < u128::from(self.rate) << 63
+        // The upper 63 bits of the id's last eight bytes, as a fraction of 2^63, must be below the
+        // rate.
+        let random = u128::from_be_bytes(trace) as u64 >> 1;
+        u128::from(random) * 1_000_000 < u128::from(self.rate) << 63
     }
 
     /// When the next batch is due.
@@ -108,7 +109,7 @@ impl Traces {
         match self.calls.first() {
             None => Monotonic::NEVER,
             Some(_) if self.calls.len() >= BATCH => Monotonic::ZERO,
-            Some(first) => first.ended_at.after(TIMEOUT),
+            Some(first) => first.ended_at.after(EXPORT_DELAY),
         }
     }
 
@@ -117,11 +118,11 @@ impl Traces {
         if now.monotonic < self.due() {
             return None;
         }
-        let since = |at: Monotonic| {
+        let unix_nanos = |at: Monotonic| {
             now.wall.unix_nanos() as u64 - now.monotonic.since(at).as_nanos() as u64
         };
         let calls = std::mem::take(&mut self.calls);
-        let spans = calls.iter().map(|call| span(call, since)).collect();
+        let spans = calls.iter().map(|call| span(call, unix_nanos)).collect();
         let about = self.about.iter().map(|(key, value)| Attribute::text(key, value)).collect();
         let scope = Some(Scope { name: SCOPE.to_owned() });
         let of_scope = vec![ScopeSpans { scope, spans }];
@@ -130,7 +131,7 @@ impl Traces {
     }
 }
 
-fn span(call: &Call, since: impl Fn(Monotonic) -> u64) -> Span {
+fn span(call: &Call, unix_nanos: impl Fn(Monotonic) -> u64) -> Span {
     let (path, code) = call.handled;
     let name = path.trim_start_matches('/');
     let (service, method) = name.split_once('/').unwrap_or((name, ""));
@@ -160,16 +161,19 @@ fn span(call: &Call, since: impl Fn(Monotonic) -> u64) -> Span {
         parent: call.parent.map_or_else(Vec::new, |parent| parent.to_vec()),
         name: name.to_owned(),
         kind: SERVER,
-        began_unix_ns: since(call.began_at),
-        ended_unix_ns: since(call.ended_at),
+        began_unix_ns: unix_nanos(call.began_at),
+        ended_unix_ns: unix_nanos(call.ended_at),
         attributes,
         status: Some(Status { code: if is_failure { FAILED } else { 0 } }),
         flags: SAMPLED_REMOTE,
     }
 }
 
+/// `SPAN_KIND_SERVER`.
 const SERVER: i32 = 2;
+/// `STATUS_CODE_ERROR`.
 const FAILED: i32 = 2;
+/// The span flags `sampled` (0x1), `has_is_remote` (0x100) and `is_remote` (0x200).
 const SAMPLED_REMOTE: u32 = 0x301;
 
 /// `opentelemetry.proto.collector.trace.v1.ExportTraceServiceRequest`. The types below are the

@@ -95,6 +95,8 @@ impl Transport for Wire {
                 self.clients.stream_end(id, &result);
             }
             Output::PeerAnswer { id, result } => match ids::split(id.0) {
+                // A call from the peer port has the connection number 0 in its id. Any other is a
+                // client's request for `/version`.
                 (0, _) => self.peers.peer_answer(id, &result, self.compat),
                 _ => self.clients.peer_answer(id, &result),
             },
@@ -123,11 +125,15 @@ impl Transport for Wire {
         if self.peers.next_deadline() <= now {
             self.with_peers(node, PeerConnections::tick);
         }
-        self.clients.slow.drain(..).for_each(|call| self.slow.call(call, node.now));
+        for call in self.clients.slow.drain(..) {
+            self.slow.call(call, node.now);
+        }
         let lines = self.slow.lines.drain(..).chain(self.metrics.warnings.drain(..));
         node.queues.actions.extend(lines.map(NodeAction::LogLine));
         let Some(traces) = &mut self.traces else { return self.clients.traced.clear() };
-        self.clients.traced.drain(..).for_each(|call| traces.add(call));
+        for call in self.clients.traced.drain(..) {
+            traces.add(call);
+        }
         node.queues.actions.extend(traces.take_due(node.now).map(NodeAction::Trace));
     }
 

@@ -1,7 +1,5 @@
 //! `/debug/vars`, in the format of Go's `expvar` (contract-api.md, section 8.3).
 
-use std::fmt::Write;
-
 use detcd::id::MemberId;
 use detcd::member::io::Role;
 use detcd::member::{Member, RaftStatus};
@@ -26,19 +24,14 @@ fn raft(id: MemberId, status: &RaftStatus) -> String {
         r#"{{"id":"{:x}","term":{},"vote":"{:x}","commit":{},"lead":"{:x}","raftState":"{role}","#,
         id.0, view.term, view.vote, view.commit, view.leader.0
     );
-    let _ = write!(text, r#""applied":{},"progress":{{"#, view.applied);
+    text += &format!(r#""applied":{},"progress":{{"#, view.applied);
     for (index, peer) in status.progress.iter().enumerate() {
         let comma = if index > 0 { "," } else { "" };
-        let member = peer.member.0;
-        let matched = peer.matched;
-        let next = peer.next;
-        let state = peer.state;
-        let _ = write!(
-            text,
-            r#"{comma}"{member:x}":{{"match":{matched},"next":{next},"state":"{state}"}}"#
+        text += &format!(
+            r#"{comma}"{:x}":{{"match":{},"next":{},"state":"{}"}}"#,
+            peer.member.0, peer.matched, peer.next, peer.state
         );
     }
     let transferee = status.transferee.map_or(0, |member| member.0);
-    let _ = write!(text, r#"}},"leadtransferee":"{transferee:x}"}}"#);
-    text
+    text + &format!(r#"}},"leadtransferee":"{transferee:x}"}}"#)
 }

@@ -11,7 +11,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::dial::{MIME_PROTOBUF, error, hex};
-use crate::h1::{self, Head, Message, Start};
+use crate::h1::{self, Head, Message};
 
 /// Writes the request for a call.
 pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
@@ -51,29 +51,25 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
 ///
 /// The HTTP status and message to respond with, if the path is unknown or the body unreadable.
 pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
-    let Start::Request { target, .. } = &head.start else {
-        return Err((400, "no request".to_owned()));
-    };
-    let path = target.split('?').next().unwrap_or_default();
-    let unreadable = |_| (400, "error unmarshalling request".to_owned());
+    let path = head.path();
+    let unreadable = || (400, "error unmarshalling request".to_owned());
     let promoted = path.strip_prefix("/members/promote/");
     Ok(match path {
         "/members" => PeerCall::Members,
         "/version" => PeerCall::Version,
         "/downgrade/enabled" => PeerCall::DowngradeEnabled,
         "/leases" => {
-            let request = pb::LeaseKeepAliveRequest::decode(body.clone()).map_err(unreadable)?;
+            let request =
+                pb::LeaseKeepAliveRequest::decode(body.clone()).map_err(|_| unreadable())?;
             PeerCall::LeaseKeepAlive(request)
         }
         "/leases/internal" => {
-            let request = pb::LeaseInternalRequest::decode(body.clone()).map_err(unreadable)?;
-            let request = request.lease_time_to_live_request;
-            let request = request.ok_or((400, "error unmarshalling request".to_owned()))?;
-            PeerCall::LeaseTimeToLive(request)
+            let request =
+                pb::LeaseInternalRequest::decode(body.clone()).map_err(|_| unreadable())?;
+            PeerCall::LeaseTimeToLive(request.lease_time_to_live_request.ok_or_else(unreadable)?)
         }
         "/members/hashkv" => {
-            let text = || (400, "error unmarshalling request".to_owned());
-            let requested: Value = serde_json::from_slice(body).map_err(|_| text())?;
+            let requested: Value = serde_json::from_slice(body).map_err(|_| unreadable())?;
             let revision = requested["revision"].as_i64().unwrap_or_default();
             PeerCall::HashKv { cluster: named_cluster(head), revision }
         }
@@ -185,10 +181,7 @@ fn hash_kv(response: &pb::HashKvResponse) -> String {
 /// If the status is not one of success, or the body is not an answer to this call.
 pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, PeerCallError> {
     let body = &message.body;
-    let status = match message.head.start {
-        Start::Response { status } => status,
-        Start::Request { .. } => 0,
-    };
+    let status = message.head.status();
     if !(200..300).contains(&status) {
         let body = String::from_utf8_lossy(body).trim_end_matches('\n').to_owned();
         return Err(PeerCallError::Refused { status, body });
@@ -302,7 +295,7 @@ mod tests {
         ] {
             let method = method.to_owned();
             let target = target.to_owned();
-            let start = Start::Request { method, target };
+            let start = h1::Start::Request { method, target };
             let head = Head { start, is_http_1_0: false, fields: Vec::new() };
             assert_eq!(read_call(&head, &Bytes::new()), Err((status, text.to_owned())));
         }

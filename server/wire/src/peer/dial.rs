@@ -1,8 +1,6 @@
 //! Raft requests on the peer port: the sender's identity headers and the possible refusals
 //! (contract-cluster.md, sections 5.2, 5.3 and 5.7).
 
-use std::fmt::Write;
-
 use bytes::{Buf, BytesMut};
 use detcd::driver::peers::Stream;
 use detcd::id::{ClusterId, MemberId};
@@ -82,8 +80,7 @@ pub(super) fn hex(text: &str) -> Option<u64> {
 
 /// Parses a raft request. Returns `None` for other paths.
 pub fn read(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
-    let Start::Request { target, .. } = &head.start else { return None };
-    let path = target.split('?').next().unwrap_or_default();
+    let path = head.path();
     let request = match path.strip_prefix("/raft")? {
         "" => RaftRequest::Message,
         "/snapshot" => RaftRequest::Snapshot,
@@ -140,8 +137,8 @@ pub fn detour(head: &Head) -> Option<Vec<u8>> {
 
 /// The 405 response if the method is wrong for the path. Every handler checks this first.
 pub fn wrong_method(head: &Head) -> Option<Vec<u8>> {
-    let Start::Request { method, target } = &head.start else { return None };
-    let path = target.split('?').next().unwrap_or_default();
+    let Start::Request { method, .. } = &head.start else { return None };
+    let path = head.path();
     let allowed = match path {
         "/raft" | "/raft/snapshot" | "/leases" | "/leases/internal" => "POST",
         "/members" | "/members/hashkv" | "/version" | "/downgrade/enabled" => "GET",
@@ -150,6 +147,7 @@ pub fn wrong_method(head: &Head) -> Option<Vec<u8>> {
         _ => return None,
     };
     (method != allowed).then(|| {
+        // etcd's lease handlers send no `Allow` header.
         let allow = (!path.starts_with("/leases")).then_some(("Allow", allowed));
         let mut answer = Vec::new();
         error_with(&mut answer, 405, "Method Not Allowed", allow);
@@ -171,9 +169,7 @@ fn error_with<'a>(
     let mut fields =
         vec![("Content-Type", "text/plain; charset=utf-8"), ("X-Content-Type-Options", "nosniff")];
     fields.extend(more);
-    let mut body = String::new();
-    writeln!(body, "{text}").expect("a string grows");
-    h1::response(out, status, &fields, body.as_bytes());
+    h1::response(out, status, &fields, format!("{text}\n").as_bytes());
 }
 
 /// Parses a refusal. Returns `None` if it is not a known one.

@@ -2,7 +2,7 @@
 
 use detcd::member::io::PeerHeader;
 
-use crate::h1::{self, Framing, Head, Start};
+use crate::h1::{self, Framing, Head};
 
 /// The headers to add to one response.
 #[derive(Debug, Default)]
@@ -19,10 +19,8 @@ impl Envelope {
     /// Builds the envelope for a request to the member `own`.
     pub fn of(head: &Head, own: Option<PeerHeader>) -> Envelope {
         let mut envelope = Envelope { framing: Framing::of(head), ..Envelope::default() };
-        let (Start::Request { target, .. }, Some(own)) = (&head.start, own) else {
-            return envelope;
-        };
-        let path = target.split('?').next().unwrap_or_default();
+        let Some(own) = own else { return envelope };
+        let path = head.path();
         let cluster = ("X-Etcd-Cluster-Id", own.cluster.to_string());
         envelope.is_for_success = path == "/members/hashkv";
         envelope.identity = match path {

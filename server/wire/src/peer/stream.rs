@@ -64,7 +64,7 @@ impl StreamWriter {
             Stream::Message => {
                 let heartbeat = MessageType::MsgHeartbeat as i32;
                 let message = raftpb::Message { r#type: Some(heartbeat), ..Default::default() };
-                sized(&message, out);
+                write_with_length(&message, out);
             }
         }
     }
@@ -73,23 +73,25 @@ impl StreamWriter {
     pub fn write(&mut self, message: &RaftMessage, out: &mut Vec<u8>) {
         let message = message.to_raftpb();
         if self.kind == Stream::Message {
-            return sized(&message, out);
+            return write_with_length(&message, out);
         }
         let before = LogPosition { term: message.log_term(), index: message.index() };
         if before == self.position && message.log_term() == message.term() {
             out.push(ENTRIES);
             out.extend_from_slice(&(message.entries.len() as u64).to_be_bytes());
-            message.entries.iter().for_each(|entry| sized(entry, out));
+            for entry in &message.entries {
+                write_with_length(entry, out);
+            }
             out.extend_from_slice(&message.commit().to_be_bytes());
         } else {
             out.push(WHOLE);
-            sized(&message, out);
+            write_with_length(&message, out);
         }
         self.position = LogPosition::behind(&message);
     }
 }
 
-fn sized(message: &impl Message, out: &mut Vec<u8>) {
+fn write_with_length(message: &impl Message, out: &mut Vec<u8>) {
     let length = message.encoded_len();
     out.reserve(size_of::<u64>() + length);
     out.extend_from_slice(&(length as u64).to_be_bytes());
@@ -126,8 +128,9 @@ impl StreamReader {
             self.seen = (0, 0);
             let whole = input.split_to(end);
             let mut left = &whole[..];
-            let message = self.message(&mut left)?.expect("a message is read once it is complete");
+            let message = self.message(&mut left)?;
             assert!(left.is_empty(), "a message ends where its scan did");
+            // A link heartbeat has no recipient.
             if message.to.is_some_and(|to| to != 0) {
                 if self.kind == Stream::Append {
                     self.position = LogPosition::behind(&message);
@@ -149,7 +152,8 @@ impl StreamReader {
             self.seen = match kind {
                 KEEP_ALIVE => return Ok(input.first().map(|_| 1)),
                 WHOLE => (start, 1),
-                ENTRIES => match number(&mut &input[start..]) {
+                // The entry count, the length-prefixed entries, and the commit index.
+                ENTRIES => match number_at(input, start) {
                     Some(count) => (start + 8, count),
                     None => return Ok(None),
                 },
@@ -158,42 +162,37 @@ impl StreamReader {
         }
         let (next, parts) = &mut self.seen;
         while *parts > 0 {
-            let length = input.get(*next..).and_then(|mut left| number(&mut left));
-            let Some(length) = length else { return Ok(None) };
+            let Some(length) = number_at(input, *next) else { return Ok(None) };
             if length.saturating_add(*next as u64) > MESSAGE_MAX {
                 return Err(StreamError::TooLarge);
             }
-            (*next, *parts) = (*next + 8 + length as usize, *parts - 1);
+            *next += 8 + length as usize;
+            *parts -= 1;
         }
         let end = *next + if kind == ENTRIES { 8 } else { 0 };
         Ok((input.len() >= end).then_some(end))
     }
 
-    fn message(&self, left: &mut &[u8]) -> Result<Option<raftpb::Message>, StreamError> {
-        if self.kind == Stream::Message {
-            return whole(left);
-        }
-        let Some(kind) = left.first().copied() else { return Ok(None) };
-        left.advance(1);
+    /// Decodes a message that `end` has found to be complete, so its lengths need no further
+    /// checks.
+    fn message(&self, left: &mut &[u8]) -> Result<raftpb::Message, StreamError> {
+        let kind = if self.kind == Stream::Message { WHOLE } else { left.get_u8() };
         match kind {
-            KEEP_ALIVE => Ok(Some(raftpb::Message::default())),
+            KEEP_ALIVE => Ok(raftpb::Message::default()),
             ENTRIES => self.entries(left),
-            WHOLE => whole(left),
+            WHOLE => Ok(raftpb::Message::decode(part(left))?),
             other => Err(StreamError::Kind(other)),
         }
     }
 
     /// Decodes a compact frame, whose entries continue those of the previous message.
-    fn entries(&self, left: &mut &[u8]) -> Result<Option<raftpb::Message>, StreamError> {
-        let Some(count) = number(left) else { return Ok(None) };
+    fn entries(&self, left: &mut &[u8]) -> Result<raftpb::Message, StreamError> {
         let mut entries = Vec::new();
-        for _ in 0..count {
-            let Some(entry) = part(left)? else { return Ok(None) };
-            entries.push(raftpb::Entry::decode(entry)?);
+        for _ in 0..left.get_u64() {
+            entries.push(raftpb::Entry::decode(part(left))?);
         }
-        let Some(commit) = number(left) else { return Ok(None) };
         let LogPosition { term, index } = self.position;
-        Ok(Some(raftpb::Message {
+        Ok(raftpb::Message {
             r#type: Some(MessageType::MsgApp as i32),
             from: Some(self.from.0),
             to: Some(self.to.0),
@@ -201,33 +200,22 @@ impl StreamReader {
             log_term: Some(term),
             index: Some(index),
             entries,
-            commit: Some(commit),
+            commit: Some(left.get_u64()),
             ..raftpb::Message::default()
-        }))
+        })
     }
 }
 
-fn whole(left: &mut &[u8]) -> Result<Option<raftpb::Message>, StreamError> {
-    let Some(message) = part(left)? else { return Ok(None) };
-    Ok(Some(raftpb::Message::decode(message)?))
-}
-
-fn number(left: &mut &[u8]) -> Option<u64> {
-    let number = left.first_chunk().map(|bytes| u64::from_be_bytes(*bytes))?;
-    left.advance(8);
-    Some(number)
+/// The big-endian integer at `offset`, if all its eight bytes have arrived.
+fn number_at(input: &[u8], offset: usize) -> Option<u64> {
+    input.get(offset..)?.first_chunk().copied().map(u64::from_be_bytes)
 }
 
 /// Reads a length-prefixed part. It is copied because entry data stays in the log and must not pin
 /// the receive buffer.
-fn part(left: &mut &[u8]) -> Result<Option<Bytes>, StreamError> {
-    let Some(length) = number(left) else { return Ok(None) };
-    if length > MESSAGE_MAX {
-        return Err(StreamError::TooLarge);
-    }
-    let Some((part, rest)) = left.split_at_checked(length as usize) else { return Ok(None) };
-    *left = rest;
-    Ok(Some(Bytes::copy_from_slice(part)))
+fn part(left: &mut &[u8]) -> Bytes {
+    let length = left.get_u64() as usize;
+    left.copy_to_bytes(length)
 }
 
 #[cfg(test)]

@@ -220,7 +220,9 @@ impl Metrics {
         let mut page = Page::default();
         self.server(&mut page, member, config, now);
         let mut all = MessageCounts::default();
-        self.messages.methods.iter().for_each(|(_, counts)| all.add(counts));
+        for (_, counts) in &self.messages.methods {
+            all.add(counts);
+        }
         let name = "etcd_network_client_grpc_received_bytes_total";
         page.described(name, "counter", "Bytes of gRPC requests.", all.received_bytes);
         let name = "etcd_network_client_grpc_sent_bytes_total";
@@ -340,11 +342,11 @@ impl Metrics {
             let count = self.checks.get(&("health", "", has_passed)).unwrap_or(&0);
             page.described(name, "counter", help, count);
         }
-        let last = self.last_checks.iter().filter(|(key, _)| key.0 != "health");
+        let last = self.last_checks.iter().filter(|((endpoint, ..), _)| *endpoint != "health");
         let rows = last.map(|(&(endpoint, check), &is_ok)| ([check, endpoint], u64::from(is_ok)));
         let help = "1 if the check passed when it last ran.";
         page.table("etcd_server_healthcheck", "gauge", help, ["name", "type"], rows);
-        let all = self.checks.iter().filter(|(key, _)| key.0 != "health");
+        let all = self.checks.iter().filter(|((endpoint, ..), _)| *endpoint != "health");
         let rows = all.map(|(&(endpoint, check, is_ok), &count)| {
             ([check, if is_ok { "success" } else { "error" }, endpoint], count)
         });

@@ -23,14 +23,14 @@ pub(super) struct Requests {
     is_timing: bool,
     /// The type and arrival of timed requests without a reply.
     pending: BTreeMap<RequestId, (&'static str, Monotonic)>,
-    /// By success and type.
+    /// Request durations, by success and request type.
     durations: LiteMap<(bool, &'static str), Histogram>,
     is_leader: bool,
     /// Unanswered promotions that arrived while this member led, from clients and from followers.
     client_promotions: BTreeSet<RequestId>,
     peer_promotions: BTreeSet<CallId>,
     promoted: u64,
-    /// By reason.
+    /// Failed promotions, by reason.
     not_promoted: LiteMap<String, u64>,
 }
 
@@ -110,7 +110,7 @@ impl Requests {
         });
         let name = "etcd_server_client_requests_total";
         let labels = ["client_api_version", "type"];
-        page.table(name, "counter", "Calls begun.", labels, rows.filter(|row| row.1 > 0));
+        page.table(name, "counter", "Calls begun.", labels, rows.filter(|(_, calls)| *calls > 0));
         let name = "etcd_server_learner_promote_successes";
         page.described(name, "counter", "Learners promoted as the leader.", self.promoted);
         let name = "etcd_server_learner_promote_failures";

@@ -11,7 +11,7 @@ use super::page::{Histogram, Page};
 /// The transfers of one direction. As in etcd, a series appears with its first event.
 #[derive(Debug, Default)]
 pub struct Transfers {
-    /// The peer and the start of each, by the number of its request.
+    /// The peer and start time of each transfer in progress, by request number.
     active: LiteMap<u64, (MemberId, Monotonic)>,
     in_flight: LiteMap<MemberId, u64>,
     succeeded: LiteMap<MemberId, Histogram>,
@@ -24,7 +24,7 @@ impl Transfers {
         *self.in_flight.entry(peer).or_default() += 1;
     }
 
-    /// Ignores a request that is not an active transfer.
+    /// Records the end of a transfer. Does nothing if the request is not an active transfer.
     pub fn end(&mut self, request: u64, is_ok: bool, now: Monotonic) {
         let Some((peer, began)) = self.active.remove(&request) else { return };
         *self.in_flight.entry(peer).or_default() -= 1;
@@ -36,7 +36,7 @@ impl Transfers {
         }
     }
 
-    /// Counts a failure; without a peer if the request's headers were refused.
+    /// Counts a failure. `peer` is `None` if the request's headers were refused.
     pub fn fail(&mut self, peer: Option<MemberId>) {
         *self.failed.entry(peer).or_default() += 1;
     }

@@ -8,8 +8,9 @@ use detcd::time::Now;
 use super::{Connection, PeerConnections, Role};
 
 impl PeerConnections {
-    /// The connection on which the host may itself send a message of this kind: that of its stream,
-    /// unless there is none, or bytes wait on it that the message must not overtake.
+    /// The stream connection on which the simulator may deliver a message of this kind directly.
+    /// `None` if there is no stream, or if the message would overtake buffered bytes. Counts as a
+    /// write for the stream's keep-alive timer.
     pub fn bypass_to(&mut self, to: MemberId, kind: MessageType, now: Now) -> Option<u32> {
         let number = self.peers.stream_for(to, kind)?;
         let Connection { output, role, .. } = self.connections.get_mut(&number)?;
@@ -23,8 +24,8 @@ impl PeerConnections {
         self.peers.stream_for(to, kind).is_none()
     }
 
-    /// Notes that the host has received a message on a connection. Returns its sender, if that is a
-    /// stream.
+    /// Records that the simulator has delivered a message on a connection. Returns the sender, or
+    /// `None` if the connection is not a raft stream.
     pub fn bypassed_from(&mut self, number: u32, now: Now) -> Option<MemberId> {
         let role = &mut self.connections.get_mut(&number)?.role;
         let Role::Reader { from, last_read, .. } = role else { return None };

@@ -16,7 +16,9 @@ pub(super) struct Outgoing {
     pub pin: PinId,
     /// A chunk read from disk but not yet written to the socket.
     next: Bytes,
+    /// The disk is reading the next chunk.
     is_awaited: bool,
+    /// The disk has delivered the last chunk.
     is_read: bool,
 }
 
@@ -51,12 +53,13 @@ impl PeerConnections {
     /// Aborts the transfer of a database that has been unpinned.
     pub(in crate::node) fn abort_snapshot(&mut self, context: &mut PeerContext<'_>, pin: PinId) {
         self.peers.abort_snapshot(pin);
-        let is_idle = |role: &Role| match role {
+        let is_aborted = |role: &Role| match role {
             Role::Client { purpose: Purpose::Post(post), .. } => !self.peers.is_posting(*post),
             _ => false,
         };
-        let idle = self.connections.iter().filter(|(_, connection)| is_idle(&connection.role));
-        for number in idle.map(|(number, _)| *number).collect::<Vec<_>>() {
+        let aborted =
+            self.connections.iter().filter(|(_, connection)| is_aborted(&connection.role));
+        for number in aborted.map(|(number, _)| *number).collect::<Vec<_>>() {
             let role = self.forget(context, number).map(|connection| connection.role);
             if let Some(Role::Client { purpose: Purpose::Post(post), .. }) = role {
                 self.counts.sent_snapshots.end(post, false, context.now.monotonic);
@@ -89,8 +92,9 @@ impl PeerConnections {
         });
         let Some((number, database)) = sent.next() else { return };
         let Some(chunk) = chunk else { return self.lost(context, number, "the database is gone") };
-        (database.next, database.is_read, database.is_awaited) =
-            (chunk.bytes, chunk.is_last, false);
+        database.next = chunk.bytes;
+        database.is_read = chunk.is_last;
+        database.is_awaited = false;
         self.touched.insert(number);
     }
 
@@ -147,6 +151,7 @@ impl PeerConnections {
         self.counts.received_snapshots.fail(Some(from));
     }
 
+    /// Feeds a chunk to an upload, and returns the upload's next state.
     fn take_part(
         &mut self,
         context: &mut PeerContext<'_>,

@@ -29,11 +29,11 @@ impl PeerConnections {
         let Some(head) = reader.begun(input).map_err(text)? else { return Ok(false) };
         let message = if upload.is_some() {
             let (part, is_last) = reader.part(input).map_err(text)?;
-            let has_come = is_last || !part.is_empty();
-            if has_come {
+            let has_progressed = is_last || !part.is_empty();
+            if has_progressed {
                 self.on_snapshot_chunk(context, number, (part, is_last));
             }
-            return Ok(has_come);
+            return Ok(has_progressed);
         } else if peer::is_snapshot(head) {
             // The body is not read until the member has approved the request.
             *upload = Some(Upload::Unwanted);

@@ -41,16 +41,16 @@ const ROUND_TRIPPERS: [&str; 2] = ["ROUND_TRIPPER_RAFT_MESSAGE", "ROUND_TRIPPER_
 pub struct Probe {
     peer: MemberId,
     /// An index into `ROUND_TRIPPERS`.
-    way: usize,
+    round_tripper: usize,
     sent_at: Monotonic,
 }
 
 /// The results of the probes of one round tripper.
 #[derive(Debug, Default)]
 struct Health {
-    /// The moving average of those that were answered; zero before the first.
+    /// The moving average of the round-trip times of successful probes; zero until one succeeds.
     round_trip: Duration,
-    /// Why the latest one failed, if it did.
+    /// Why the latest probe failed, if it did.
     error: Option<String>,
     /// How many `LOG_INTERVAL`s are left until the next sample.
     intervals_left: u32,
@@ -75,7 +75,7 @@ impl Prober {
     }
 
     fn record_result(&mut self, probe: Probe, now: Now, answer: Result<Timestamp, String>) {
-        let health = self.health.entry((probe.peer, probe.way)).or_default();
+        let health = self.health.entry((probe.peer, probe.round_tripper)).or_default();
         health.error = answer.as_ref().err().cloned();
         let Ok(there) = answer else { return };
         let took = now.monotonic.since(probe.sent_at);
@@ -102,11 +102,11 @@ impl Prober {
 
     fn warnings(&self) -> Vec<LogLine> {
         let mut lines = Vec::new();
-        for ((peer, way), health) in &self.health {
+        for ((peer, round_tripper), health) in &self.health {
             let about = |text| {
                 let round_trip = span(health.round_trip);
                 LogLine::warn(text)
-                    .with("round-tripper-name", ROUND_TRIPPERS[*way])
+                    .with("round-tripper-name", ROUND_TRIPPERS[*round_tripper])
                     .with("remote-peer-id", peer)
                     .with("rtt", round_trip)
             };
@@ -133,8 +133,8 @@ impl PeerConnections {
             let addresses: Vec<(MemberId, String)> =
                 peers.addresses().map(|(peer, url)| (peer, url.to_owned())).collect();
             for (peer, url) in addresses {
-                for way in 0..ROUND_TRIPPERS.len() {
-                    let probe = Probe { peer, way, sent_at: now };
+                for round_tripper in 0..ROUND_TRIPPERS.len() {
+                    let probe = Probe { peer, round_tripper, sent_at: now };
                     let mut request = Vec::new();
                     h1::request(&mut request, ("GET", "/raft/probing", host_of(&url)), &[], b"");
                     let output = (request, None);
@@ -186,7 +186,7 @@ mod tests {
         let mut prober = Prober::default();
         let probe = |peer| Probe {
             peer: MemberId(peer),
-            way: 0,
+            round_tripper: 0,
             sent_at: Monotonic::from_nanos(1_000_000_000),
         };
         prober.record_result(probe(1), at(1), Ok(Timestamp::new(1_700_000_001, 0).unwrap()));
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn the_histogram_samples_an_average_that_failures_leave_alone() {
         let mut prober = Prober::default();
-        let probe = Probe { peer: MemberId(1), way: 0, sent_at: Monotonic::ZERO };
+        let probe = Probe { peer: MemberId(1), round_tripper: 0, sent_at: Monotonic::ZERO };
         let mut expected = Histogram::new(Duration::from_micros(100), 16);
         // Each row lasts a minute.
         for (took, answer, samples, average_ms) in [

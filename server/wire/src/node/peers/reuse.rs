@@ -8,7 +8,7 @@ use detcd::time::Monotonic;
 
 use super::{PeerConnections, PeerContext, Purpose, Role};
 
-/// Well below the time after which the other end closes an idle connection.
+/// How long an idle connection is kept. This is well below the time after which the peer closes it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Purpose {

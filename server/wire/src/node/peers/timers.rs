@@ -15,7 +15,7 @@ impl PeerConnections {
     }
 
     fn earliest_timer(&self) -> Monotonic {
-        let of = |connection: &Connection| match &connection.role {
+        let deadline_of = |connection: &Connection| match &connection.role {
             Role::Server { .. } | Role::Closing => Monotonic::NEVER,
             Role::Writer { last_write, .. } => last_write.after(self.read_timeout / 3),
             Role::Client { deadline, .. } | Role::Idle { deadline, .. } => *deadline,
@@ -24,7 +24,7 @@ impl PeerConnections {
         let dials = self.delayed.iter().map(|(at, ..)| *at);
         let has_peers = self.peers.addresses().next().is_some();
         let probes = has_peers.then(|| self.prober.next_deadline());
-        let all = self.connections.values().map(of).chain(dials).chain(probes);
+        let all = self.connections.values().map(deadline_of).chain(dials).chain(probes);
         all.min().unwrap_or(Monotonic::NEVER)
     }
 
@@ -42,7 +42,7 @@ impl PeerConnections {
                 self.dial(context, attempt, &url);
             }
         }
-        let mut silent = Vec::new();
+        let mut timed_out = Vec::new();
         for (number, connection) in &mut self.connections {
             match &mut connection.role {
                 Role::Writer { writer, unsent, last_write, .. }
@@ -57,7 +57,7 @@ impl PeerConnections {
                     }
                 }
                 Role::Client { deadline, .. } | Role::Idle { deadline, .. } if *deadline <= now => {
-                    silent.push(*number)
+                    timed_out.push(*number)
                 }
                 Role::Reader { last_read, from, .. }
                     if last_read.after(self.read_timeout) <= now =>
@@ -65,12 +65,12 @@ impl PeerConnections {
                     let line = LogLine::warn("lost TCP streaming connection with remote peer");
                     let line = line.with("remote-peer-id", from);
                     context.actions.push(NodeAction::LogLine(line));
-                    silent.push(*number);
+                    timed_out.push(*number);
                 }
                 _ => {}
             }
         }
-        for number in silent {
+        for number in timed_out {
             self.lost(context, number, "context deadline exceeded");
         }
     }

@@ -25,7 +25,8 @@ pub(super) struct Unsent {
     append: Option<(Append, u64)>,
 }
 
-/// The entries of an append: a leader never replaces its own, so their term and indexes name them.
+/// Identifies the entries of a `MsgApp`. A leader never overwrites its own entries, so its term and
+/// the index range are enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Append {
     term: u64,
@@ -49,17 +50,19 @@ impl Unsent {
 
     /// Whether another message fits, given `waiting` bytes in the output buffer.
     pub fn has_capacity(&mut self, waiting: usize) -> bool {
-        let gone = self.written - waiting as u64;
-        while self.ends.pop_front_if(|end| *end <= gone).is_some() {}
+        let sent = self.written - waiting as u64;
+        while self.ends.pop_front_if(|end| *end <= sent).is_some() {}
         self.ends.len() < UNSENT_MAX
     }
 
-    /// Whether an append still waits in a congested buffer of `waiting` bytes. Raft repeats a probe
-    /// of up to a mebibyte for each answer to a heartbeat, and a slow follower's answers come in
-    /// hundreds. The copy would arrive after the original or not at all.
-    fn holds(&self, append: Append, waiting: usize) -> bool {
-        let gone = self.written - waiting as u64;
-        waiting > CONGESTED_BYTES && self.append.is_some_and(|(it, end)| it == append && end > gone)
+    /// Whether the same append is still unsent in a congested buffer of `waiting` bytes, so that a
+    /// copy can be dropped. Raft repeats a probe of up to 1 MiB for each heartbeat response, and a
+    /// slow follower sends those by the hundred. Dropping is safe: the copy could only arrive after
+    /// the original.
+    fn is_duplicate(&self, append: Append, waiting: usize) -> bool {
+        let sent = self.written - waiting as u64;
+        waiting > CONGESTED_BYTES
+            && self.append.is_some_and(|(last, end)| last == append && end > sent)
     }
 
     /// Appends a message to the output buffer.
@@ -87,13 +90,15 @@ impl PeerConnections {
             return false;
         }
         let append = Append::of(message);
-        if append.is_some_and(|it| unsent.holds(it, output.len())) {
+        if append.is_some_and(|it| unsent.is_duplicate(it, output.len())) {
             return true;
         }
         let mut frame = Vec::new();
         writer.write(message, &mut frame);
         unsent.write(&frame, output);
-        unsent.append = append.map(|it| (it, unsent.written)).or(unsent.append);
+        if let Some(append) = append {
+            unsent.append = Some((append, unsent.written));
+        }
         *last_write = now;
         self.counts.sent(*to, frame.len());
         self.touched.insert(stream);

@@ -45,12 +45,13 @@ impl Lookup {
         let Lookup { address, names } = self;
         let leads_there = |name: &String| !name.starts_with('*') && forward(name).contains(address);
         let is_listed = |own: String| names.iter().any(|name| covers(name, &own));
-        match reverse(*address).is_some_and(is_listed) || names.iter().any(leads_there) {
-            true => Ok(()),
-            false => Err(CredentialError(format!(
+        if reverse(*address).is_some_and(is_listed) || names.iter().any(leads_there) {
+            Ok(())
+        } else {
+            Err(CredentialError(format!(
                 "tls: \"{address}\" does not match any of DNSNames {names:?}; make one of them \
                  resolve to that address, or add it to the certificate's subjectAltName"
-            ))),
+            )))
         }
     }
 }

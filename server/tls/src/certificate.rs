@@ -67,6 +67,7 @@ fn require(holds: bool, otherwise: &str) -> Result<(), String> {
 
 fn check_fields(certificate: &Certificate<'_>) -> Result<(), String> {
     require(certificate.version.0 <= X509Version::V3.0, "invalid version")?;
+    // DER allows a leading zero byte only to keep the sign bit clear.
     let is_natural = matches!(certificate.raw_serial(), [0] | [0, 0x80..=0xff, ..] | [1..0x80, ..]);
     require(is_natural, "negative or padded serial number")?;
     require(
@@ -137,6 +138,8 @@ fn is_valid(extension: &X509Extension<'_>) -> bool {
 
 /// Whether each number of an OID fits into 31 bits. Go reads larger ones only in policies.
 fn is_readable(oid: &Oid<'_>) -> bool {
+    // Each number is in base 128, and the high bit marks all its bytes but the last. Padded and
+    // unterminated numbers are invalid. Of five bytes, the first may use only 3 bits.
     let mut numbers = oid.as_bytes().split_inclusive(|byte| *byte < 0x80);
     let fits = |number: &[u8]| match number {
         [0x80, ..] | [.., 0x80..=0xff] => false,
@@ -164,6 +167,7 @@ fn is_valid_subtree(base: &GeneralName<'_>) -> bool {
         GeneralName::DNSName(text) | GeneralName::RFC822Name(text) => is_suffix(text),
         GeneralName::URI(text) => is_suffix(text) && text.parse::<IpAddr>().is_err(),
         GeneralName::IPAddress(range) => {
+            // An IPv4 or IPv6 address is followed by its mask, which must be ones and then zeros.
             let mask = &range[range.len() / 2..];
             let mut rest = mask.iter().skip_while(|byte| **byte == 0xff);
             matches!(range.len(), 8 | 32)
@@ -193,7 +197,8 @@ fn count_elements(sequence: &[u8]) -> Option<usize> {
     let Ok(([], Any { mut data, .. })) = Any::from_der(sequence) else { return None };
     let mut count = 0;
     while !data.is_empty() {
-        (data, count) = (Any::from_der(data).ok()?.0, count + 1);
+        data = Any::from_der(data).ok()?.0;
+        count += 1;
     }
     Some(count)
 }
@@ -241,6 +246,7 @@ fn text(value: &Any<'_>) -> Option<String> {
                 return None;
             };
             let units = units.iter().map(|unit| u16::from_be_bytes(*unit));
+            // Unicode's noncharacters are invalid, and `from_u32` rejects surrogates.
             let is_character = |unit: &u16| !matches!(unit, 0xfdd0..=0xfdef | 0xfffe..);
             units.map(|unit| char::from_u32(Some(unit).filter(is_character)?.into())).collect()
         }
@@ -253,7 +259,8 @@ pub fn extensions<'c, 'a>(certificate: &'c Certificate<'a>) -> &'c [X509Extensio
     if certificate.version == X509Version::V3 { certificate.extensions() } else { &[] }
 }
 
-/// A critical extension that is not understood, or that has names of which etcd knows no type.
+/// A critical extension that is not understood, or whose names have types that etcd does not
+/// support.
 pub fn unhandled_extension<'c>(certificate: &'c Certificate<'c>) -> Option<&'c X509Extension<'c>> {
     let mut critical = extensions(certificate).iter().filter(|extension| extension.critical);
     critical.find(|extension| match extension.parsed_extension() {
@@ -282,7 +289,7 @@ pub fn hosts<'c>(certificate: &'c Certificate<'c>) -> (Vec<IpAddr>, Vec<&'c str>
     (addresses, names)
 }
 
-/// The address in 4 or 16 bytes. One that is mapped from IPv4 counts as IPv4.
+/// Parses an IP address of 4 or 16 bytes. An IPv4-mapped IPv6 address counts as IPv4.
 pub fn address(bytes: &[u8]) -> Option<IpAddr> {
     let long = || <[u8; 16]>::try_from(bytes).map(|bytes| IpAddr::from(bytes).to_canonical());
     <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| long()).ok()

@@ -48,7 +48,8 @@ impl File {
         })
     }
 
-    /// The first private key of a PEM file. As in Go, its encoding decides and not its label.
+    /// The first private key of a PEM file. As in Go, the key's format is detected from its
+    /// encoding, and the PEM label is ignored.
     ///
     /// # Errors
     ///
@@ -67,7 +68,7 @@ impl File {
         })
     }
 
-    /// The type and the bits of the public key in a PEM file, which may be a certificate.
+    /// The type and the raw bytes of the public key in a PEM file, which may be a certificate.
     ///
     /// # Errors
     ///
@@ -144,7 +145,7 @@ impl Identity {
     }
 }
 
-/// The serial numbers of revoked certificates, whoever issued them.
+/// The serial numbers of revoked certificates. Their issuers are not compared.
 #[derive(Clone, Debug, Default)]
 pub struct Revoked {
     path: String,

@@ -50,9 +50,10 @@ const HTTP2: &[u8] = b"h2";
 /// Encryption pauses while this much ciphertext is buffered.
 const CIPHERTEXT_MAX: usize = 1 << 18;
 
-/// The plaintext of one record, a little less than TLS allows. `rustls` copies it to the sixth byte
-/// of a new buffer; were it whole pages, source and target would always lie five bytes apart within
-/// their pages, where `memmove` is several times slower on AMD processors.
+/// The plaintext of one record, a little less than TLS allows. `rustls` copies the plaintext to
+/// offset 5 of a new buffer. If this size were a multiple of the page size, source and target would
+/// always be five bytes apart within their pages, which makes `memmove` several times slower on AMD
+/// processors.
 const RECORD_BYTES: usize = (16 << 10) - 192;
 
 /// The first byte that a TLS client sends: the type of a handshake record. No HTTP request begins
@@ -84,8 +85,8 @@ fn protocols(port: Port) -> &'static [&'static [u8]] {
 pub fn checks_address(flags: &Settings, port: Port) -> bool {
     match port {
         Port::Peers => !flags.is_on(flags.effective_flag("peer-skip-client-san-verification")),
-        Port::Clients(offer) => {
-            offer == PortRole::Metrics && !flags.is_on("client-skip-client-san-verification")
+        Port::Clients(role) => {
+            role == PortRole::Metrics && !flags.is_on("client-skip-client-san-verification")
         }
     }
 }
@@ -197,7 +198,7 @@ impl Session {
                 trust.roots.origin()
             ),
             (Error::AlertReceived(alert), _) => {
-                let Some(words) = about_certificates(*alert) else {
+                let Some(words) = certificate_alert_text(*alert) else {
                     return format!(
                         "remote error: tls: {error}; the remote end's log has the cause"
                     );
@@ -283,8 +284,8 @@ impl Session {
     }
 }
 
-/// The words for an alert by which the remote end rejects a certificate.
-fn about_certificates(alert: AlertDescription) -> Option<&'static str> {
+/// Go's text for an alert by which the remote end rejects a certificate.
+fn certificate_alert_text(alert: AlertDescription) -> Option<&'static str> {
     Some(match alert {
         AlertDescription::BadCertificate => "bad certificate",
         AlertDescription::UnsupportedCertificate => "unsupported certificate",

@@ -19,15 +19,15 @@ pub struct Names {
 impl Names {
     /// Reads the `cert-allowed-*` flags with this prefix.
     pub fn of(flags: &Settings, prefix: &str) -> Names {
-        let list = |name: &str| match flags.get(&format!("{prefix}cert-allowed-{name}")) {
-            Some(_) => flags.list(&format!("{prefix}cert-allowed-{name}")).to_vec(),
-            None => Vec::new(),
+        let list = |name: &str| {
+            let flag = format!("{prefix}cert-allowed-{name}");
+            if flags.get(&flag).is_some() { flags.list(&flag).to_vec() } else { Vec::new() }
         };
         let flags = format!("--{prefix}cert-allowed");
         Names { flags, common: list("cn"), hosts: list("hostname") }
     }
 
-    /// etcd takes common names or host names, but not both.
+    /// Checks that the flags list common names or host names, but not both, as etcd requires.
     ///
     /// # Errors
     ///
@@ -79,6 +79,7 @@ pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), Crede
     if is_valid {
         return Ok(());
     }
+    // A certificate may list any number of names, so the message shows only the first 16.
     let listed = addresses.iter().map(IpAddr::to_string).chain(names.into_iter().map(quote));
     let listed = Some(listed.take(16).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty());
     Err(CredentialError(format!(
@@ -88,8 +89,8 @@ pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), Crede
     )))
 }
 
-/// Whether a DNS name in a certificate stands for a host. `*` stands for the first label. What is
-/// no host name matches only itself.
+/// Whether a DNS name in a certificate stands for a host. `*` stands for the first label. A `host`
+/// that is not a valid host name matches only an identical pattern.
 fn matches(pattern: &str, host: &str) -> bool {
     let is_host_name = |name: &str| {
         name.split('.').all(|label| {

@@ -23,6 +23,7 @@ impl CipherPolicy {
         if !requested.is_empty() {
             provider.cipher_suites.retain(|suite| {
                 let name = suite.suite().as_str().unwrap_or_default();
+                // Go also accepts the names of the ChaCha20 suites without their `_SHA256`.
                 let is_selected = |requested: &String| {
                     name.strip_prefix(requested.as_str())
                         .is_some_and(|end| matches!(end, "" | "_SHA256"))
@@ -32,10 +33,10 @@ impl CipherPolicy {
         }
         let mut versions = vec![&TLS12, &TLS13];
         versions.retain(|version| {
-            let is_newest = version.version == ProtocolVersion::TLSv1_3;
-            match is_newest {
-                true => flags.text("tls-max-version") != "TLS1.2",
-                false => flags.text("tls-min-version") != "TLS1.3",
+            if version.version == ProtocolVersion::TLSv1_3 {
+                flags.text("tls-max-version") != "TLS1.2"
+            } else {
+                flags.text("tls-min-version") != "TLS1.3"
             }
         });
         CipherPolicy { versions, provider: Arc::new(provider) }

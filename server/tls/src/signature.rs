@@ -32,22 +32,25 @@ pub enum KeyType {
     Ecdsa,
     /// Ed25519.
     Ed25519,
-    /// Any other: a certificate may have such a key, but nothing that it signs is accepted.
+    /// Any other type. A certificate may have such a key, but nothing that it signs is accepted.
     Unsupported,
 }
 
 impl KeyType {
-    /// Fails where Go cannot parse the key.
+    /// Classifies a public key. Fails for the keys that Go cannot parse.
     pub(crate) fn of(key: &SubjectPublicKeyInfo<'_>) -> Result<KeyType, &'static str> {
         let AlgorithmIdentifier { algorithm, parameters } = &key.algorithm;
         let bytes = &*key.subject_public_key.data;
         if *algorithm == oid!(1.2.840.113549.1.1.1) {
+            // rsaEncryption, whose parameters must be NULL.
             let has_null = parameters.as_ref().is_some_and(|it| it.tag() == Tag::Null);
             match key.parsed() {
                 Ok(PublicKey::RSA(key)) if has_null => Ok(KeyType::of_rsa(&key)),
                 _ => Err("invalid RSA public key"),
             }
         } else if *algorithm == oid!(1.2.840.10045.2.1) {
+            // id-ecPublicKey. The curves are P-224, P-256, P-384 and P-521, with the bytes per
+            // coordinate.
             let curves = [
                 (oid!(1.3.132.0.33), 28),
                 (oid!(1.2.840.10045.3.1.7), 32),
@@ -57,9 +60,11 @@ impl KeyType {
             let named = parameters.as_ref().and_then(|it| it.as_oid().ok());
             let curve = curves.iter().find(|(curve, _)| Some(curve) == named.as_ref());
             let (_, size) = curve.ok_or("unsupported elliptic curve, or one that is not named")?;
+            // An uncompressed point is the byte 4 and two coordinates.
             let is_uncompressed = bytes.len() == 1 + 2 * size && bytes[0] == 4;
             is_uncompressed.then_some(KeyType::Ecdsa).ok_or("compressed or invalid ECDSA key")
         } else if *algorithm == oid!(1.3.101.112) {
+            // id-Ed25519.
             let is_valid = parameters.is_none() && bytes.len() == 32;
             is_valid.then_some(KeyType::Ed25519).ok_or("invalid Ed25519 public key")
         } else {
@@ -72,6 +77,7 @@ impl KeyType {
             let first = number.iter().position(|byte| *byte != 0);
             first.map_or(0, |at| 8 * (number.len() - at) - number[at].leading_zeros() as usize)
         };
+        // Go accepts only exponents that fit into 31 bits.
         if bits(key.exponent) < 32 { KeyType::Rsa(bits(key.modulus)) } else { KeyType::Unsupported }
     }
 }
@@ -129,6 +135,7 @@ impl Algorithm {
     pub fn of(identifier: &AlgorithmIdentifier<'_>) -> Result<Algorithm, UnsupportedAlgorithm> {
         let AlgorithmIdentifier { algorithm, parameters } = identifier;
         if *algorithm == oid!(1.2.840.113549.1.1.10) {
+            // id-RSASSA-PSS.
             let hash = parameters.as_ref().and_then(pss_hash);
             hash.map(Algorithm::RsaPss)
                 .ok_or(UnsupportedAlgorithm("RSA-PSS with an unsupported hash or salt length"))
@@ -206,6 +213,8 @@ impl Algorithm {
     }
 }
 
+/// The hash in RSA-PSS parameters, if they are of the only form that Go accepts: MGF1 over the same
+/// hash, a salt as long as the hash, and the default trailer field.
 fn pss_hash(parameters: &Any<'_>) -> Option<Hash> {
     let parameters = RsaSsaPssParams::try_from(parameters).ok()?;
     let named = parameters.hash_algorithm_oid();

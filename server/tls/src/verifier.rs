@@ -30,8 +30,8 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Decides on certificates in DER, leaf first: of the server that was dialed at `host`, or else
-    /// of a client.
+    /// Verifies a chain of DER certificates, leaf first. `host` is the name that was dialed if the
+    /// chain is a server's, and `None` if it is a client's.
     ///
     /// # Errors
     ///

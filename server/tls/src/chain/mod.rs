@@ -35,7 +35,7 @@ const SIGNATURES_MAX: usize = 100;
 /// The trusted certificates.
 #[derive(Debug)]
 pub struct Roots {
-    /// The file that they come from; `None` for the system's.
+    /// The file that the certificates come from; `None` for the system's.
     path: Option<String>,
     /// Certificates in DER by their subjects.
     by_subject: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
@@ -94,7 +94,9 @@ impl Roots {
     /// Takes the system's root certificates, in DER, and skips malformed ones.
     pub fn of_system(certificates: &[impl AsRef<[u8]>]) -> Roots {
         let mut roots = Roots { path: None, by_subject: BTreeMap::new() };
-        certificates.iter().for_each(|der| drop(roots.add(der.as_ref())));
+        for der in certificates {
+            let _ = roots.add(der.as_ref());
+        }
         roots
     }
 
@@ -104,18 +106,19 @@ impl Roots {
         Ok(())
     }
 
-    /// Where they come from, for the log.
+    /// Where the trusted certificates come from, for the log.
     pub(crate) fn origin(&self) -> &str {
         self.path.as_deref().unwrap_or("the system's trust store")
     }
 
-    /// The CAs that a server names to its clients. As in Go, those of the system are not named.
+    /// The CAs that a server names to its clients. As in Go, the system's CAs are not named.
     pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
         let subjects = self.by_subject.keys().filter(|_| self.path.is_some());
         subjects.map(|subject| subject.clone().into()).collect()
     }
 
-    /// Verifies a leaf, which is presented first, with the help of the others.
+    /// Verifies the leaf, which is first in `presented`. The other certificates are possible
+    /// intermediates, in any order.
     pub(crate) fn verify(
         &self,
         presented: &[Certificate<'_>],
@@ -128,6 +131,8 @@ impl Roots {
         presented.iter().try_for_each(check_key_length).map_err(bad)?;
         check_dates(leaf, now).map_err(|why| reject(CertificateError::Expired, why))?;
         check_alone(leaf, now).map_err(bad)?;
+
+        // Parse only the trusted certificates that could end a path, and search for one.
         let issuers: BTreeSet<_> = presented.iter().map(|it| it.issuer.as_raw()).collect();
         let mut subjects = issuers.clone();
         subjects.insert(leaf.subject.as_raw());
@@ -141,6 +146,9 @@ impl Roots {
         else {
             return Ok(());
         };
+
+        // No path is valid. Report the most specific cause: a broken rule, then an unusable issuer,
+        // then a missing issuer.
         if let Some(failure) = failures.first() {
             return Err(bad(failure.policy_failure_reason.to_string()));
         }
@@ -302,6 +310,7 @@ fn check_issuer(chain: &[&Certificate<'_>], at: usize) -> Result<(), String> {
     let basic = extension!(issuer, BasicConstraints);
     // Before version 3, nothing could mark a CA: being trusted is enough.
     let is_old_root = issuer.version != X509Version::V3 && at == chain.len() - 1;
+    // As in Go, a key usage with none of the nine defined bits set restricts nothing.
     let usages = extension!(issuer, KeyUsage).filter(|usages| usages.flags & 0x1ff != 0);
     let limit = basic.and_then(|basic| basic.path_len_constraint);
     let why = if !is_old_root && !basic.is_some_and(|basic| basic.ca) {
@@ -338,6 +347,7 @@ fn check_usage(certificate: &Certificate<'_>, usage: Usage) -> Result<(), String
         listed.time_stamping,
         listed.ocsp_signing,
     ];
+    // An empty list restricts nothing.
     if is_listed || listed.any || !known.contains(&true) && listed.other.is_empty() {
         return Ok(());
     }

@@ -81,14 +81,16 @@ impl<'a> Name<'a> {
         })
     }
 
-    /// Whether a subtree has this name; `None` if there is no subtree of its type.
+    /// Whether any subtree contains this name; `None` if no subtree has the name's type.
     fn is_in(&self, subtrees: &[GeneralSubtree<'_>], list: List) -> Option<bool> {
         let verdicts = subtrees.iter().filter_map(|subtree| match (self, &subtree.base) {
             (Name::Dns(name), GeneralName::DNSName(base)) => Some(is_under(name, base, list)),
             (Name::Uri(host), GeneralName::URI(base)) => Some(is_under(host, base, list)),
             (Name::Email(local, domain), GeneralName::RFC822Name(base)) => {
                 Some(match mailbox(base) {
-                    Some(base) => base.0 == *local && base.1.eq_ignore_ascii_case(domain),
+                    Some((base_local, base_domain)) => {
+                        base_local == *local && base_domain.eq_ignore_ascii_case(domain)
+                    }
                     None => is_under(domain, base, list),
                 })
             }
@@ -111,8 +113,8 @@ fn domain_of_uri(text: &str) -> Option<String> {
     (!host.is_empty() && !is_address && is_domain(host)).then(|| host.to_owned())
 }
 
-/// Whether a name is `base` or a subdomain of it; with a leading dot, only the latter. A wildcard
-/// is excluded if any name that it stands for is.
+/// Whether a name is `base` or a subdomain of it. A `base` with a leading dot matches only
+/// subdomains. On the excluded list, a wildcard also matches if it could stand for `base`.
 fn is_under(name: &str, base: &str, list: List) -> bool {
     let name = name.to_ascii_lowercase();
     let base = base.to_ascii_lowercase();

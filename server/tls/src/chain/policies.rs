@@ -19,15 +19,18 @@ impl Countdown {
         self.0 == 0
     }
 
-    /// Passes a certificate that counts as `step`, and that may set a limit of its own.
+    /// Counts down by `step` for one certificate, and then applies that certificate's own `limit`.
     fn pass(&mut self, step: u32, limit: Option<u32>) {
         self.0 = self.0.saturating_sub(step).min(limit.unwrap_or(u32::MAX));
     }
 }
 
-/// Whether a chain, leaf first, meets its policy constraints. Those of the trusted CA do not count.
+/// Whether a chain, leaf first, meets its policy constraints. The trusted CA's constraints are
+/// ignored.
 pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let [leaf, intermediates @ .., _] = chain else { return true };
+    // The RFC's state: `explicit_policy`, `policy_mapping`, `inhibit_anyPolicy`, and the lowest
+    // level of `valid_policy_tree`.
     let mut explicit = Countdown::NEVER;
     let mut mapping = Countdown::NEVER;
     let mut any = Countdown::NEVER;
@@ -35,8 +38,11 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let mut has_tree = true;
     for authority in intermediates.iter().rev() {
         has_tree &= extension!(authority, CertificatePolicies).is_some_and(|it| !it.is_empty());
+        // A self-issued certificate does not count, and may always assert anyPolicy.
         let step = u32::from(!is_self_issued(authority));
         valid = narrow(valid, authority, if step == 0 { &Countdown::NEVER } else { &any });
+
+        // Replace each mapped policy, or drop it if mapping is inhibited (section 6.1.4).
         let listed = extension!(authority, PolicyMappings).into_iter().flat_map(|it| &it.mappings);
         let pairs: Vec<_> = listed
             .map(|it| (it.issuer_domain_policy.as_bytes(), it.subject_domain_policy.as_bytes()))
@@ -46,10 +52,11 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
             if has_tree && pairs.iter().any(|(from, to)| [*from, *to].contains(&ANY)) {
                 return false;
             }
-            mapped.extend(pairs.iter().filter(|(from, _)| admits(&valid, from)).map(|pair| pair.1));
+            mapped.extend(pairs.iter().filter(|(from, _)| admits(&valid, from)).map(|(_, to)| *to));
         }
         valid.retain(|policy| pairs.iter().all(|(from, _)| from != policy));
         valid.extend(mapped);
+
         let constraints = extension!(authority, PolicyConstraints);
         explicit.pass(step, constraints.and_then(|it| it.require_explicit_policy));
         mapping.pass(step, constraints.and_then(|it| it.inhibit_policy_mapping));

@@ -5,6 +5,6 @@
 /// mimalloc notices that only when the thread allocates again, so an idle worker would keep the
 /// memory of the largest list that it has read.
 pub fn release_freed() {
-    // SAFETY: it touches only the calling thread's heap, and only blocks that are free.
+    // SAFETY: `mi_collect` touches only the calling thread's heap, and only blocks that are free.
     unsafe { libmimalloc_sys::mi_collect(true) };
 }

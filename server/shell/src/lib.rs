@@ -34,9 +34,9 @@ use self::telemetry::log::{Log, LogFormat};
 /// Makes a panic in any thread terminate the process, as in etcd. Otherwise a member whose disk
 /// thread has died would keep running as if healthy.
 fn exit_on_panic() {
-    let tell = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        tell(panic);
+        default_hook(panic);
         std::process::exit(2);
     }));
 }
@@ -60,8 +60,7 @@ fn ignore_signals() {
 /// Reports a flag error before the configured log exists, and returns the exit code.
 fn refuse(mut lines: Vec<LogLine>, error: String) -> ExitCode {
     lines.push(LogLine::warn("failed to verify flags").with("error", error));
-    let mut log = Log::new(LogFormat::Json);
-    lines.iter().for_each(|line| log.write(line));
+    Log::new(LogFormat::Json).write_all(&lines);
     ExitCode::from(1)
 }
 
@@ -95,8 +94,8 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
             if lines.is_empty() {
                 eprintln!("{error}\n{}{}", arguments::USAGE, arguments::hint(&error.text));
             }
-            let mut log = Log::new(LogFormat::Json);
-            log_lines.iter().chain(&lines).for_each(|line| log.write(line));
+            log_lines.extend(lines);
+            Log::new(LogFormat::Json).write_all(&log_lines);
             return ExitCode::from(error.exit_code);
         }
     };
@@ -104,22 +103,24 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         Ok(log) => log,
         Err(error) => return refuse(log_lines, error.to_string()),
     };
-    log_lines.iter().chain(&warnings(&config)).for_each(|line| log.write(line));
+    log.write_all(&log_lines);
+    log.write_all(&warnings(&config));
     if let Err(refusal) = arguments::refuse_missing(&config) {
         log.write(&refusal);
         return ExitCode::from(1);
     }
     let mut log_lines = Vec::new();
     let signer = signatures::signer(&config.auth_token, &mut log_lines);
-    log_lines.iter().for_each(|line| log.write(line));
+    log.write_all(&log_lines);
     config.signer = match signer {
         Ok(signer) => signer,
         Err(error) => {
             let lines = [
                 LogLine::warn("failed to create token provider").with("flag", "auth-token"),
+                // etcd logs this message for a failed start even if discovery is not the cause.
                 LogLine::fatal("discovery failed"),
             ];
-            lines.into_iter().for_each(|line| log.write(&line.with("error", &error)));
+            log.write_all(&lines.map(|line| line.with("error", &error)));
             return ExitCode::from(1);
         }
     };

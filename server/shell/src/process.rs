@@ -40,13 +40,14 @@ const RESERVED_FILES: usize = 50;
 const TURN_ACCEPTS: usize = 32;
 const TURN_STEPS: usize = 8;
 
-/// No further step begins after this time, since each has budgets of its own.
+/// No further step begins once a turn has taken this long. Each step may use all the time budgets
+/// of `Sockets`, so `TURN_STEPS` alone would allow long turns.
 const TURN_TIME: Duration = Duration::from_millis(10);
 
 /// The retry interval for accepting while at the connection limit.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// The process.
+/// The state of the event loop.
 pub struct Process {
     config: Config,
     log: Log,
@@ -66,7 +67,8 @@ pub struct Process {
     signal: Option<i32>,
 }
 
-/// Connection slots that a port must leave for more important uses, above all outbound dials.
+/// How many connection slots a port must leave free. As slots run out, clients are refused first,
+/// then metrics scrapes, then peers. The last slots are kept for outbound dials.
 fn reserved_slots(port: Port) -> usize {
     match port {
         Port::Peers => 50,
@@ -90,6 +92,7 @@ impl Process {
         let (poll, event_sources, sockets, seed) = match opened {
             Ok(open) => open,
             Err(error) => {
+                // etcd logs this message for a failed start even if discovery is not the cause.
                 let line = LogLine::fatal("discovery failed");
                 log.write(&line.with("error", error));
                 return Err(1);
@@ -194,7 +197,9 @@ impl Process {
             };
             let security = listener.security;
             let number = self.node.accept(port, false);
-            address.into_iter().for_each(|address| self.node.set_address(number, address));
+            if let Some(address) = address {
+                self.node.set_address(number, address);
+            }
             let caller = || Caller::new(&self.config.flags, port, address);
             let undecided = (security == Security::Either).then(caller);
             match self.sockets.add(
@@ -209,6 +214,7 @@ impl Process {
                 Err(error) => self.give_up(number, &error),
             }
         }
+        // More connections may be waiting, and readiness is edge-triggered: retry in the next turn.
         self.accept_in = Some(Duration::ZERO);
     }
 
@@ -231,7 +237,9 @@ impl Process {
     }
 
     fn accept_all(&mut self) {
-        (0..self.event_sources.listeners.len()).for_each(|index| self.accept_from(index));
+        for index in 0..self.event_sources.listeners.len() {
+            self.accept_from(index);
+        }
     }
 
     fn log_error(&mut self, level: Level, text: &str, error: &str) {
@@ -250,8 +258,8 @@ impl Process {
                 self.secure(connection, caller);
             }
             self.node.step(self.clock.now());
-            for order in self.node.take_actions() {
-                self.perform_action(order);
+            for action in self.node.take_actions() {
+                self.perform_action(action);
             }
             self.sockets.write(&mut self.node, self.clock);
             for (connection, time) in std::mem::take(&mut self.sockets.profiles) {
@@ -260,16 +268,16 @@ impl Process {
             for (connection, lookup) in self.sockets.lookups.drain(..) {
                 workers::look_up(connection, lookup, &self.event_sources.mailbox);
             }
-            self.sockets.rejections.drain(..).for_each(|line| self.log.write(&line));
+            self.log.write_all(&std::mem::take(&mut self.sockets.rejections));
             if !self.node.has_work() || self.clock.monotonic().since(began) >= TURN_TIME {
                 return;
             }
         }
     }
 
-    fn perform_action(&mut self, order: NodeAction) {
+    fn perform_action(&mut self, action: NodeAction) {
         let workers = &self.event_sources.workers;
-        match order {
+        match action {
             NodeAction::Connect { connection, host, port, is_secure, is_unix } => {
                 let address = format!("{host}:{port}");
                 let call = Call { connection, host, port, is_secure };
@@ -331,7 +339,7 @@ impl Process {
             return;
         }
         self.is_ready = true;
-        notify::ready().iter().for_each(|line| self.log.write(line));
+        self.log.write_all(&notify::ready());
         self.accept_all();
         for url in served_client_urls(&self.config) {
             let text = match Security::of(&url) {
@@ -355,19 +363,19 @@ impl Process {
     /// Handles a message from another thread.
     fn handle_message(&mut self, message: Message) {
         let now = self.clock.now();
-        let mut write = |lines: Vec<LogLine>| lines.iter().for_each(|line| self.log.write(line));
+
         match message {
             Message::Founders(founders) => self.node.core.discovered(founders),
             Message::Opened(opened, lines) => {
-                write(lines);
+                self.log.write_all(&lines);
                 self.opened(*opened);
             }
             Message::Log(done, lines, took) => {
-                write(lines);
+                self.log.write_all(&lines);
                 self.node.log_done(done, took);
             }
             Message::Database(done, lines, took) => {
-                write(lines);
+                self.log.write_all(&lines);
                 self.node.database_done(done, took);
             }
             Message::Closed(closed) => self.node.core.log_closed(closed),

@@ -138,7 +138,7 @@ impl Workers {
         let (database, database_jobs) = unbounded();
         let traces = run_collector(&config, mailbox)?;
         let own = mailbox.clone();
-        Builder::new().name("database".to_owned()).spawn(move || {
+        spawn("database", move || {
             run_database(&config, &own, log_tasks, &database_jobs);
         })?;
         let mut tasks = Vec::new();
@@ -149,7 +149,7 @@ impl Workers {
                 let waiting = waiting.clone();
                 let arrivals = arrivals.clone();
                 let own = mailbox.clone();
-                spawn(name, move || help(&waiting, &arrivals, &own))?;
+                spawn(name, move || run_helper(&waiting, &arrivals, &own))?;
             }
             tasks.push((queue, waiting, sender));
         }
@@ -171,7 +171,7 @@ impl Workers {
         let _ = self.database.send(job);
     }
 
-    /// Runs work on a thread of its queue, when its client's connection has its turn.
+    /// Queues slow work for a helper thread. Client connections take turns within each queue.
     pub fn work(&self, work: Box<Work>) {
         let found = self.tasks.iter().find(|(queue, ..)| *queue == work.queue);
         let (_, waiting, arrivals) = found.expect("every queue has threads");
@@ -192,7 +192,7 @@ fn run_collector(config: &Config, mailbox: &Mailbox) -> io::Result<Sender<Bytes>
         let mut collector = Collector::new(tracing.address.to_owned());
         let own = mailbox.clone();
         own.send(Message::LogLine(LogLine::info("distributed tracing setup enabled")));
-        Builder::new().name("traces".to_owned()).spawn(move || {
+        spawn("traces", move || {
             for spans in waiting {
                 if let Err(error) = collector.send(&spans) {
                     let line = LogLine::warn("traces were not exported");
@@ -232,7 +232,7 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
 
 /// A warning if this server is newer than its cluster: that starts an upgrade, which swapping the
 /// old binary back in cannot undo.
-fn upgrade(config: &Config, image: &DiskImage) -> Option<LogLine> {
+fn upgrade_warning(config: &Config, image: &DiskImage) -> Option<LogLine> {
     let cluster = image.database.cluster_version().ok()??;
     let own = Version::parse(config.compat.cluster_version()).ok()?;
     let text = "the cluster will be upgraded to this server's version once all members run it, and \
@@ -257,15 +257,17 @@ fn run_database(
         Ok(opened) => opened,
         Err(error) => return mailbox.send(Message::Opened(Box::new(Err(error)), lines)),
     };
-    let tell = |line| mailbox.send(Message::LogLine(line));
+    let log_line = |line| mailbox.send(Message::LogLine(line));
     if srv::is_needed(config, opened.image.log.is_some()) {
         mailbox.send(Message::Founders(
-            srv::members(config, &tell).map_err(|error| error.to_string()),
+            srv::members(config, &log_line).map_err(|error| error.to_string()),
         ));
     }
     if discovery::is_needed(config, opened.image.log.is_some()) {
-        lines.drain(..).for_each(tell);
-        match discovery::founders(config, &tell) {
+        for line in lines.drain(..) {
+            log_line(line);
+        }
+        match discovery::founders(config, &log_line) {
             Ok(founders) => mailbox.send(Message::Founders(Ok(founders))),
             Err(error) => {
                 let refused = OpenError::Refused(Stop { exit_code: 1, reason: error.to_string() });
@@ -273,12 +275,10 @@ fn run_database(
             }
         }
     }
-    lines.extend(upgrade(config, &opened.image));
+    lines.extend(upgrade_warning(config, &opened.image));
     let log = opened.log;
     let own = mailbox.clone();
-    let keeps = Builder::new().name("log".to_owned());
-    let started = keeps.spawn(move || run_log(log, &own, &log_tasks));
-    started.expect("there is room for a thread more");
+    spawn("log", move || run_log(log, &own, &log_tasks)).expect("there is room for a thread more");
     mailbox.send(Message::Opened(Box::new(Ok(opened.image)), lines));
     let mut database = opened.database;
     while let Some(job) = next_task(jobs) {
@@ -301,14 +301,16 @@ fn run_log(mut log: LogStore, mailbox: &Mailbox, tasks: &Receiver<LogTask>) {
     }
 }
 
-fn help(waiting: &Waiting, arrivals: &Receiver<()>, mailbox: &Mailbox) {
+/// Runs the slow work of one queue, until the event loop exits.
+fn run_helper(waiting: &Waiting, arrivals: &Receiver<()>, mailbox: &Mailbox) {
     while next_task(arrivals).is_some() {
         let work = lock(waiting).pop().expect("work is queued before it is announced");
         mailbox.send(Message::Work(work.run()));
     }
 }
 
-/// Waits for a task, and meanwhile releases what the event loop has freed of earlier results.
+/// Waits for a task. While idle, returns to the operating system the memory of earlier results,
+/// which the event loop has freed by then.
 fn next_task<T>(tasks: &Receiver<T>) -> Option<T> {
     loop {
         match tasks.recv_timeout(RELEASE_INTERVAL) {
@@ -349,6 +351,6 @@ pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
 /// # Errors
 ///
 /// If the system refuses another thread.
-pub fn spawn(name: &str, wait: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    Builder::new().name(name.to_owned()).spawn(wait).map(drop)
+pub fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }

@@ -2,7 +2,6 @@
 
 mod yaml;
 
-use std::fmt::Write;
 use std::path::Path;
 
 use detcd::config::flags::{ConfigError, TABLE, parse_file};
@@ -44,20 +43,19 @@ pub fn help() -> String {
     // Go's `test.*` flags are accepted, as in etcd, but are not worth listing.
     let is_listed = |name: &str| name != "compat-version" && !name.starts_with("test.");
     for flag in TABLE.iter().filter(|flag| flag.is_in(compat) && is_listed(flag.name)) {
-        writeln!(text, "  --{} '{}'", flag.name, flag.default).expect("a string grows");
-        writeln!(text, "    {}", description(flag.name)).expect("a string grows");
+        text += &format!("  --{} '{}'\n    {}\n", flag.name, flag.default, description(flag.name));
     }
-    writeln!(text, "\n  --compat-version '{}'", compat.name()).expect("a string grows");
+    text += &format!("\n  --compat-version '{}'\n", compat.name());
     text + "    Which etcd this server behaves like: 3.5, 3.6 or 3.7.\n"
 }
 
 /// For an unknown flag, a hint that names the etcd version that has it, if any.
 pub fn hint(error: &str) -> String {
     let name = error.strip_prefix("flag provided but not defined: -").unwrap_or_default();
-    let has_it =
+    let has_flag =
         |compat: &CompatVersion| TABLE.iter().any(|flag| flag.name == name && flag.is_in(*compat));
     let others = [CompatVersion::V3_7, CompatVersion::V3_6, CompatVersion::V3_5];
-    others.iter().find(|compat| has_it(compat)).map_or_else(String::new, |compat| {
+    others.iter().find(|compat| has_flag(compat)).map_or_else(String::new, |compat| {
         format!(
             "\netcd {0} has this flag, and so has `detcd --compat-version {0}`.\n",
             compat.name()
@@ -65,7 +63,7 @@ pub fn hint(error: &str) -> String {
     })
 }
 
-/// The answer to the subcommands that make etcd's binary a proxy, which needs no server code.
+/// The error message for `grpc-proxy` and `gateway`, etcd's proxy subcommands, which detcd lacks.
 pub fn proxy_refusal(arguments: &[String]) -> Option<String> {
     let command = arguments.first()?.as_str();
     matches!(command, "grpc-proxy" | "gateway").then(|| {
@@ -112,13 +110,14 @@ pub fn from_file(
 ///
 /// # Errors
 ///
-/// The fatal log line, if it needs the v2 proxy, or TLS with none but unsupported ciphers.
+/// The fatal log line, if the configuration needs the v2 proxy, or TLS with only unsupported
+/// ciphers.
 pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
     let refuse = |part, given: &str| {
         let line = LogLine::fatal("this etcd feature is not supported");
         Err(line.with("part", part).with("given", given))
     };
-    // As in etcd, what a data directory has been decides before the flag does.
+    // As in etcd, the contents of an existing data directory take precedence over `--proxy`.
     let has = |name| Path::new(&config.data_dir).join(name).is_dir();
     if has("proxy") {
         return refuse("the v2 proxy", &format!("{}/proxy", config.data_dir));

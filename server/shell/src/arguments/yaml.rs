@@ -64,6 +64,7 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
+/// Builds JSON values from the parser's events.
 struct Reader<I> {
     events: I,
     /// The number of characters, if the last line has no line break.
@@ -78,7 +79,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
         self.next()?.map(|(event, span)| self.value(event, span)).transpose()
     }
 
-    /// The event with which the next value begins.
+    /// The first event of the next value, or `None` at the end of the collection or of the file.
     fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, String> {
         while let Some((event, span)) = self.events.next().transpose()? {
             match event {
@@ -182,9 +183,9 @@ fn tagged(name: &str, text: &str) -> Result<Value, String> {
 fn plain(text: &str) -> Result<Value, String> {
     let is_any = |words: &[&str]| {
         let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
-        words
-            .iter()
-            .any(|it| [it.to_string(), capitalized(it), it.to_uppercase()].contains(&text.into()))
+        words.iter().any(|word| {
+            [word.to_string(), capitalized(word), word.to_uppercase()].contains(&text.into())
+        })
     };
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if [".inf", ".Inf", ".INF"].contains(&unsigned) || [".nan", ".NaN", ".NAN"].contains(&text) {
@@ -198,6 +199,7 @@ fn plain(text: &str) -> Result<Value, String> {
     })
 }
 
+/// Parses a number as Go does. A float without a fraction becomes an integer.
 fn number(text: &str) -> Option<Value> {
     if !text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first)) {
         return None;

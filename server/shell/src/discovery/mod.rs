@@ -28,9 +28,9 @@ use crate::addresses::resolve;
 use crate::security::tls::{BlockingStream, Tls};
 
 /// The polling interval while waiting for other members.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The largest backoff exponent: an unreachable registry is retried after 2 s, 4 s and so on.
-const TIMEOUT_MAX: u32 = 8;
+const BACKOFF_EXPONENT_MAX: u32 = 8;
 /// How long connecting and a request may take with `--discovery`, which has no flags for them.
 const V2_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a registry response.
@@ -68,7 +68,7 @@ pub fn founders(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, Discov
         let error = format!("failed to join discovery cluster ({error})");
         log(LogLine::error("bootstrap failed").with("error", error.as_str()));
         let text = "failed to bootstrap; discovery token was already used";
-        log(registry.named(LogLine::warn(text)).with("error", error.as_str()));
+        log(registry.with_registry(LogLine::warn(text)).with("error", error.as_str()));
         let text = "do not reuse discovery token; generate a new one to bootstrap a cluster";
         log(LogLine::warn(text));
         DiscoveryError(error)
@@ -80,7 +80,7 @@ struct Registry<'a> {
     config: &'a Config,
     log: &'a dyn Fn(LogLine),
     tls: Tls,
-    /// Whether the registry is that of `--discovery`.
+    /// Whether the registry uses the v2 protocol (`--discovery`).
     is_v2: bool,
     /// The addresses of the registry.
     endpoints: &'a [String],
@@ -108,13 +108,13 @@ impl<'a> Registry<'a> {
     }
 
     /// Adds the discovery token and endpoints to a log line.
-    fn named(&self, line: LogLine) -> LogLine {
+    fn with_registry(&self, line: LogLine) -> LogLine {
         line.with("discovery-token", self.cluster)
             .with("discovery-endpoints", self.endpoints.join(","))
     }
 
     fn line(&self, level: Level, text: &str, cluster: &str) -> LogLine {
-        self.named(LogLine::new(level, text)).with("cluster", cluster)
+        self.with_registry(LogLine::new(level, text)).with("cluster", cluster)
     }
 
     /// The first members to register, up to the configured size, form the cluster.
@@ -147,10 +147,10 @@ impl<'a> Registry<'a> {
                     if founders.len() > seen {
                         seen = founders.len();
                         let line = LogLine::info("waiting for others to register");
-                        let line = self.named(line).with("registered", seen);
+                        let line = self.with_registry(line).with("registered", seen);
                         (self.log)(line.with("size", size));
                     }
-                    sleep(PAUSE);
+                    sleep(POLL_INTERVAL);
                 }
             }
         }
@@ -175,13 +175,14 @@ impl<'a> Registry<'a> {
             self.ask("/v3/kv/put", &put);
         }
         let line = LogLine::info("register member itself successfully");
-        (self.log)(self.named(line).with("memberKey", key).with("memberInfo", urls));
+        (self.log)(self.with_registry(line).with("memberKey", key).with("memberInfo", urls));
     }
 
     /// Reads a key, or all keys with a prefix in order of creation.
     fn range(&mut self, key: &str, is_prefix: bool) -> Vec<Entry> {
         let mut range = json!({ "key": BASE64.encode(key) });
         if is_prefix {
+            // `0` follows `/` in ASCII, so the range covers exactly the keys under the prefix.
             let end = key.strip_suffix('/').expect("a directory").to_owned() + "0";
             range["range_end"] = BASE64.encode(end).into();
             range["sort_order"] = "ASCEND".into();
@@ -196,6 +197,7 @@ impl<'a> Registry<'a> {
         found.map(|entry| (text(entry, "key"), text(entry, "value"))).collect()
     }
 
+    /// Sends a request to the registry's JSON gateway, and retries until it succeeds.
     fn ask(&mut self, path: &str, request: &Value) -> Value {
         self.retry(|registry, endpoint| {
             registry.log_in(endpoint)?;
@@ -219,10 +221,10 @@ impl<'a> Registry<'a> {
                     }
                 }
             }
-            tries = TIMEOUT_MAX.min(tries + 1);
+            tries = BACKOFF_EXPONENT_MAX.min(tries + 1);
             let pause = Duration::from_secs(1 << tries);
             let line = LogLine::warn("retry connecting to discovery service");
-            (self.log)(self.named(line).with("backoff", format!("{pause:?}")));
+            (self.log)(self.with_registry(line).with("backoff", format!("{pause:?}")));
             sleep(pause);
         }
     }
@@ -244,10 +246,8 @@ impl<'a> Registry<'a> {
     }
 
     fn call(&self, endpoint: &str, path: &str, request: &Value) -> io::Result<Value> {
-        let scheme = match self.config.flags.is_on("discovery-insecure-transport") {
-            true => "http",
-            false => "https",
-        };
+        let scheme =
+            if self.config.flags.is_on("discovery-insecure-transport") { "http" } else { "https" };
         let whole = format!("{scheme}://{endpoint}");
         let url = Url::parse(if endpoint.contains("://") { endpoint } else { &whole });
         let url = url.map_err(io::Error::other)?;
@@ -276,16 +276,19 @@ impl<'a> Registry<'a> {
     }
 
     fn connect(&self, url: &Url) -> io::Result<Box<dyn Connection>> {
-        let waits = |flag| {
-            let nanos = (!self.is_v2).then(|| self.config.flags.nanos(flag).max(1).unsigned_abs());
-            nanos.map_or(V2_TIMEOUT, Duration::from_nanos)
+        let timeout = |flag| {
+            if self.is_v2 {
+                V2_TIMEOUT
+            } else {
+                Duration::from_nanos(self.config.flags.nanos(flag).max(1).unsigned_abs())
+            }
         };
         let (host, port) =
             url.host_port().ok_or_else(|| io::Error::other("missing port in address"))?;
         let address = resolve(host, port)?;
-        let stream = TcpStream::connect_timeout(&address, waits("discovery-dial-timeout"))?;
-        stream.set_read_timeout(Some(waits("discovery-request-timeout")))?;
-        stream.set_write_timeout(Some(waits("discovery-request-timeout")))?;
+        let stream = TcpStream::connect_timeout(&address, timeout("discovery-dial-timeout"))?;
+        stream.set_read_timeout(Some(timeout("discovery-request-timeout")))?;
+        stream.set_write_timeout(Some(timeout("discovery-request-timeout")))?;
         if url.scheme != "https" {
             return Ok(Box::new(stream));
         }

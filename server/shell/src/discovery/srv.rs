@@ -36,7 +36,7 @@ fn members_by(
     let own = own_addresses(config)?;
     let suffix = config.flags.text("discovery-srv-name");
     let mut members = Vec::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for (scheme, service) in SERVICES {
         let service = match suffix {
             "" => service.to_owned(),
@@ -44,28 +44,29 @@ fn members_by(
         };
         let name = format!("_{service}._tcp.{}", config.discovery_srv);
         let hosts = look_up(&name).map_err(|error| format!("lookup {name}: {error}"));
-        let found = hosts.and_then(|hosts| named(config, &own, (scheme, &service), hosts));
+        let found = hosts.and_then(|hosts| name_hosts(config, &own, (scheme, &service), hosts));
         match found {
             Ok(found) => members.extend(found),
             Err(error) => {
-                wrong.push(format!("error querying DNS SRV records for _{service} {error}"));
+                errors.push(format!("error querying DNS SRV records for _{service} {error}"));
             }
         }
     }
-    if !wrong.is_empty() {
+    if !errors.is_empty() {
         let line = LogLine::warn("failed to resolve during SRV discovery");
-        log(line.with("error", wrong.join("\n")));
+        log(line.with("error", errors.join("\n")));
     }
     if members.is_empty() {
-        return Err(wrong.join("\n"));
+        return Err(errors.join("\n"));
     }
     for member in &members {
         log(LogLine::info("got bootstrap from DNS for etcd-server").with("node", member.as_str()));
     }
     let is_own = |member: &String| member.split('=').next() == Some(&config.name);
-    match members.iter().any(is_own) {
-        true => Ok(members.join(",")),
-        false => Err(format!("cannot find local etcd member {:?} in SRV records", config.name)),
+    if members.iter().any(is_own) {
+        Ok(members.join(","))
+    } else {
+        Err(format!("cannot find local etcd member {:?} in SRV records", config.name))
     }
 }
 
@@ -82,7 +83,7 @@ fn own_addresses(config: &Config) -> Result<Vec<(String, SocketAddr)>, String> {
 }
 
 /// Names the hosts of a service: this member keeps its name, and the others are numbered.
-fn named(
+fn name_hosts(
     config: &Config,
     own: &[(String, SocketAddr)],
     (scheme, service): (&str, &str),

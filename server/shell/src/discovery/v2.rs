@@ -35,7 +35,8 @@ impl Registry<'_> {
         self.retry(|registry, url| registry.call_v2(url, "PUT", &path, &form));
     }
 
-    /// An error of the keys API, such as that of a missing key, is an answer without a node.
+    /// Sends one request. "Key not found" (404) and "key exists" (412) are not errors: they return
+    /// JSON without a `node`.
     fn call_v2(&self, url: &str, method: &str, path: &str, form: &str) -> io::Result<Value> {
         let url = Url::parse(url).map_err(io::Error::other)?;
         let target = format!("{}{path}", url.path.trim_end_matches('/'));

@@ -31,7 +31,7 @@ pub struct EventSources {
     pub mailbox: Mailbox,
     pub messages: Receiver<Message>,
     pub workers: Workers,
-    /// By `Side`.
+    /// The TLS configurations, indexed by `Side`.
     tls: [Tls; 2],
 }
 
@@ -53,8 +53,9 @@ fn is_twin(one: &str, other: &str) -> bool {
     strip_scheme(one) == strip_scheme(other) && Security::of(one) != Security::of(other)
 }
 
-/// Binds the addresses of `urls`. One that is listed with and without TLS serves both on a client
-/// port. On others, as in etcd, it is bound twice, which fails.
+/// Binds the addresses of `urls`. On a client port, an address that is listed both with and without
+/// TLS gets one listener for both. On peer and metrics ports it is bound twice, which fails, as in
+/// etcd.
 fn bind(config: &Config, port: Port, urls: &[String], tls: &Tls) -> io::Result<Vec<Listener>> {
     let may_mix = matches!(port, Port::Clients(role) if role != PortRole::Metrics);
     let mut listeners = Vec::new();
@@ -99,22 +100,22 @@ impl EventSources {
             }
             Ok(())
         };
-        let info = |text| LogLine::info(text);
+
         let urls = list(&config.listen_peer_urls);
-        log.write(&info("configuring peer listeners").with("listen-peer-urls", urls));
+        log.write(&LogLine::info("configuring peer listeners").with("listen-peer-urls", urls));
         listen(Port::Peers, &config.listen_peer_urls)?;
         let urls = list(&config.listen_client_urls);
-        log.write(&info("configuring client listeners").with("listen-client-urls", urls));
-        let pages = config.flags.list("listen-client-http-urls");
-        let offer = if pages.is_empty() { PortRole::All } else { PortRole::Grpc };
+        log.write(&LogLine::info("configuring client listeners").with("listen-client-urls", urls));
+        let http_urls = config.flags.list("listen-client-http-urls");
+        let role = if http_urls.is_empty() { PortRole::All } else { PortRole::Grpc };
         let served = served_client_urls(config);
         for url in config.listen_client_urls.iter().filter(|url| !served.contains(url)) {
             let text = "ignoring a URL without TLS: with --listen-client-http-urls, a gRPC port \
                         cannot serve both schemes";
             log.write(&LogLine::warn(text).with("client-url", &**url));
         }
-        listen(Port::Clients(offer), &served)?;
-        listen(Port::Clients(PortRole::Http), pages)?;
+        listen(Port::Clients(role), &served)?;
+        listen(Port::Clients(PortRole::Http), http_urls)?;
         listen(Port::Clients(PortRole::Metrics), config.flags.list("listen-metrics-urls"))?;
         for error in tls.iter().filter_map(|tls| tls.revoked().err()) {
             let text = "rejecting all certificates until the revocation list can be read";

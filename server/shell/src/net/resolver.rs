@@ -39,8 +39,9 @@ impl bootstrap::Resolver for System {
 
 /// Starts a lookup for the member. The result arrives as `Message::Address`.
 pub fn resolve_for_member(host: String, mailbox: &Mailbox) {
-    let own = mailbox.clone();
-    let ask = move || own.send(Message::Address(bootstrap::Resolver::resolve(&System, &host)));
+    let thread_mailbox = mailbox.clone();
+    let ask =
+        move || thread_mailbox.send(Message::Address(bootstrap::Resolver::resolve(&System, &host)));
     if let Err(error) = workers::spawn("resolver", ask) {
         mailbox.send(Message::Address(Err(error.to_string())));
     }
@@ -80,11 +81,11 @@ impl Resolver {
             return;
         }
         let look_up = self.look_up;
-        let own = mailbox.clone();
+        let thread_mailbox = mailbox.clone();
         let (host, port) = name.clone();
         let ask = move || {
             let address = look_up(&host, &port).map_err(|error| error.to_string());
-            own.send(Message::Resolved((host, port), address));
+            thread_mailbox.send(Message::Resolved((host, port), address));
         };
         if let Err(error) = workers::spawn("resolver", ask) {
             mailbox.send(Message::Resolved(name, Err(error.to_string())));
@@ -100,7 +101,7 @@ impl Resolver {
 /// Chooses among the addresses of a host: one is used until a dial to it fails.
 #[derive(Debug, Default)]
 pub struct Dials {
-    /// Connections to which nothing could be written yet.
+    /// The dialed address of each connection that has had no successful write yet.
     pending: BTreeMap<u32, SocketAddr>,
     /// Addresses whose dial failed, the most recent last.
     failed: Vec<SocketAddr>,
@@ -112,6 +113,7 @@ impl Dials {
 
     /// The first address that has not failed, or else the one that failed longest ago.
     pub fn choose(&mut self, connection: u32, all: &[SocketAddr]) -> SocketAddr {
+        // `None`, the rank of an address that has not failed, is less than any position.
         let rank = |address: &&SocketAddr| self.failed.iter().position(|it| it == *address);
         let address = *all.iter().min_by_key(rank).expect("a lookup without an address fails");
         self.pending.insert(connection, address);

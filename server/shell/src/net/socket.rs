@@ -40,11 +40,11 @@ pub struct Listener {
 /// Whether the connections of a listener use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Security {
-    /// None does.
+    /// No connection uses TLS.
     Plain,
-    /// All do.
+    /// Every connection uses TLS.
     Tls,
-    /// The first byte of each one decides.
+    /// Each connection's first byte shows whether it uses TLS.
     Either,
 }
 
@@ -84,9 +84,10 @@ impl Listener {
         let listen = |address| listen(address, shares_port);
         // As in Go, either family's wildcard address binds dual-stack where possible.
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
-        let socket = match address.ip().is_unspecified() {
-            true => listen(both).or_else(|_| listen(address))?,
-            false => listen(address)?,
+        let socket = if address.ip().is_unspecified() {
+            listen(both).or_else(|_| listen(address))?
+        } else {
+            listen(address)?
         };
         Ok(Listener { socket: Listening::Tcp(socket), security })
     }
@@ -136,7 +137,8 @@ fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
 }
 
 /// The IPv4 address from which this host would use its default route, if it has one. Connecting a
-/// UDP socket sends nothing, and no network has a route of its own to a documentation address.
+/// UDP socket sends nothing, and 203.0.113.1 is reserved for documentation, so only the default
+/// route leads to it.
 pub fn default_host() -> Option<IpAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     socket.connect("203.0.113.1:9").ok()?;
@@ -213,24 +215,24 @@ impl Stream {
 #[derive(Debug, Default)]
 struct Outbox {
     bytes: Vec<u8>,
-    gone: usize,
+    written: usize,
 }
 
 impl Outbox {
     /// Whether all bytes are written.
     pub fn is_empty(&self) -> bool {
-        self.gone == self.bytes.len()
+        self.written == self.bytes.len()
     }
 
     /// The unwritten bytes.
     pub fn rest(&self) -> &[u8] {
-        &self.bytes[self.gone..]
+        &self.bytes[self.written..]
     }
 
     /// Marks `bytes` bytes as written.
-    pub fn take(&mut self, bytes: usize) {
-        self.gone += bytes;
-        if self.is_empty() && self.gone > READ_BYTES {
+    pub fn advance(&mut self, bytes: usize) {
+        self.written += bytes;
+        if self.is_empty() && self.written > READ_BYTES {
             *self = Outbox::default(); // Free a large buffer.
         }
     }
@@ -239,7 +241,7 @@ impl Outbox {
     fn refill(&mut self, bytes: &mut Vec<u8>) {
         if self.is_empty() {
             self.bytes.clear();
-            self.gone = 0;
+            self.written = 0;
             std::mem::swap(&mut self.bytes, bytes);
         }
     }
@@ -252,7 +254,7 @@ impl Stream {
         while *may_write && !output.is_empty() {
             match self.write(output.rest()) {
                 Ok(size) => {
-                    output.take(size);
+                    output.advance(size);
                     written += size;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => *may_write = false,
@@ -271,12 +273,13 @@ pub struct Socket {
     tls: Option<Box<Session>>,
     /// Set while an inbound connection awaits admission. Input is held back until then.
     pub caller: Option<Box<Caller>>,
-    /// Set on a port that serves both TLS and plain text, until the first byte tells which this is.
+    /// Set on a port that serves both TLS and plain text, until the first byte shows which of them
+    /// the client uses.
     pub undecided: Option<Box<Caller>>,
     /// Plaintext not yet encrypted.
     plain: Outbox,
     /// Bytes not yet written to the socket.
-    sent: Outbox,
+    unsent: Outbox,
     /// Bytes received but not yet consumed.
     pub input: BytesMut,
     may_read: bool,
@@ -321,7 +324,7 @@ impl Socket {
             caller: None,
             undecided: None,
             plain: Outbox::default(),
-            sent: Outbox::default(),
+            unsent: Outbox::default(),
             input: BytesMut::new(),
             may_read: false,
             may_write: false,
@@ -400,7 +403,7 @@ impl Socket {
             match self.stream.read(buffer) {
                 Ok(0) => self.is_finished = true,
                 Ok(size) => {
-                    self.take(&buffer[..size])?;
+                    self.append_input(&buffer[..size])?;
                     total += size;
                     // Readiness is edge-triggered, so the socket must be drained. A short read has
                     // drained all data, but not a pending EOF.
@@ -414,7 +417,8 @@ impl Socket {
         Ok(())
     }
 
-    fn take(&mut self, received: &[u8]) -> io::Result<()> {
+    /// Appends received bytes to `input`, decrypting them if the connection uses TLS.
+    fn append_input(&mut self, received: &[u8]) -> io::Result<()> {
         let Some(tls) = &mut self.tls else {
             self.input.extend_from_slice(received);
             return Ok(());
@@ -434,18 +438,18 @@ impl Socket {
     /// If the connection is broken, or the TLS session takes no more data.
     pub fn write(&mut self, output: &mut Vec<u8>) -> io::Result<usize> {
         match &mut self.tls {
-            None => self.sent.refill(output),
+            None => self.unsent.refill(output),
             Some(tls) => {
                 self.plain.refill(output);
-                if self.sent.is_empty() {
+                if self.unsent.is_empty() {
                     let mut sealed = Vec::new();
                     let taken = tls.encrypt(self.plain.rest(), &mut sealed)?;
-                    self.plain.take(taken);
-                    self.sent.refill(&mut sealed);
+                    self.plain.advance(taken);
+                    self.unsent.refill(&mut sealed);
                 }
             }
         }
-        self.stream.fill(&mut self.sent, &mut self.may_write)
+        self.stream.fill(&mut self.unsent, &mut self.may_write)
     }
 
     /// Whether TLS is still being set up.
@@ -479,6 +483,6 @@ impl Socket {
 
     /// Whether data accepted by `write` is still buffered.
     pub fn has_unsent(&self) -> bool {
-        !self.sent.is_empty() || !self.plain.is_empty()
+        !self.unsent.is_empty() || !self.plain.is_empty()
     }
 }

@@ -22,22 +22,24 @@ use crate::telemetry::metrics::process_metrics;
 /// How long a TLS handshake may take, as in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a turn of the loop may spend on handshakes. Each takes a signature and the check of a
-/// chain, a millisecond or more, and a thousand clients may connect at once.
+/// How long a turn of the loop may spend on handshakes. Each handshake signs and verifies a
+/// certificate chain, which takes a millisecond or more, and a thousand clients may connect at
+/// once.
 const TURN_HANDSHAKES: Duration = Duration::from_millis(5);
 
-/// How long it reads from clients. Decoding takes time, and so does freeing what was queued for a
-/// connection that has closed.
+/// How long a turn of the loop may spend reading from clients. Decoding takes time, and so does
+/// freeing what was queued for a connection that has closed.
 const TURN_READS: Duration = Duration::from_millis(10);
 
 /// How many bytes a turn of the loop writes to connections with more output than their share.
 const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
 
-/// How long it does so at most, and how long it writes to other clients. JSON of small keys takes
-/// 30 ms a megabyte, and a page of metrics 1 ms.
+/// How long a turn of the loop may spend on each of its two write phases: clients with new output,
+/// and backlogged connections. Bytes alone do not bound the time: encoding small keys as JSON takes
+/// 30 ms per megabyte, and rendering the metrics takes 1 ms.
 const TURN_WRITES: Duration = Duration::from_millis(10);
 
-/// How long the other end has to close, once all is written.
+/// How long the remote end has to close a connection after this end has shut down its write side.
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// The event that a deadline waits for.
@@ -48,6 +50,9 @@ enum Awaited {
 }
 
 /// All connections.
+///
+/// `profiles`, `lookups`, `upgrades` and `rejections` hold work that needs threads, TLS files or
+/// the log, which this type does not own. `Process::settle` drains all four in every step.
 #[derive(Debug)]
 pub struct Sockets {
     registry: Registry,
@@ -55,15 +60,17 @@ pub struct Sockets {
     /// Connections that may be readable. Clients take turns, from `next_reader` on.
     readable: BTreeSet<u32>,
     next_reader: u32,
-    /// Readable connections whose handshake waits for its turn. Peers have the lowest numbers, then
-    /// the clients that came first.
+    /// Readable connections whose handshake waits for its turn. They are served in order of their
+    /// numbers: peers first, then clients in order of arrival.
     handshakes: BTreeSet<u32>,
     /// Connections that may be writable.
     writable: BTreeSet<u32>,
-    /// Connections that have written their share and have more. They take turns, from `next_up` on.
+    /// Connections that have written their share and have more. They take turns, from `next_writer`
+    /// on.
     backlogged: BTreeSet<u32>,
-    next_up: u32,
-    /// Deadline, connection and awaited event. Entries that were met stay until they are due.
+    next_writer: u32,
+    /// Deadline, connection and awaited event. An entry stays until its deadline, even if the event
+    /// has happened.
     deadlines: BTreeSet<(Monotonic, u32, Awaited)>,
     buffer: Vec<u8>,
     /// Which addresses of peers are reachable.
@@ -95,7 +102,7 @@ fn deliver_input(node: &mut Node, number: u32, socket: &mut Socket, now: Now) {
     node.receive(number, &mut socket.input, now);
 }
 
-/// The numbers from `first` on, and then those below it.
+/// Round-robin order: the numbers from `first` on, and then the numbers below `first`.
 fn in_turn(numbers: &BTreeSet<u32>, first: u32) -> impl Iterator<Item = u32> {
     numbers.range(first..).chain(numbers.range(..first)).copied()
 }
@@ -111,7 +118,7 @@ impl Sockets {
             handshakes: BTreeSet::new(),
             writable: BTreeSet::new(),
             backlogged: BTreeSet::new(),
-            next_up: 0,
+            next_writer: 0,
             deadlines: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
             dials: Dials::default(),
@@ -190,8 +197,8 @@ impl Sockets {
         while self.next_deadline() <= now.monotonic
             && let Some((_, number, awaited)) = self.deadlines.pop_first()
         {
-            let is_late = |socket: &Socket| awaited == Awaited::Close || socket.is_handshaking();
-            if self.sockets.get(&number).is_some_and(is_late) {
+            let is_pending = |socket: &Socket| awaited == Awaited::Close || socket.is_handshaking();
+            if self.sockets.get(&number).is_some_and(is_pending) {
                 self.lost(node, number, "i/o timeout", now);
             }
         }
@@ -202,14 +209,17 @@ impl Sockets {
     pub fn read(&mut self, node: &mut Node, clock: Clock) {
         let now = clock.now();
         let readable = std::mem::take(&mut self.readable);
-        let mut is_late = node.core.is_behind();
-        for (count, number) in in_turn(&readable, self.next_reader).enumerate() {
-            if !is_late && count > 0 && clock.monotonic().since(now.monotonic) >= TURN_READS {
-                (is_late, self.next_reader) = (true, number);
+        // Clients must wait if the member is behind with its inputs, or once the time is used up.
+        let mut defers_clients = node.core.is_behind();
+        for (index, number) in in_turn(&readable, self.next_reader).enumerate() {
+            if !defers_clients && index > 0 && clock.monotonic().since(now.monotonic) >= TURN_READS
+            {
+                defers_clients = true;
+                self.next_reader = number;
             }
             if self.sockets.get(&number).is_some_and(Socket::is_handshaking) {
                 self.handshakes.insert(number);
-            } else if is_late && node.is_client(number) {
+            } else if defers_clients && node.is_client(number) {
                 self.readable.insert(number);
             } else {
                 self.read_from(number, node, now);
@@ -255,16 +265,21 @@ impl Sockets {
             }
         }
         let read = socket.read(&mut self.buffer).and_then(|()| socket.admit());
-        let read = read.map(|lookup| self.lookups.extend(lookup.map(|lookup| (number, lookup))));
+
         deliver_input(node, number, socket, now);
         if socket.wants_write() {
             self.writable.insert(number);
         }
         match read {
+            Ok(lookup) => {
+                self.lookups.extend(lookup.map(|lookup| (number, lookup)));
+                if socket.is_finished {
+                    self.lost(node, number, EOF, now);
+                } else if socket.may_read() {
+                    self.readable.insert(number);
+                }
+            }
             Err(error) => self.lost(node, number, &error.to_string(), now),
-            Ok(()) if socket.is_finished => self.lost(node, number, EOF, now),
-            Ok(()) if socket.may_read() => drop(self.readable.insert(number)),
-            Ok(()) => {}
         }
     }
 
@@ -287,28 +302,38 @@ impl Sockets {
     }
 
     /// Writes a bounded amount to each socket that has new output, and to as many backlogged ones
-    /// as the turn's budget allows, or peers and small responses would wait for all large ones.
+    /// as the turn's budget allows. Without the budget, peers and small responses would wait for
+    /// all large responses.
     pub fn write(&mut self, node: &mut Node, clock: Clock) {
         let now = clock.now();
         let mut writable = node.take_touched();
         writable.append(&mut self.writable);
         self.backlogged.extend(writable.iter().filter(|number| node.is_encoding(**number)));
         writable.retain(|number| !self.backlogged.contains(number));
-        let count = writable.len() + self.backlogged.len();
-        let share = (TURN_BACKLOG_BYTES / count.max(4)).max(READ_BYTES);
-        let backlog: Vec<u32> = in_turn(&self.backlogged, self.next_up).collect();
-        let is_late = |began| clock.monotonic().since(began) >= TURN_WRITES;
-        for (count, number) in writable.into_iter().enumerate() {
-            match count > 0 && is_late(now.monotonic) && node.is_client(number) {
-                true => drop(self.backlogged.insert(number)),
-                false => drop(self.write_to(number, share, node, now)),
+        // The connections split the byte budget evenly, but each gets at least `READ_BYTES` and at
+        // most `TURN_BYTES`.
+        let writers = writable.len() + self.backlogged.len();
+        let share = (TURN_BACKLOG_BYTES / writers.max(1)).clamp(READ_BYTES, TURN_BYTES);
+        let backlog: Vec<u32> = in_turn(&self.backlogged, self.next_writer).collect();
+        let is_out_of_time = |began| clock.monotonic().since(began) >= TURN_WRITES;
+
+        // First, connections with new output. Once the time is up, clients join the backlog.
+        for (index, number) in writable.into_iter().enumerate() {
+            if index > 0 && is_out_of_time(now.monotonic) && node.is_client(number) {
+                self.backlogged.insert(number);
+            } else {
+                self.write_to(number, share, node, now);
             }
         }
+
+        // Then the backlog, round-robin, with a time budget of its own.
         let mut total = 0;
         let mut began = None;
         for number in backlog {
-            if total >= TURN_BACKLOG_BYTES || is_late(*began.get_or_insert(clock.monotonic())) {
-                self.next_up = number;
+            if total >= TURN_BACKLOG_BYTES
+                || is_out_of_time(*began.get_or_insert(clock.monotonic()))
+            {
+                self.next_writer = number;
                 break;
             }
             self.backlogged.remove(&number);
@@ -317,21 +342,27 @@ impl Sockets {
         }
     }
 
-    /// Writes until the socket is full or more than `share` bytes are written. Returns how many.
+    /// Serves a connection until its socket is full or it has used more than `share` bytes of the
+    /// turn's budget. Returns the budget used: the bytes written, plus a whole share for each
+    /// metrics response.
+    ///
+    /// Finishing a response can unblock the next request, so each round first delivers buffered
+    /// input. A connection that the node has finished starts to linger.
     fn write_to(&mut self, number: u32, share: usize, node: &mut Node, now: Now) -> usize {
         let Some(socket) = self.sockets.get_mut(&number) else { return 0 };
         if socket.is_lingering {
             return 0;
         }
         let mut total = 0;
-        let end = loop {
+        let close_reason = loop {
             // Process input that was buffered while a response was pending.
             deliver_input(node, number, socket, now);
             match node.take_metrics_request(number) {
                 Some(MetricsRequest::Profile(time)) => self.profiles.push((number, time)),
                 Some(request) => {
                     node.provide_metrics(number, request, &process_metrics(request), now);
-                    // However small it is compressed, the next one waits for another turn.
+                    // Rendering is expensive even if the response is small, so it uses up the
+                    // share, and the next request waits for another turn.
                     total += share;
                 }
                 None => {}
@@ -354,7 +385,7 @@ impl Sockets {
                 Err(error) => break Some(error.to_string()),
             }
         };
-        match end {
+        match close_reason {
             Some(why) => self.lost(node, number, &why, now),
             None if socket.is_lingering => {
                 let until = now.monotonic.after(LINGER_TIME);

@@ -14,18 +14,19 @@ use dns_lookup::{lookup_addr, lookup_host};
 use crate::clock::Clock;
 use crate::security::self_signed::Side;
 
-/// The DNS checks that succeeded, each with a clock that started then, and the time that it took.
+/// The DNS checks that succeeded, each with a clock started at its end, and its duration.
 ///
-/// A peer gives up a connection after some seconds, and would never outlast a slow name server. So
-/// a verdict holds for as long again as it took, and admits the peer's next attempt at once.
+/// A peer abandons a connection after a few seconds, so with a slow name server it would never be
+/// admitted. A success is therefore cached for as long as the check took, which admits the peer's
+/// next attempt at once.
 static ADMITTED: Mutex<Vec<(Lookup, Clock, Duration)>> = Mutex::new(Vec::new());
 
 /// An inbound connection that is not admitted yet.
 #[derive(Debug)]
 pub struct Caller {
-    /// The port that it came to.
+    /// The port that accepted the connection.
     pub port: Port,
-    /// `None` for a Unix socket.
+    /// The remote address; `None` for a Unix socket.
     address: Option<SocketAddr>,
     checks_address: bool,
     /// A DNS lookup is in progress.
@@ -80,15 +81,19 @@ pub fn look_up(lookup: &Lookup) -> Result<(), CredentialError> {
         let lookup = lookup.clone();
         let ask = move || {
             let reverse = |address| is_reverse.then(|| lookup_addr(&address).ok())?;
-            let forward = |name: &str| match is_reverse {
-                true => Vec::new(),
-                false => lookup_host(name).into_iter().flatten().collect(),
+            let forward = |name: &str| {
+                if is_reverse {
+                    Vec::new()
+                } else {
+                    lookup_host(name).into_iter().flatten().collect()
+                }
             };
             drop(sender.send(lookup.decide(reverse, forward)));
         };
-        // Without its thread, a direction has no answer.
+        // If its thread cannot start, this direction counts as failed.
         let _ = std::thread::Builder::new().name("caller".to_owned()).spawn(ask);
     }
+    // A check without any DNS results always fails, with the error message to report.
     let refusal = || lookup.decide(|_| None, |_| Vec::new());
     verdicts.iter().find(Result::is_ok).unwrap_or_else(refusal)?;
     admitted().push((lookup.clone(), Clock::start(), began.elapsed()));

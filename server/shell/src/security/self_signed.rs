@@ -67,8 +67,8 @@ impl Side {
     fn urls(self, config: &Config) -> Vec<&String> {
         match self {
             Side::Client => {
-                let pages = config.flags.list("listen-client-http-urls");
-                config.listen_client_urls.iter().chain(pages).collect()
+                let http_urls = config.flags.list("listen-client-http-urls");
+                config.listen_client_urls.iter().chain(http_urls).collect()
             }
             Side::Peer => config.listen_peer_urls.iter().collect(),
         }
@@ -77,11 +77,11 @@ impl Side {
 
 /// The paths of the generated certificate and key, if auto TLS applies. Explicitly configured files
 /// take precedence.
-pub fn files(config: &Config, port: Side) -> Option<(String, String)> {
-    let flag = |name: &str| format!("{}{name}", port.prefix());
+pub fn files(config: &Config, side: Side) -> Option<(String, String)> {
+    let flag = |name: &str| format!("{}{name}", side.prefix());
     let is_named =
         ["cert-file", "key-file"].iter().any(|name| !config.flags.text(&flag(name)).is_empty());
-    let path = |file: &str| format!("{}/fixtures/{}/{file}", config.data_dir, port.name());
+    let path = |file: &str| format!("{}/fixtures/{}/{file}", config.data_dir, side.name());
     (config.flags.is_on(&flag("auto-tls")) && !is_named)
         .then(|| (path("cert.pem"), path("key.pem")))
 }
@@ -93,13 +93,13 @@ pub fn files(config: &Config, port: Side) -> Option<(String, String)> {
 /// If generated certificates are combined with flags that verify callers, or cannot be created or
 /// written.
 pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
-    for port in [Side::Client, Side::Peer] {
-        let made = files(config, port);
-        let prefix = port.prefix();
-        let callers = port.callers();
-        let checks = config.flags.is_on(&format!("{callers}cert-auth"))
+    for side in [Side::Client, Side::Peer] {
+        let made = files(config, side);
+        let prefix = side.prefix();
+        let callers = side.callers();
+        let verifies_callers = config.flags.is_on(&format!("{callers}cert-auth"))
             || !config.flags.text(&format!("{prefix}trusted-ca-file")).is_empty();
-        if made.is_some() && checks && port.uses_tls(config) {
+        if made.is_some() && verifies_callers && side.uses_tls(config) {
             // The flags promise a verification that cannot be made.
             return Err(io::Error::other(format!(
                 "--{prefix}auto-tls generates certificates that cannot be verified: omit \
@@ -110,10 +110,10 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
             Some((certificate, key))
                 if ![&certificate, &key].iter().all(|it| Path::new(it).exists()) =>
             {
-                make(config, port, &certificate, &key, log)?;
+                make(config, side, &certificate, &key, log)?;
             }
-            None if config.flags.is_on(&format!("{}auto-tls", port.prefix())) => {
-                let text = format!("ignoring {} auto TLS since certs given", port.name());
+            None if config.flags.is_on(&format!("{prefix}auto-tls")) => {
+                let text = format!("ignoring {} auto TLS since certs given", side.name());
                 log.write(&LogLine::warn(text));
             }
             _ => {}
@@ -124,12 +124,12 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
 
 fn make(
     config: &Config,
-    port: Side,
+    side: Side,
     certificate: &str,
     key: &str,
     log: &mut Log,
 ) -> io::Result<()> {
-    let hosts = port.urls(config).into_iter().filter_map(|url| {
+    let hosts = side.urls(config).into_iter().filter_map(|url| {
         let url = Url::parse(url).ok()?;
         let (host, _) = url.host_port()?;
         Some(host.trim_start_matches('[').trim_end_matches(']').to_owned())
@@ -157,7 +157,8 @@ fn make(
     for (what, path, text) in
         [("cert", certificate, signed.pem()), ("key", key, pair.serialize_pem())]
     {
-        // Half of a pair is kept: clients may already trust the certificate.
+        // If only one of the two files exists, keep a backup of it: clients may already trust the
+        // old certificate.
         if Path::new(path).exists() {
             rename(path, format!("{path}.old"))?;
         }

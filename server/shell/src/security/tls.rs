@@ -35,7 +35,7 @@ impl<T: Clone, const N: usize> Parsed<T, N> {
         files: [File; N],
         parse: impl FnOnce(&[File; N]) -> Result<T, CredentialError>,
     ) -> io::Result<T> {
-        if let Some((_, parsed)) = self.0.borrow().as_ref().filter(|last| last.0 == files) {
+        if let Some((_, parsed)) = self.0.borrow().as_ref().filter(|(last, _)| *last == files) {
             return Ok(parsed.clone());
         }
         let parsed = parse(&files).map_err(io::Error::other)?;
@@ -79,7 +79,7 @@ pub struct Tls {
     /// Servers are not verified, typically because members generate their own certificates.
     skips_verification: bool,
     /// Inbound connections must present a certificate.
-    asks_callers: bool,
+    requires_client_cert: bool,
     /// The names allowed in remote certificates.
     names: Names,
     /// The path of the certificate revocation list; empty for none.
@@ -90,32 +90,31 @@ pub struct Tls {
 
 impl Tls {
     /// Reads the server's flags.
-    pub fn of(config: &Config, port: Side) -> Tls {
+    pub fn of(config: &Config, side: Side) -> Tls {
         let flags = &config.flags;
-        let prefix = port.prefix();
-        let callers = port.callers();
+        let prefix = side.prefix();
+        let callers = side.callers();
         let text = |name: &str| flags.text(name).to_owned();
-        let made = self_signed::files(config, port);
-        let skips_verification = made.is_some();
+        let generated = self_signed::files(config, side);
+        let skips_verification = generated.is_some();
         let named = || (text(&format!("{prefix}cert-file")), text(&format!("{prefix}key-file")));
-        let served = made.unwrap_or_else(named);
+        let served = generated.unwrap_or_else(named);
         let own = (text(&format!("{callers}cert-file")), text(&format!("{callers}key-file")));
         let trusted = text(&format!("{prefix}trusted-ca-file"));
         let asks = flags.is_on(&format!("{callers}cert-auth"));
         let own = if own.0.is_empty() { served.clone() } else { own };
         // A trusted CA file alone makes client certificates mandatory.
-        let asks_callers = asks || !trusted.is_empty();
-        let (names, revoked) = match prefix {
-            "" => (Names::of(flags, "client-"), text("client-crl-file")),
-            _ => (Names::of(flags, prefix), text(&format!("{prefix}crl-file"))),
-        };
+        let requires_client_cert = asks || !trusted.is_empty();
+        let restrictions_prefix = if side == Side::Client { "client-" } else { prefix };
+        let names = Names::of(flags, restrictions_prefix);
+        let revoked = text(&format!("{restrictions_prefix}crl-file"));
         Tls {
             served: IdentityFiles::new(served),
             own: IdentityFiles::new(own),
             trusted,
             roots: OnceCell::new(),
             skips_verification,
-            asks_callers,
+            requires_client_cert,
             names,
             revoked,
             last_revoked: Parsed::new(),
@@ -171,7 +170,7 @@ impl Tls {
     ///
     /// If the revocation list is configured, but unreadable or malformed.
     pub fn revoked(&self) -> io::Result<Revoked> {
-        if self.revoked.is_empty() || !self.asks_callers {
+        if self.revoked.is_empty() || !self.requires_client_cert {
             return Ok(Revoked::default());
         }
         let list = read(&self.revoked).map_err(|error| {
@@ -186,7 +185,7 @@ impl Tls {
     ///
     /// If the certificate, its key, the CAs or the revocation list cannot be loaded.
     pub fn accept(&self, port: Port) -> io::Result<Session> {
-        let trust = self.asks_callers.then(|| self.trust(self.revoked()?)).transpose()?;
+        let trust = self.requires_client_cert.then(|| self.trust(self.revoked()?)).transpose()?;
         Session::accept(port, self.served.load()?, trust, &self.policy, clock::wall())
     }
 

@@ -55,15 +55,15 @@ pub enum LogFormat {
 /// The log.
 #[derive(Debug)]
 pub struct Log {
-    form: LogFormat,
+    format: LogFormat,
     outputs: Vec<Output>,
-    least: Level,
+    min_level: Level,
 }
 
 impl Log {
     /// A log on standard error.
-    pub fn new(form: LogFormat) -> Log {
-        Log { form, outputs: vec![Output::Stderr], least: Level::Info }
+    pub fn new(format: LogFormat) -> Log {
+        Log { format, outputs: vec![Output::Stderr], min_level: Level::Info }
     }
 
     /// Opens the log that the flags configure. Error messages match etcd's.
@@ -72,9 +72,10 @@ impl Log {
     ///
     /// If the rotation settings are invalid, or an output file cannot be opened.
     pub fn of(flags: &Settings) -> Result<Log, OpenLogError> {
-        let rotation = match flags.is_on("enable-log-rotation") {
-            true => Some(Rotation::parse(flags.text("log-rotation-config-json"))?),
-            false => None,
+        let rotation = if flags.is_on("enable-log-rotation") {
+            Some(Rotation::parse(flags.text("log-rotation-config-json"))?)
+        } else {
+            None
         };
         let open = |name: &String| match name.as_str() {
             "stdout" => Ok(Output::Stdout),
@@ -89,7 +90,7 @@ impl Log {
                 })
             }
         };
-        let least = match &*flags.text("log-level").to_ascii_lowercase() {
+        let min_level = match &*flags.text("log-level").to_ascii_lowercase() {
             "debug" => Level::Debug,
             "warn" | "warning" => Level::Warn,
             "error" => Level::Error,
@@ -97,18 +98,25 @@ impl Log {
             _ => Level::Info,
         };
         let is_console = flags.text("log-format") == "console";
-        let form = if is_console { LogFormat::Console } else { LogFormat::Json };
+        let format = if is_console { LogFormat::Console } else { LogFormat::Json };
         let sinks: BTreeSet<&String> = flags.list("log-outputs").iter().collect();
         let outputs = sinks.into_iter().map(open).collect::<Result<_, _>>()?;
-        Ok(Log { form, outputs, least })
+        Ok(Log { format, outputs, min_level })
+    }
+
+    /// Writes several lines.
+    pub fn write_all(&mut self, lines: &[LogLine]) {
+        for line in lines {
+            self.write(line);
+        }
     }
 
     /// Writes a line.
     pub fn write(&mut self, line: &LogLine) {
-        if line.level < self.least {
+        if line.level < self.min_level {
             return;
         }
-        let text = match self.form {
+        let text = match self.format {
             LogFormat::Json => json(line, &clock::timestamp()),
             LogFormat::Console => console(line, &clock::timestamp()),
         };

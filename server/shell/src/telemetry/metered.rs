@@ -45,7 +45,7 @@ struct MeteredDisk(Arc<dyn Disk>);
 #[derive(Debug)]
 enum FileKind {
     Segment,
-    /// With the time since its creation.
+    /// A database received from a leader, with a clock started when its file was opened.
     Incoming(Clock),
 }
 
@@ -55,7 +55,8 @@ struct MeteredFile {
     kind: FileKind,
 }
 
-/// Segments are created as `<n>.tmp`, and incoming databases as `tmp<n>`, counting from 1.
+/// Wraps a file if it is a WAL segment or an incoming database. New segments are created as
+/// `<n>.tmp`, and incoming databases as `tmp<n>`, counting from 1.
 fn wrap(file: Box<dyn File>, path: &Path) -> Box<dyn File> {
     let name = path.rsplit('/').next().unwrap_or_default();
     let number = |digits: Option<&str>| digits?.parse::<u64>().ok();

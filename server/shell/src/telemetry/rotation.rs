@@ -8,7 +8,6 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread::Builder;
 
 use detcd::config::rotation::Rotation;
 use flate2::Compression;
@@ -28,7 +27,7 @@ pub struct RotatedFile {
     rotation: Rotation,
     names: Names,
     /// Wakes the thread that prunes and compresses backups.
-    full: SyncSender<()>,
+    cleanup: SyncSender<()>,
 }
 
 /// The naming scheme of a log file and its backups.
@@ -51,16 +50,16 @@ impl RotatedFile {
         fs::create_dir_all(&names.directory)?;
         let file = create(path, None)?;
         let size = file.metadata()?.len();
-        let (full, is_full) = sync_channel(1);
+        let (cleanup, cleanup_requests) = sync_channel(1);
         let old = names.clone();
-        Builder::new().name("old logs".to_owned()).spawn(move || {
-            while is_full.recv().is_ok() {
+        std::thread::Builder::new().name("old logs".to_owned()).spawn(move || {
+            while cleanup_requests.recv().is_ok() {
                 // There is nowhere to report a logging failure.
                 let _ = old.prune_backups(&rotation, now(rotation));
             }
         })?;
-        let _ = full.try_send(());
-        Ok(RotatedFile { file, size, rotation, names, full })
+        let _ = cleanup.try_send(());
+        Ok(RotatedFile { file, size, rotation, names, cleanup })
     }
 
     /// Writes a line, rotating first if the file would exceed its limit.
@@ -90,7 +89,7 @@ impl RotatedFile {
         self.file = create(&path, Some(&before))?;
         self.size = 0;
         // If a cleanup is running, this queues one more.
-        let _ = self.full.try_send(());
+        let _ = self.cleanup.try_send(());
         Ok(())
     }
 }
@@ -154,8 +153,8 @@ impl Names {
         let mut kept = BTreeSet::new();
         for (date, is_compressed, path) in files.into_iter().rev() {
             kept.insert(date);
-            let is_too_much = rotation.files_max > 0 && kept.len() as u64 > rotation.files_max;
-            if is_too_much || oldest.is_some_and(|oldest| date < oldest) {
+            let exceeds_count = rotation.files_max > 0 && kept.len() as u64 > rotation.files_max;
+            if exceeds_count || oldest.is_some_and(|oldest| date < oldest) {
                 fs::remove_file(path)?;
             } else if rotation.is_compressed && !is_compressed {
                 compress(&path)?;
@@ -170,9 +169,9 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut file = File::open(path)?;
     let mut name = path.as_os_str().to_owned();
     name.push(COMPRESSED);
-    let smaller = create(Path::new(&name), Some(&file.metadata()?))?;
-    smaller.set_len(0)?;
-    let mut encoder = GzEncoder::new(smaller, Compression::default());
+    let compressed_file = create(Path::new(&name), Some(&file.metadata()?))?;
+    compressed_file.set_len(0)?;
+    let mut encoder = GzEncoder::new(compressed_file, Compression::default());
     io::copy(&mut file, &mut encoder)?;
     encoder.finish()?;
     fs::remove_file(path)

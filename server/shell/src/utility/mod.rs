@@ -21,6 +21,7 @@ use crate::files::{disk, named_path};
 use crate::net::resolver;
 use crate::telemetry::log::{Log, LogFormat};
 
+/// etcd's default for the initial size of the database's memory map.
 const MAP_BYTES: u64 = 10 << 30;
 
 /// The command line.
@@ -65,6 +66,7 @@ impl WriteOut {
             "json" => Ok(WriteOut::Json),
             "fields" => Ok(WriteOut::Fields),
             "table" => Ok(WriteOut::Table),
+            // 4 is etcdutl's exit code for an unsupported feature.
             "protobuf" => Err(Failure::new(4, "protobuf not supported as output format")),
             _ => Err(Failure::new(4, "unsupported output format")),
         }
@@ -185,7 +187,8 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// A repeated flag keeps its last value, a value may be negative, and a switch may have `=true`.
+/// Makes clap parse flags as etcdutl does: a repeated flag keeps its last value, a value may be
+/// negative, and a switch may have `=true`.
 fn with_go_syntax(command: clap::Command) -> clap::Command {
     let adapt = |argument: Arg| match argument.get_action() {
         ArgAction::SetTrue => argument
@@ -259,7 +262,8 @@ impl Arguments {
     }
 }
 
-/// Waits until `lock` can lock a database or the timeout expires. Opening it reports any error.
+/// Waits until `lock` can lock a database or the timeout expires. Errors are ignored here, because
+/// the command reports them when it opens the database.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "waits for a real process")]
 fn wait_for_lock(path: &str, lock: fn(&File) -> Result<(), TryLockError>, timeout_nanos: i64) {
     let is_locked = |file: File| matches!(lock(&file), Err(TryLockError::WouldBlock));
@@ -277,8 +281,7 @@ fn with_logging(
 ) -> Result<(), BackupError> {
     let mut lines = Vec::new();
     let done = work(&mut lines);
-    let mut log = Log::new(LogFormat::Console);
-    lines.iter().for_each(|line| log.write(line));
+    Log::new(LogFormat::Console).write_all(&lines);
     done
 }
 
@@ -293,10 +296,7 @@ impl Restore {
             initial_cluster: self.initial_cluster,
             token: self.initial_cluster_token,
             advertise_peer_urls: self.initial_advertise_peer_urls,
-            hash_check: match self.skip_hash_check {
-                true => HashCheck::Skipped,
-                false => HashCheck::Required,
-            },
+            hash_check: if self.skip_hash_check { HashCheck::Skipped } else { HashCheck::Required },
             bump_revision: self.bump_revision,
             is_marked_compacted: self.mark_compacted,
             map_bytes: match self.initial_memory_map_size {
@@ -306,8 +306,7 @@ impl Restore {
             compat,
             planted: Planted::NONE,
         };
-        let mut log = Log::new(LogFormat::Console);
-        backup::warnings(&disk(), &settings).iter().for_each(|line| log.write(line));
+        Log::new(LogFormat::Console).write_all(&backup::warnings(&disk(), &settings));
         with_logging(|lines| backup::restore(&disk(), &settings, &resolver::System, lines))?;
         Ok(String::new())
     }

@@ -104,7 +104,7 @@ pub fn unsigned(text: &str) -> Result<u64, Unparsable> {
     value::parse_uint(text).map_err(|error| unparsable("ParseUint", text, error))
 }
 
-/// A truth value, as Go reads it.
+/// A boolean, as Go reads it.
 ///
 /// # Errors
 ///
@@ -113,7 +113,7 @@ pub fn boolean(text: &str) -> Result<bool, Unparsable> {
     value::parse_bool(text).ok_or_else(|| unparsable("ParseBool", text, NumberError::Syntax))
 }
 
-/// A flag's value that Go's `strconv` refuses, in its words.
+/// A flag value that cannot be parsed. The message matches that of Go's `strconv`.
 #[derive(Debug, thiserror::Error)]
 #[error("strconv.{function}: parsing {text:?}: {cause}")]
 pub struct Unparsable {

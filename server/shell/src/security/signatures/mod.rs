@@ -56,7 +56,7 @@ enum Private {
 #[derive(Clone, Copy)]
 enum Family {
     Rsa(&'static dyn RsaEncoding),
-    /// With the name of the curve.
+    /// The signing algorithm and the name of its curve.
     Ecdsa(&'static EcdsaSigningAlgorithm, &'static str),
     Ed25519,
 }
@@ -127,9 +127,10 @@ impl Keys {
             [] => Err(MISSING.to_owned()),
             secret => Ok(SignatureScheme::Shared(hmac::Key::new(algorithm, secret))),
         };
-        let rsa = |padding, checks| pair(Family::Rsa(padding), checks, private, public);
-        let ecdsa =
-            |signs, checks, curve| pair(Family::Ecdsa(signs, curve), checks, private, public);
+        let rsa = |padding, verification| pair(Family::Rsa(padding), verification, private, public);
+        let ecdsa = |signing, verification, curve| {
+            pair(Family::Ecdsa(signing, curve), verification, private, public)
+        };
         let kind = match method {
             "HS256" => shared(hmac::HMAC_SHA256),
             "HS384" => shared(hmac::HMAC_SHA384),
@@ -153,19 +154,19 @@ impl Keys {
 /// Loads a key pair. A public key alone is enough; if both are given, they must match.
 fn pair(
     family: Family,
-    checks: &'static dyn VerificationAlgorithm,
+    verification: &'static dyn VerificationAlgorithm,
     private: &File,
     public: &File,
 ) -> Result<SignatureScheme, String> {
-    let signs = (!private.content.is_empty()).then(|| family.private(private)).transpose()?;
+    let signing = (!private.content.is_empty()).then(|| family.private(private)).transpose()?;
     let given = (!public.content.is_empty()).then(|| family.public(public)).transpose()?;
-    let own = signs.as_ref().map(Private::public);
+    let own = signing.as_ref().map(Private::public);
     if own.is_some() && given.is_some() && own != given {
         return Err(format!("{MISMATCH}: {} and {}; omit pub-key", public.path, private.path));
     }
-    let parsed = ParsedPublicKey::new(checks, own.or(given).ok_or(MISSING)?);
+    let parsed = ParsedPublicKey::new(verification, own.or(given).ok_or(MISSING)?);
     Ok(SignatureScheme::Pair {
-        private: signs,
+        private: signing,
         public: parsed.map_err(|_| family.refusal(public, "public"))?,
     })
 }
@@ -203,8 +204,8 @@ impl Family {
             Family::Rsa(padding) => RsaKeyPair::from_pkcs8(der)
                 .or_else(|_| RsaKeyPair::from_der(der))
                 .map(|key| Private::Rsa(Box::new(key), padding)),
-            Family::Ecdsa(signs, _) => {
-                EcdsaKeyPair::from_private_key_der(signs, der).map(Box::new).map(Private::Ecdsa)
+            Family::Ecdsa(signing, _) => {
+                EcdsaKeyPair::from_private_key_der(signing, der).map(Box::new).map(Private::Ecdsa)
             }
             Family::Ed25519 => Ed25519KeyPair::from_pkcs8(der).map(Box::new).map(Private::Ed25519),
         };

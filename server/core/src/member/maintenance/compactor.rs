@@ -18,17 +18,19 @@ use crate::state::Command;
 use crate::time::Monotonic;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-/// Samples in a period, or in an hour if that is shorter.
+/// How many samples are taken per period, or per hour if the period is longer.
 const SAMPLES: u32 = 10;
 /// The resolution of etcd's timers.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// The time between two checks when a number of revisions is retained, as in etcd.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The retention policy and the progress of automatic compaction.
 #[derive(Debug)]
 pub struct Compactor {
     mode: AutoCompaction,
-    /// Revisions at past samples, oldest first: the first is a period old once there are enough.
+    /// The store's revision at past checks, oldest first. Once the queue is full, its first sample
+    /// is one period old.
     samples: VecDeque<i64>,
     /// The last revision that was compacted by this member, 0 for none.
     last_revision: i64,
@@ -64,6 +66,7 @@ impl Compactor {
         compactor
     }
 
+    /// The time between two checks.
     fn interval(&self) -> Duration {
         match self.mode {
             AutoCompaction::Periodic(period) => (period.min(HOUR) / SAMPLES).max(INTERVAL_MIN),
@@ -84,31 +87,34 @@ impl Compactor {
         self.state = CompactorState::Waiting { until: now.after(interval) };
     }
 
-    /// Returns the revision to compact, if a compaction is due.
+    /// Begins a compaction if one is due, and returns its revision.
     fn advance(&mut self, is_leader: bool, revision: i64, now: Monotonic) -> Option<i64> {
-        match self.state {
-            CompactorState::Waiting { until }
-                if self.mode != AutoCompaction::Off && until <= now => {}
-            _ => return None,
+        let CompactorState::Waiting { until } = self.state else { return None };
+        if self.mode == AutoCompaction::Off || now < until {
+            return None;
         }
         let target = self.target(revision, now).filter(|_| is_leader);
         match target {
-            Some(revision) => self.state = CompactorState::Compacting { revision, since: now },
+            Some(revision) => {
+                self.state = CompactorState::Compacting { revision, since: now };
+                // The first compaction waits for the whole period, later ones for an hour at most.
+                self.timeout = self.timeout.min(HOUR);
+            }
             None => self.wait(revision, now),
         }
         target
     }
 
+    /// The revision up to which the policy allows compacting, unless that is already done.
     fn target(&self, revision: i64, now: Monotonic) -> Option<i64> {
         let target = match self.mode {
             AutoCompaction::Off => return None,
             AutoCompaction::Periodic(_) if now.since(self.last_at) < self.timeout => return None,
             AutoCompaction::Periodic(_) => *self.samples.front()?,
+            AutoCompaction::Revisions(kept) if revision <= kept => return None,
             AutoCompaction::Revisions(kept) => revision.saturating_sub(kept),
         };
-        let is_new = target != self.last_revision;
-        (is_new && (target > 0 || matches!(self.mode, AutoCompaction::Periodic(_))))
-            .then_some(target)
+        (target != self.last_revision).then_some(target)
     }
 
     /// Ends the running compaction. Returns its revision and start time.
@@ -124,15 +130,12 @@ impl Compactor {
         (revision, since)
     }
 
-    fn name(&self) -> &'static str {
-        match self.mode {
+    fn line(&self, level: Level, progress: &str, revision: i64) -> LogLine {
+        let mode = match self.mode {
             AutoCompaction::Revisions(_) => "revision",
             AutoCompaction::Off | AutoCompaction::Periodic(_) => "periodic",
-        }
-    }
-
-    fn line(&self, level: Level, how: &str, revision: i64) -> LogLine {
-        let line = LogLine::new(level, format!("{how} auto {} compaction", self.name()));
+        };
+        let line = LogLine::new(level, format!("{progress} auto {mode} compaction"));
         let line = line.with("revision", revision);
         match self.mode {
             AutoCompaction::Revisions(kept) => line.with("revision-compaction-retention", kept),
@@ -149,8 +152,6 @@ impl Compactor {
         out: &mut Outputs,
     ) -> Option<Action> {
         let revision = self.advance(facts.is_leader, facts.revision, facts.now)?;
-        // The first compaction waits for the whole period, later ones for an hour at most.
-        self.timeout = self.timeout.min(HOUR);
         out.log(self.line(Level::Info, "starting", revision));
         if is_overloaded {
             self.compacted(Err(ApiError::TooManyRequests), facts, out);
@@ -184,6 +185,9 @@ fn span(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::CompatVersion;
+    use crate::id::{ClusterId, MemberId};
+    use crate::membership::Identity;
 
     fn at(seconds: u64) -> Monotonic {
         Monotonic::from_nanos(seconds * 1_000_000_000)
@@ -200,7 +204,6 @@ mod tests {
         for second in 0..=seconds {
             let revision = second as i64 + 1;
             if let Some(target) = compactor.advance(is_leader(second), revision, at(second)) {
-                compactor.timeout = compactor.timeout.min(HOUR);
                 found.push((second, target));
                 compactor.ended(true, revision, at(second));
             }
@@ -253,5 +256,39 @@ mod tests {
         compactor.ended(false, 125, at(125));
         assert_eq!(compactor.advance(true, 134, at(134)), None);
         assert_eq!(compactor.advance(true, 135, at(135)), Some(1));
+    }
+
+    /// The facts of a leader whose store stays at revision 500.
+    fn leader_at(second: u64) -> Facts {
+        Facts {
+            now: at(second),
+            identity: Identity { cluster: ClusterId(1), member: MemberId(1) },
+            compat: CompatVersion::V3_7,
+            defect: Default::default(),
+            request_timeout: Duration::from_secs(7),
+            leader: Some(MemberId(1)),
+            is_leader: true,
+            is_doubtful: false,
+            term: 2,
+            commit: 500,
+            applied: 500,
+            applied_term: 2,
+            revision: 500,
+        }
+    }
+
+    #[test]
+    fn overload_postpones_a_compaction_and_a_compacted_revision_is_not_retried() {
+        let mut compactor = Compactor::new(AutoCompaction::Revisions(400), 500, at(0));
+        let out = &mut Outputs::new();
+        assert!(compactor.timer(true, &leader_at(300), out).is_none());
+        assert!(compactor.timer(false, &leader_at(599), out).is_none());
+        let action = compactor.timer(false, &leader_at(600), out);
+        let Some(Action::Submit(Command::Compact(request), _)) = action else {
+            panic!("no compaction was proposed: {action:?}")
+        };
+        assert_eq!(request.revision, 100);
+        compactor.compacted(Err(ApiError::Compacted), &leader_at(600), out);
+        assert!(compactor.timer(false, &leader_at(900), out).is_none());
     }
 }

@@ -275,8 +275,8 @@ pub struct DiskQueue {
 }
 
 impl DiskQueue {
-    /// Queues a log write. One that installs a snapshot drops the pending commits to the database
-    /// being replaced.
+    /// Queues a log write. A write that installs a snapshot also drops the pending commits to the
+    /// database that it replaces.
     pub fn log(&mut self, write: Staged) {
         let LogNumber(number) = write.number();
         self.log_progress.queue(number);
@@ -290,6 +290,7 @@ impl DiskQueue {
             }
             self.database.push_back(DatabaseJob::Install(mark.index));
         }
+        // Join the last batch, unless that would put two snapshots into one.
         match self.log.back_mut() {
             Some(LogJob::Write { staged, arrived: before })
                 if before.is_none() || arrived.is_none() =>
@@ -352,7 +353,7 @@ impl DiskQueue {
         self.database.push_back(job);
     }
 
-    /// White box: how many states are pinned, and how many databases are being received.
+    /// For white-box checks: the numbers of pinned states and of databases being received.
     pub fn transfers(&self) -> (usize, usize) {
         (self.held.len(), self.arriving.len())
     }
@@ -395,10 +396,10 @@ impl DiskQueue {
         }
     }
 
+    /// Removes an incoming snapshot and its queued chunks.
     fn forget(&mut self, arriving: CallId) -> Option<Incoming> {
-        let is_of =
-            |job: &DatabaseJob| matches!(job, DatabaseJob::Receive { id, .. } if *id == arriving);
-        self.database.retain(|job| !is_of(job));
+        self.database
+            .retain(|job| !matches!(job, DatabaseJob::Receive { id, .. } if *id == arriving));
         self.arriving.remove(&arriving)
     }
 
@@ -487,12 +488,12 @@ impl DiskQueue {
                 self.installing = Some(durable);
             }
             LogDone::Written { durable, installs: false } => self.report_durable(durable, events),
-            LogDone::Saved(mark) if self.is_ending => drop(mark),
+            // A shutdown starts no follow-up jobs.
+            LogDone::Saved(_) | LogDone::Purged if self.is_ending => {}
             LogDone::Saved(mark) => {
                 self.database.push_back(DatabaseJob::Release(mark.index));
                 events.push(DiskEvent::Deliver(Input::SnapshotDone(Box::new(mark))));
             }
-            LogDone::Purged if self.is_ending => {}
             LogDone::Purged => self.database.push_back(DatabaseJob::Purge),
         }
     }
@@ -531,6 +532,8 @@ impl DiskQueue {
             DatabaseDone::Taken(id) if self.arriving.contains_key(&id) => {
                 return events.push(DiskEvent::Taken(id));
             }
+            // Nothing waits for these results: the pin was released, the transfer was aborted, or
+            // the job only cleaned up.
             DatabaseDone::Pinned(..)
             | DatabaseDone::Chunk(..)
             | DatabaseDone::Sendable { .. }

@@ -18,11 +18,12 @@ use crate::storage::backend::Failure;
 use crate::storage::database::{PinId, SnapshotTask};
 use crate::time::{Monotonic, Now};
 
-/// How often `Node::step` lets a member go on with work of its own before the host has its turn.
+/// The maximum number of rounds of inputs in one call of `Node::step`, so that a busy member cannot
+/// starve its host.
 const ROUNDS_MAX: usize = 8;
 
-/// The units after which `Node::step` leaves clients' inputs for its next call. One read from a
-/// socket may hold thousands of requests.
+/// Once a call of `Node::step` has spent this many units (see `STEP_BUDGET`), the remaining client
+/// inputs wait for the next call. One read from a socket may hold thousands of requests.
 const TURN_BUDGET: u64 = ROUNDS_MAX as u64 * STEP_BUDGET;
 
 /// An action that the host must perform for the node.
@@ -86,8 +87,8 @@ pub struct Context<'a> {
     pub queues: &'a mut Queues,
 }
 
-/// A node's connections to clients and peers. It also sees all that the member takes in and puts
-/// out.
+/// A node's connections to clients and peers. It can also observe every input and output of the
+/// member.
 pub trait Transport {
     /// Delivers an output that is addressed to a client, to a peer, or to the transport.
     fn send(&mut self, output: Output, node: &mut Context<'_>);
@@ -208,9 +209,11 @@ impl Node {
         self.member.as_ref()
     }
 
-    /// Gives the member other random numbers from now on.
+    /// Replaces the member's random seed.
     pub fn reseed(&mut self, seed: [u8; 32]) {
-        self.member.iter_mut().for_each(|member| member.reseed(seed));
+        if let Some(member) = &mut self.member {
+            member.reseed(seed);
+        }
     }
 
     /// The node for its transport, once it has a member.
@@ -253,8 +256,8 @@ impl Node {
         member.map_or(drained, |at| at.min(drained))
     }
 
-    /// Whether the last `step` has left inputs for lack of budget. The host should read no more
-    /// from clients then.
+    /// Whether the last `step` ran out of budget and left client inputs queued. The host should
+    /// then stop reading from clients.
     pub fn is_behind(&self) -> bool {
         self.is_behind
     }
@@ -299,7 +302,7 @@ impl Node {
         let Queues { inputs, peer_inputs, .. } = &mut self.queues;
         let count = inputs.len() + peer_inputs.len();
         if count == 1 {
-            let input = inputs.pop().or_else(|| peer_inputs.pop()).expect("there is one");
+            let input = inputs.pop().or_else(|| peer_inputs.pop()).expect("one input is queued");
             self.step_member(Member::step, input, now, transport);
         } else if count > 1 {
             let mut round = std::mem::take(&mut self.round);
@@ -308,9 +311,11 @@ impl Node {
             round.append(peer_inputs);
             let mut left = Vec::new();
             for (at, input) in round.drain(..).enumerate() {
-                match at < from_clients && self.spent >= TURN_BUDGET {
-                    true => left.push(input),
-                    false => self.step_member(Member::gather, input, now, transport),
+                // Inputs from peers and from the disk are never postponed.
+                if at < from_clients && self.spent >= TURN_BUDGET {
+                    left.push(input);
+                } else {
+                    self.step_member(Member::gather, input, now, transport);
                 }
             }
             self.is_behind = !left.is_empty();
@@ -324,7 +329,7 @@ impl Node {
         } else if count == 0 {
             return false;
         }
-        transport.flush(&mut self.context(now).expect("it was stepped"));
+        transport.flush(&mut self.context(now).expect("the member has started"));
         true
     }
 
@@ -337,12 +342,13 @@ impl Node {
         transport: &mut impl Transport,
     ) {
         transport.on_input(&input, now);
-        step(self.member.as_mut().expect("it has started"), now, input, &mut self.outputs);
+        step(self.member.as_mut().expect("the member has started"), now, input, &mut self.outputs);
         self.take_outputs(now, transport);
     }
 
+    /// Routes the member's outputs to the disk queue, the host and the transport.
     fn take_outputs(&mut self, now: Now, transport: &mut impl Transport) {
-        let member = self.member.as_ref().expect("it has started");
+        let member = self.member.as_ref().expect("the member has started");
         let mut context = Context { member, now, queues: &mut self.queues };
         let mut stop = None;
         for output in self.outputs.drain() {
@@ -397,7 +403,7 @@ impl Node {
         !self.is_busy[lane as usize] && self.queues.disk.is_due(lane)
     }
 
-    /// Gives jobs to idle disk workers, and closes the log after the last.
+    /// Gives jobs to idle disk workers. During a shutdown, closes the log once both are idle.
     fn start_jobs(&mut self) {
         if self.exit().is_some() {
             return;
@@ -463,7 +469,8 @@ impl Node {
 
     /// Reports the result of a `NodeAction::Log`.
     pub fn log_done(&mut self, done: Result<LogDone, Failure>) {
-        assert!(std::mem::take(&mut self.is_busy[Lane::Log as usize]), "the log had a job");
+        let was_busy = std::mem::take(&mut self.is_busy[Lane::Log as usize]);
+        assert!(was_busy, "the log had a job");
         match done {
             Ok(done) => self.queues.disk.log_done(done, &mut self.disk_events),
             Err(failure) => self.fail(&failure),

@@ -40,15 +40,18 @@ impl Stream {
 
     /// The line for a stream that is up or lost. `side` is the field that names its kind.
     fn line<C>(self, is_up: bool, side: &'static str, peer: MemberId) -> PeerAction<C> {
-        let line = match is_up {
-            true => LogLine::info("established TCP streaming connection with remote peer"),
-            false => LogLine::warn("lost TCP streaming connection with remote peer"),
+        let line = if is_up {
+            LogLine::info("established TCP streaming connection with remote peer")
+        } else {
+            LogLine::warn("lost TCP streaming connection with remote peer")
         };
         let kind = if self == Stream::Message { "stream Message" } else { "stream MsgApp v2" };
         PeerAction::LogLine(line.with(side, kind).with("remote-peer-id", peer))
     }
 }
 
+/// The log fields that name a stream's kind, for the side that reads it and the side that writes
+/// it.
 const READER: &str = "stream-reader-type";
 const WRITER: &str = "stream-writer-type";
 
@@ -116,7 +119,7 @@ pub enum PeerAction<C> {
     LogLine(LogLine),
 }
 
-fn tell<C>(input: Input) -> PeerAction<C> {
+fn deliver<C>(input: Input) -> PeerAction<C> {
     PeerAction::Deliver(Box::new(input))
 }
 
@@ -171,6 +174,7 @@ struct Posted {
 pub struct Peers<C> {
     peers: Vec<Peer<C>>,
     posts: BTreeMap<u64, Posted>,
+    /// The last number given to a dial attempt or a post.
     last_number: u64,
 }
 
@@ -305,7 +309,7 @@ impl<C: Copy + PartialEq> Peers<C> {
             return;
         }
         let Attempt { peer: id, stream, .. } = attempt;
-        let peer = self.peer(id).expect("it is being dialed");
+        let peer = self.peer(id).expect("only a known peer is dialed");
         if let Dialed::Refused(_) | Dialed::Failed = result {
             peer.next_url = peer.next_url.wrapping_add(1);
         }
@@ -324,7 +328,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         }
         self.lost(id, false, out);
         if let Dialed::Refused(refusal) = result {
-            out.push(tell(Input::DialRefused { peer: id, refusal }));
+            out.push(deliver(Input::DialRefused { peer: id, refusal }));
         }
     }
 
@@ -347,25 +351,19 @@ impl<C: Copy + PartialEq> Peers<C> {
     /// must not wait: a refused dial may be the only way in which a member learns that it was
     /// removed.
     pub fn broken(&mut self, conn: C, read_for: Duration, out: &mut Vec<PeerAction<C>>) {
-        let reads = |peer: &Peer<C>| peer.readers.iter().position(|r| *r == Reader::Up(conn));
-        let writes = |peer: &Peer<C>| peer.writers.iter().position(|w| *w == Some(conn));
-        let Some(peer) = self.peers.iter_mut().find(|it| (reads(it), writes(it)) != (None, None))
-        else {
-            return;
-        };
-        let id = peer.id;
-        match (reads(peer), writes(peer)) {
-            (Some(stream), _) => {
-                out.push(Stream::ALL[stream].line(false, READER, id));
-                self.dial(id, Stream::ALL[stream], REDIAL.saturating_sub(read_for), out);
+        for peer in &mut self.peers {
+            let id = peer.id;
+            if let Some(kind) = peer.readers.iter().position(|it| *it == Reader::Up(conn)) {
+                out.push(Stream::ALL[kind].line(false, READER, id));
+                self.dial(id, Stream::ALL[kind], REDIAL.saturating_sub(read_for), out);
+                return self.lost(id, false, out);
             }
-            (None, Some(stream)) => {
-                out.push(Stream::ALL[stream].line(false, WRITER, id));
-                peer.writers[stream] = None;
+            if let Some(kind) = peer.writers.iter().position(|it| *it == Some(conn)) {
+                out.push(Stream::ALL[kind].line(false, WRITER, id));
+                peer.writers[kind] = None;
+                return self.lost(id, false, out);
             }
-            (None, None) => unreachable!("the peer was found by this stream"),
         }
-        self.lost(id, false, out);
     }
 
     /// Sends a message on a stream, or else posts it as soon as a slot is free.
@@ -402,7 +400,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         let number = self.number();
         let Some(url) = self.peer(to).and_then(|peer| peer.url()).cloned() else {
             let status = Input::SnapshotStatus { peer: to, delivered: false };
-            out.push(tell(status));
+            out.push(deliver(status));
             return None;
         };
         self.posts.insert(number, Posted { peer: to, snapshot: Some(database.pin) });
@@ -444,21 +442,23 @@ impl<C: Copy + PartialEq> Peers<C> {
                 let peer = self.peer(id).expect("posting removes no peer");
                 peer.next_url = peer.next_url.wrapping_add(1);
                 let refused = refusal.map(|refusal| Input::DialRefused { peer: id, refusal });
-                out.extend(refused.map(tell));
-                match self.is_outdated(id, number) {
-                    true => out.push(tell(Input::MessageLost(id))),
-                    false => self.lost(id, true, out),
+                out.extend(refused.map(deliver));
+                if self.is_outdated(id, number) {
+                    out.push(deliver(Input::MessageLost(id)));
+                } else {
+                    self.lost(id, true, out);
                 }
             }
         }
         if posted.snapshot.is_some() {
             let delivered = result.is_ok();
-            let line = match delivered {
-                true => LogLine::info("sent database snapshot"),
-                false => LogLine::warn("failed to send database snapshot"),
+            let line = if delivered {
+                LogLine::info("sent database snapshot")
+            } else {
+                LogLine::warn("failed to send database snapshot")
             };
             out.push(PeerAction::LogLine(line.with("remote-peer-id", id)));
-            out.push(tell(Input::SnapshotStatus { peer: id, delivered }));
+            out.push(deliver(Input::SnapshotStatus { peer: id, delivered }));
         }
         true
     }
@@ -477,7 +477,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         let Some(peer) = self.peer(id) else { return };
         peer.reached_at = number;
         if !std::mem::replace(&mut peer.is_active, true) {
-            out.push(tell(Input::PeerActive(id)));
+            out.push(deliver(Input::PeerActive(id)));
         }
     }
 
@@ -487,7 +487,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         let Some(peer) = self.peer(id) else { return };
         let was_active = std::mem::replace(&mut peer.is_active, false);
         if was_active || message_lost {
-            out.push(tell(Input::PeerUnreachable(id)));
+            out.push(deliver(Input::PeerUnreachable(id)));
         }
     }
 }

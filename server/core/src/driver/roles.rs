@@ -8,6 +8,7 @@ use crate::report::LogLine;
 /// The raft role that a process logged last.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RoleLog {
+    /// The role and term.
     role: Option<(Role, u64)>,
     leader: MemberId,
 }
@@ -21,6 +22,8 @@ impl RoleLog {
         if before != Some((role, term)) {
             let has_pre_voted = matches!(before, Some((Role::PreCandidate, _)));
             if role == Role::PreCandidate || role == Role::Candidate && !has_pre_voted {
+                // A candidate has already incremented the term, and the line names the previous
+                // one.
                 let term = term - u64::from(role == Role::Candidate);
                 lines.push(format!("{id} is starting a new election at term {term}"));
             }
@@ -32,10 +35,13 @@ impl RoleLog {
             };
             lines.push(format!("{id} became {role} at term {term}"));
         }
+        let is_same_term = before.is_some_and(|(_, term_before)| term_before == term);
+        // `MemberId(0)` means that no leader is known.
         let change = match (std::mem::replace(&mut self.leader, leader), leader) {
             (MemberId(0), MemberId(0)) => None,
-            (old, new) if old == new && before.is_some_and(|it| it.1 == term) => None,
-            // etcd names a leader that was elected again in a line about the message that it got.
+            (old, new) if old == new && is_same_term => None,
+            // A leader that is elected again gets a line too. etcd names it only in a line about
+            // the raft message that brought the new term.
             (old, new) if old == new || old == MemberId(0) => Some(format!("elected leader {new}")),
             (old, MemberId(0)) => Some(format!("lost leader {old}")),
             (old, new) => Some(format!("changed leader from {old} to {new}")),

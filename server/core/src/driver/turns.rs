@@ -1,18 +1,19 @@
 //! A queue in which clients' connections take turns, so that one cannot keep the others waiting.
 //!
-//! This is start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). Connections that all have
-//! work waiting get equal shares of its weight. One that had none waiting is served next.
+//! This is start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). Each item has a weight,
+//! and all connections with waiting items are served equal weights. The item of a connection that
+//! was idle is served next.
 
 use std::collections::BTreeMap;
 
 /// Items of several connections, each with a weight.
 #[derive(Debug)]
 pub struct Turns<T> {
-    /// By the virtual time at which each is due, and then by arrival.
+    /// The items, ordered by the virtual time at which they are due, and then by arrival.
     waiting: BTreeMap<(u64, u64), T>,
     /// The virtual time at which each connection's last item ends, if that is in the future.
     ends: BTreeMap<Option<u32>, u64>,
-    /// When the item that was taken last was due.
+    /// The virtual time: the time at which the last item taken was due.
     now: u64,
     arrivals: u64,
 }
@@ -24,11 +25,12 @@ impl<T> Default for Turns<T> {
 }
 
 impl<T> Turns<T> {
-    /// Adds an item of a connection, or of the member itself.
+    /// Adds an item for a connection, or for the member itself if `connection` is `None`.
     pub fn push(&mut self, connection: Option<u32>, weight: u64, item: T) {
         let end = self.ends.entry(connection).or_default();
         let due = self.now.max(*end);
-        (*end, self.arrivals) = (due + weight.max(1), self.arrivals + 1);
+        *end = due + weight.max(1);
+        self.arrivals += 1;
         self.waiting.insert((due, self.arrivals), item);
     }
 

@@ -63,7 +63,7 @@ impl DatabaseWorker {
         self.backend.size()
     }
 
-    /// White box: as `DiskQueue::transfers`, for the jobs that have run.
+    /// Like `DiskQueue::transfers`, but counts only what the finished jobs hold.
     pub fn transfers(&self) -> (usize, usize) {
         let (pins, arriving) = self.backend.transfers();
         (pins.max(self.exports.len()).max(self.sent.len()), arriving)
@@ -81,7 +81,7 @@ impl DatabaseWorker {
     /// # Errors
     ///
     /// If the database or its directory cannot be read or written; the member must then stop. A
-    /// failed transfer is a result and no error.
+    /// failed transfer is not an error, and is reported in the `DatabaseDone`.
     pub fn perform(&mut self, job: DatabaseJob) -> Result<DatabaseDone, Failure> {
         let backend = &mut self.backend;
         Ok(match job {
@@ -139,11 +139,12 @@ impl DatabaseWorker {
         chunk: &Chunk,
     ) -> Result<Option<Box<Recovered>>, Cause> {
         let index = message.snapshot_index();
-        let v2_members = if chunk.is_last {
-            self.v2_members(message).inspect_err(|_| drop(self.backend.abandon(id)))?
-        } else {
-            None
-        };
+        let v2_members = if chunk.is_last { self.v2_members(message) } else { Ok(None) };
+        if v2_members.is_err() {
+            // Leftover files are removed at the next start.
+            let _ = self.backend.abandon(id);
+        }
+        let v2_members = v2_members?;
         let Some(mut image) = self.backend.receive(id, index, chunk)? else { return Ok(None) };
         let snapshot = &message.snapshot().unwrap_or_default();
         let record = RaftRecord { snapshot, v2_members: v2_members.as_ref(), entries: &[] };
@@ -156,7 +157,8 @@ impl DatabaseWorker {
         Ok(Some(Box::new(Recovered { size, ..Recovered::load(&image, &self.config)? })))
     }
 
-    /// The membership in a snapshot message's v2 store, if it has one. Fails if that has v2 data.
+    /// The membership in a snapshot message's v2 store, if it has one. Fails if the store also
+    /// holds v2 keys that the configuration does not allow.
     fn v2_members(&mut self, message: &RaftMessage) -> Result<Option<Membership>, Cause> {
         let Some(json) = message.v2_store() else { return Ok(None) };
         let store = V2Store::parse(json)?;
@@ -166,13 +168,13 @@ impl DatabaseWorker {
 
     /// Reads the next message of a client's snapshot stream.
     fn read_chunk(&mut self, pin: PinId) -> Result<SnapshotResponse, String> {
-        let none = || "there is no file to read".to_owned();
+        let no_file = || "there is no file to read".to_owned();
         if !self.exports.contains_key(&pin) {
-            let pages = self.backend.pages(pin).ok_or_else(none)?;
+            let pages = self.backend.pages(pin).ok_or_else(no_file)?;
             let stream = SnapshotStream::new(pages, self.config.compat);
             self.exports.insert(pin, stream.map_err(|error| error.to_string())?);
         }
-        let stream = self.exports.get_mut(&pin).expect("it was just put there");
-        stream.next_message().map_err(|error| error.to_string())?.ok_or_else(none)
+        let stream = self.exports.get_mut(&pin).expect("the export was just inserted");
+        stream.next_message().map_err(|error| error.to_string())?.ok_or_else(no_file)
     }
 }

@@ -40,6 +40,7 @@ fn hash_member(peer_urls: &[String], salt: &str) -> MemberId {
     MemberId(first_eight(hash))
 }
 
+/// The first eight bytes of the digest, as a big-endian number.
 fn first_eight(hash: Sha1) -> u64 {
     let digest = hash.finalize();
     let mut bytes = [0; 8];
@@ -55,6 +56,8 @@ pub struct RequestIds {
     suffix: u64,
 }
 
+// An ID has 16 bits of the member's ID, 40 bits of milliseconds and an 8-bit counter, in that
+// order.
 const SUFFIX_BITS: u32 = 48;
 const SUFFIX_MASK: u64 = (1 << SUFFIX_BITS) - 1;
 const COUNTER_BITS: u32 = 8;

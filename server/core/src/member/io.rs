@@ -1,11 +1,14 @@
 //! A member's inputs and outputs: two closed enums.
 //!
 //! The driver (the production shell or a simulated world) owns sockets, files, clocks and threads.
-//! It must: perform log writes in order and confirm them with receipts; perform database writes and
-//! tasks in order; deliver peer messages in order per sender and stream
-//! kind; deliver no client input before `Output::Ready`, though connections may wait for it
-//! (contract-cluster.md, section 2.7); and step the member by `Member::next_deadline`, which may be
-//! now (other inputs may come first). `driver` implements these rules.
+//! It must follow these rules, which the `driver` module implements:
+//!
+//! * Perform log writes in order, and confirm them with receipts.
+//! * Perform database writes and tasks in order.
+//! * Deliver peer messages in order for each sender and kind of stream.
+//! * Deliver no client input before `Output::Ready`. Connections may wait until then
+//!   (contract-cluster.md, section 2.7).
+//! * Step the member by `Member::next_deadline`, which may be now. Other inputs may come first.
 //!
 //! Long because the two enums and their payload types are read side by side.
 
@@ -568,7 +571,7 @@ impl Recipient {
 pub struct Outputs {
     items: Vec<Output>,
     spent: u64,
-    /// The part of `spent` that went into the largest revision.
+    /// The largest part of `spent` that was passed to `exempt`.
     exempt: u64,
 }
 
@@ -606,7 +609,7 @@ impl Outputs {
         self.items.extend(lines.into_iter().map(Output::LogLine));
     }
 
-    /// Accounts for visited units.
+    /// Adds to the step's cost. `STEP_BUDGET` defines the unit.
     pub fn spend(&mut self, units: u64) {
         self.spent += units;
     }

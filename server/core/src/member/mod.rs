@@ -39,9 +39,8 @@ pub use stats::MemberStats;
 use crate::api::ApiError;
 use crate::config::Config;
 use crate::id::{CallId, ClusterId, MemberId};
-use crate::lease::{LeaseId, Lessor};
-use crate::membership::Identity;
-use crate::membership::MemberInfo;
+use crate::lease::LeaseId;
+use crate::membership::{Identity, MemberInfo};
 use crate::message::SnapshotMark;
 use crate::mvcc::View;
 use crate::planted::Defect;
@@ -63,9 +62,9 @@ use server::{Database, Server, Start};
 pub struct DiskImage {
     /// The write-ahead log, if there is one.
     pub log: Option<LogImage>,
-    /// The database. That of a new member is empty.
+    /// The database, which is empty for a new member.
     pub database: DatabaseImage,
-    /// How large that database is.
+    /// The size of the database.
     pub database_size: DatabaseSize,
 }
 
@@ -137,11 +136,12 @@ impl Member {
         self.after_running(out);
     }
 
+    /// Handles an input before the member is running.
     fn step_unready(&mut self, now: Now, input: Input, out: &mut Outputs) {
         match input {
             Input::Shutdown => {
                 // Signal handlers are installed at readiness; until then a signal kills the
-                // process.
+                // process. 143 is the shell's exit code for SIGTERM.
                 let stop = Stop { exit_code: 143, reason: "terminated".to_owned() };
                 self.stop(stop, out);
             }
@@ -198,6 +198,7 @@ impl Member {
         }
     }
 
+    /// Performs the bootstrap's actions. `log` is the existing log, from which a member restarts.
     fn boot(
         &mut self,
         actions: Vec<Action>,
@@ -218,6 +219,7 @@ impl Member {
         }
     }
 
+    /// Creates the log or restarts from it, as the bootstrap has decided.
     fn decided(&mut self, decision: Decision, log: Option<LogImage>, now: Now, out: &mut Outputs) {
         let next_call = match &self.phase {
             Phase::Booting(bootstrap) => bootstrap.next_call(),
@@ -289,6 +291,7 @@ impl Member {
         }
     }
 
+    /// Restarts from the log. With `--force-new-cluster`, first removes all other members from it.
     fn restart(
         &mut self,
         identity: Identity,
@@ -322,11 +325,8 @@ impl Member {
             next_number = 2;
             log = forced.image;
         } else {
-            out.push(Output::LogLine(
-                identity
-                    .line(Level::Info, "restarting local member")
-                    .with("commit-index", log.hard_state.commit),
-            ));
+            let line = identity.line(Level::Info, "restarting local member");
+            out.log(line.with("commit-index", log.hard_state.commit));
         }
         let start = Start {
             identity,
@@ -338,9 +338,10 @@ impl Member {
             next_call,
             remotes: Vec::new(),
         };
-        match self.config.force_new_cluster {
-            true => self.phase = Phase::Forcing(Box::new(start)),
-            false => self.check(start, now, out),
+        if self.config.force_new_cluster {
+            self.phase = Phase::Forcing(Box::new(start));
+        } else {
+            self.check(start, now, out);
         }
     }
 
@@ -354,12 +355,15 @@ impl Member {
             return self.run(start, now, out);
         };
         let timeout = self.config.request_timeout();
-        let store = &state.store;
         let members = state.membership.members();
-        let identity = start.identity;
-        let next_call = start.next_call;
-        let mut check =
-            InitialCheck::new(identity, timeout, &store.view(), members, next_call, out);
+        let mut check = InitialCheck::new(
+            start.identity,
+            timeout,
+            &state.store.view(),
+            members,
+            start.next_call,
+            out,
+        );
         let progress = check.advance(out);
         self.phase = Phase::Checking(Box::new(start), Box::new(check));
         self.checked(progress, now, out);
@@ -391,6 +395,7 @@ impl Member {
         }
     }
 
+    /// Builds the `Server`, which ends the startup.
     fn run(&mut self, start: Start, now: Now, out: &mut Outputs) {
         out.extend_lines(quota::lines(&self.config));
         match Server::new(self.config.clone(), self.seed, start, now, out) {
@@ -491,12 +496,10 @@ impl Member {
 
     /// White box: its leases with their granted TTL in seconds, ascending.
     pub fn leases(&self) -> Vec<(LeaseId, i64)> {
-        let lessor = self.running().map(|running| &running.state.lessor);
-        let stored = |lessor: &Lessor, id| lessor.stored(id).map(|(ttl, _)| (id, ttl));
-        let all = |lessor: &Lessor| -> Vec<_> {
-            lessor.leases().into_iter().filter_map(|id| stored(lessor, id)).collect()
-        };
-        lessor.map(all).unwrap_or_default()
+        let Some(running) = self.running() else { return Vec::new() };
+        let lessor = &running.state.lessor;
+        let with_ttl = |id| lessor.stored(id).map(|(ttl, _)| (id, ttl));
+        lessor.leases().into_iter().filter_map(with_ttl).collect()
     }
 
     /// White box: the cluster's members, according to local state.

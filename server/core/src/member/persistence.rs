@@ -5,8 +5,9 @@
 //! eventually clients get `too many requests`.
 //!
 //! Pages that a compaction frees can be reused only after their commit. etcd applies nothing during
-//! a commit, but this member does. When it catches up or its disk is slow, new rows would overtake
-//! the compactions before them, and grow the file to its quota for good. `Reclaim` bounds that.
+//! a commit, but this member does. When it catches up or its disk is slow, new rows could be
+//! written before earlier compactions have freed their pages. The file would grow to its quota, and
+//! it never shrinks by itself. `Reclaim` limits this growth.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,23 +26,26 @@ use crate::time::Monotonic;
 /// The backlog at which applying pauses.
 const BACKLOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const BACKLOG_CHANGES_MAX: usize = 100_000;
-/// A commit holds the pages of the rows that it deletes in memory too.
+/// Deleted rows have a limit of their own, because a commit also holds their pages in memory.
 const BACKLOG_DELETED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// The share of the room below the quota that running ahead of a compaction may take: one in this.
+/// While a compaction is unfinished, new rows may take the space left below the quota, divided by
+/// this number.
 const ROOM_SHARES: u64 = 8;
-/// A commit copies the leaf of each row that it deletes: a page, or a few rows if they are large.
+/// To delete a row, a commit copies the rest of its B-tree leaf. The estimate for that is one page,
+/// or `LEAF_OTHER_ROWS` rows of the same size if that is more.
 const LEAF_BYTES: u64 = 4096;
 const LEAF_OTHER_ROWS: u64 = 3;
 
-/// The limits that hold from a compaction's start until no removal is left to commit.
+/// The limits on the database's growth, from the start of a compaction until all its removals of
+/// old versions are committed.
 #[derive(Clone, Copy, Debug)]
 struct Reclaim {
-    /// The space that the rows needed at the start.
+    /// The space that the rows needed when the compaction started.
     start_bytes: u64,
-    /// How much more new rows may take, and also the leaves that one commit copies.
+    /// The limit on growth beyond `start_bytes`, and also on the bytes that one commit copies.
     spare_bytes: u64,
-    /// The write that has the last removal, once that is known.
+    /// The write that contains the last removal, once that is known.
     last_write: Option<DatabaseNumber>,
 }
 
@@ -79,7 +83,7 @@ impl Load {
     }
 }
 
-/// The member's side of its database.
+/// The batch of changed rows that is being collected, and the writes that are not yet durable.
 #[derive(Debug, Default)]
 pub(super) struct DatabaseQueue {
     defect: Planted,
@@ -91,20 +95,25 @@ pub(super) struct DatabaseQueue {
     written: u64,
     /// The consistent index of the last receipt.
     durable: u64,
+    /// The current batch.
     collected: Vec<BucketChange>,
     /// Where the last entry's changes begin in `collected`.
     last_entry_at: usize,
+    /// The size of the current batch.
     load: Load,
     /// When the current batch began.
     since: Option<Monotonic>,
+    /// The next write must include raft's configuration.
     conf_changed: bool,
     /// Write the batch without waiting for more changes.
     is_urgent: bool,
     /// The index and term that a planted defect claims to have applied.
-    ahead: Stash<(u64, u64)>,
+    claimed_ahead: Stash<(u64, u64)>,
+    /// The number of the last write issued.
     last_number: u64,
-    /// The writes without a receipt, each with its consistent index.
-    on_the_way: VecDeque<(DatabaseNumber, u64, Load)>,
+    /// The number, consistent index and size of each write that is not yet durable.
+    in_flight: VecDeque<(DatabaseNumber, u64, Load)>,
+    /// The database's size as of the last receipt.
     size: DatabaseSize,
     reclaim: Option<Reclaim>,
 }
@@ -112,12 +121,10 @@ pub(super) struct DatabaseQueue {
 impl DatabaseQueue {
     /// Creates the queue from the database's position and size at startup.
     pub fn new(config: &Config, consistent: (u64, u64), size: DatabaseSize) -> DatabaseQueue {
-        let batch_interval = config.backend_batch_interval;
-        let batch_limit = config.backend_batch_limit;
         let mut persistence = DatabaseQueue {
             defect: config.planted,
-            batch_interval,
-            batch_limit,
+            batch_interval: config.backend_batch_interval,
+            batch_limit: config.backend_batch_limit,
             size,
             ..DatabaseQueue::default()
         };
@@ -140,19 +147,19 @@ impl DatabaseQueue {
         self.since = None;
         self.conf_changed = false;
         self.is_urgent = false;
-        self.on_the_way.clear();
+        self.in_flight.clear();
         self.set_consistent(consistent);
     }
 
-    /// Index and term of the last entry that the state includes.
-    pub fn consistent(&self) -> (u64, u64) {
-        self.consistent
+    /// The term of the last entry that the state includes.
+    pub fn consistent_term(&self) -> u64 {
+        self.consistent.1
     }
 
     /// Planted defect: the next write records a consistent index that is not yet durable in the
     /// log.
     pub fn run_ahead(&mut self, consistent: (u64, u64)) {
-        self.ahead.update(|it| *it = consistent);
+        self.claimed_ahead.update(|it| *it = consistent);
         self.is_urgent = true;
     }
 
@@ -177,7 +184,7 @@ impl DatabaseQueue {
     }
 
     /// Includes raft's configuration in the next write.
-    pub fn configured(&mut self) {
+    pub fn record_conf_state(&mut self) {
         self.conf_changed = true;
     }
 
@@ -195,13 +202,18 @@ impl DatabaseQueue {
     /// Moves the replicated state's changed rows into the batch.
     pub fn record_rows(&mut self, state: &mut State) {
         let changes = state.take_rows();
-        changes.iter().for_each(|change| self.load.add(Load::of(change)));
+        for change in &changes {
+            self.load.add(Load::of(change));
+        }
         self.collected = concat_changes(std::mem::take(&mut self.collected), changes);
     }
 
+    /// The size of all changes that are not yet durable.
     fn backlog(&self) -> Load {
         let mut backlog = self.load;
-        self.on_the_way.iter().for_each(|(.., load)| backlog.add(*load));
+        for (.., load) in &self.in_flight {
+            backlog.add(*load);
+        }
         backlog
     }
 
@@ -211,11 +223,11 @@ impl DatabaseQueue {
         let is_full = backlog.bytes >= BACKLOG_BYTES_MAX
             || backlog.changes >= BACKLOG_CHANGES_MAX
             || backlog.deleted_bytes >= BACKLOG_DELETED_BYTES_MAX;
-        is_full && !self.on_the_way.is_empty()
+        is_full && !self.in_flight.is_empty()
     }
 
-    /// Notes that a compaction has rows to remove. A file that has reached its quota needs a
-    /// defragmentation anyway, so nothing waits for its sake.
+    /// Starts limiting growth, because a compaction has rows to remove. A file that has reached its
+    /// quota gets no limit, since it needs a defragmentation anyway.
     pub fn begin_removal(&mut self, quota: u64) {
         if let Some(reclaim) = &mut self.reclaim {
             reclaim.last_write = None;
@@ -226,7 +238,7 @@ impl DatabaseQueue {
         }
     }
 
-    /// Notes that the batch has the last removal of all compactions so far.
+    /// Records that the current batch contains the last removal of all compactions so far.
     pub fn end_removal(&mut self) {
         if let Some(reclaim) = &mut self.reclaim {
             reclaim.last_write = Some(DatabaseNumber(self.last_number + 1));
@@ -238,14 +250,15 @@ impl DatabaseQueue {
         self.reclaim.is_some_and(|it| self.needed_bytes() + bytes > it.start_bytes + it.spare_bytes)
     }
 
-    /// Whether more removals may join the backlog, which may become a single commit.
-    pub fn takes_removals(&self) -> bool {
+    /// Whether more removals may join the backlog. The whole backlog may become a single commit,
+    /// whose copied leaves must fit into the spare space.
+    pub fn accepts_removals(&self) -> bool {
         let fits = |reclaim: Reclaim| self.backlog().copied_bytes <= reclaim.spare_bytes;
-        self.on_the_way.is_empty() || !self.is_full() && self.reclaim.is_none_or(fits)
+        self.in_flight.is_empty() || !self.is_full() && self.reclaim.is_none_or(fits)
     }
 
     /// Whether the batch must be written now. Starts the batch timer if there are new changes.
-    pub fn is_due(&mut self, now: Monotonic) -> bool {
+    pub fn poll_due(&mut self, now: Monotonic) -> bool {
         if self.load.changes > 0 {
             self.since.get_or_insert(now);
         }
@@ -263,21 +276,23 @@ impl DatabaseQueue {
     /// Handles a receipt for durable writes.
     pub fn received(&mut self, receipt: DatabaseReceipt) {
         assert!(receipt.up_to().0 <= self.last_number, "only an issued write becomes durable");
-        while let Some(&(number, index, _)) = self.on_the_way.front()
+        while let Some(&(number, index, _)) = self.in_flight.front()
             && number <= receipt.up_to()
         {
             assert!(
                 number < receipt.up_to() || index == receipt.consistent_index(),
                 "a receipt confirms the consistent index that was written"
             );
-            self.on_the_way.pop_front();
-            // Only here: a late receipt of a database that was replaced has that one's size.
+            self.in_flight.pop_front();
+            // The size is taken inside the loop, so that a late receipt for a database that has
+            // been replaced does not change it.
             self.size = receipt.size();
             self.reclaim.take_if(|it| it.last_write == Some(number));
         }
         self.durable = self.durable.max(receipt.consistent_index());
     }
 
+    /// Records the database's size after a defragmentation.
     pub fn resized(&mut self, size: DatabaseSize) {
         self.size = size;
     }
@@ -311,19 +326,19 @@ impl DatabaseQueue {
     fn write_up_to(&mut self, is_partial: bool, consensus: &Consensus, out: &mut Outputs) {
         let conf_state = self.conf_changed.then(|| consensus.conf_state());
         let defect = self.defect;
+        // Planted defects break the two invariants that are asserted below.
         let may_fall = defect.is(Defect::WalCiAhead);
         let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
-        let consistent = self.consistent.max(self.ahead.read(|it| *it));
-        let is_behind = consistent.0 > self.written;
-        let is_complete = self.collected.is_empty() && !is_behind && conf_state.is_none();
-        if is_complete {
+        let consistent = self.consistent.max(self.claimed_ahead.read(|it| *it));
+        let (index, term) = consistent;
+        if self.collected.is_empty() && index <= self.written && conf_state.is_none() {
             return;
         }
-        assert!(consistent.0 >= self.written || may_fall, "the consistent index only rises");
+        assert!(index >= self.written || may_fall, "the consistent index only rises");
         self.since = None;
         self.is_urgent = false;
         self.conf_changed = false;
-        self.written = consistent.0;
+        self.written = index;
         self.last_number += 1;
         let number = DatabaseNumber(self.last_number);
         let load = std::mem::take(&mut self.load);
@@ -331,9 +346,9 @@ impl DatabaseQueue {
             load.changes == self.collected.len() || withholds,
             "the backlog counts every collected row"
         );
-        self.on_the_way.push_back((number, consistent.0, load));
-        let (index, term) = consistent;
-        // The next write will be about as large.
+        self.in_flight.push_back((number, index, load));
+        // The next batch will be about as large, plus the rows for the index, term and
+        // configuration.
         let usual = self.collected.len().min(self.batch_limit);
         let empty = Vec::with_capacity(usual + 3);
         let mut changes = std::mem::replace(&mut self.collected, empty);

@@ -39,7 +39,7 @@ impl Shutdown {
     }
 
     /// Records the member's removal from its cluster. False if it was already recorded.
-    pub fn removed(&mut self, now: Monotonic) -> bool {
+    pub fn mark_removed(&mut self, now: Monotonic) -> bool {
         let is_first = self.removed_at.is_none();
         self.removed_at.get_or_insert(now);
         is_first
@@ -55,7 +55,7 @@ impl Shutdown {
         self.removed_at.is_some_and(|at| now >= at.after(REMOVED_LINGER))
     }
 
-    /// Starts a graceful shutdown with a deadline. False if one has already started.
+    /// Starts a graceful shutdown that ends by `at`. Returns false if one has already started.
     pub fn leave_by(&mut self, at: Monotonic) -> bool {
         let is_first = self.leaves_by.is_none();
         self.leaves_by.get_or_insert(at);

@@ -32,7 +32,7 @@ pub struct MemberStats {
     pub is_log_held: bool,
     /// Open watch streams.
     pub streams: u64,
-    /// Streams of all kinds that their services keep.
+    /// Open streams of all kinds, including any that a service has failed to forget.
     pub all_streams: u64,
     /// The watchers of the watch streams.
     pub watchers: u64,
@@ -42,7 +42,7 @@ pub struct MemberStats {
     pub appends_in_flight: u64,
     /// Pending client requests.
     pub requests: u64,
-    /// Leases.
+    /// The number of leases.
     pub leases: u64,
     /// Scheduled lease expiry timers.
     pub lease_timer_count: u64,
@@ -50,9 +50,9 @@ pub struct MemberStats {
     pub proposals: u64,
     /// How long the oldest proposal has waited for its result.
     pub longest_wait: Duration,
-    /// The size that counts against the quota.
+    /// The database size that counts against the quota.
     pub database_bytes: u64,
-    /// How much of it is in use.
+    /// The part of `database_bytes` that is in use.
     pub database_used_bytes: u64,
 }
 
@@ -61,7 +61,6 @@ impl Member {
     pub fn stats(&self, now: Monotonic) -> Option<MemberStats> {
         let running = self.running()?;
         let counts = running.hub.counts();
-        let (snapshot, holds, is_log_held) = running.snapshots.stats(now);
         let (leases, lease_timer_count) = running.state.lessor.stats();
         let size = running.persistence.size();
         Some(MemberStats {
@@ -69,11 +68,11 @@ impl Member {
             log_last: running.consensus.view().last_index,
             applied: running.applied.index(),
             covered: running.persistence.durable_index(),
-            snapshot,
-            holds,
+            snapshot: running.snapshots.saved,
+            holds: running.snapshots.pin_count,
             offers: running.snapshots.offers() as u64,
             lingered: running.waiting.reads.lingered,
-            is_log_held,
+            is_log_held: running.snapshots.holds_log(now),
             streams: counts.streams as u64,
             all_streams: running.stream_count() as u64,
             watchers: counts.watchers as u64,

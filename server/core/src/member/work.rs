@@ -17,7 +17,8 @@ use crate::state::{Fork, Forked};
 use crate::stored::{Pins, ReadError, StoredRow};
 
 /// Units a step may spend, whatever its input: a unit is one key, entry, event or watcher visited,
-/// or a kibibyte of values. Work is begun only in the first half of the budget, in slices.
+/// or a kibibyte of values. A slice of work begins only while less than half of the budget is
+/// spent.
 ///
 /// One revision is exempt, since its events go to each watcher as a whole. If it has more changes
 /// than `Config::step_keys_max`, a worker makes them, and the step only passes them on.
@@ -47,16 +48,17 @@ pub struct Work {
     pub weight: u64,
     /// The `RequestId` or `StreamId` of the client's call that waits for it, if one does.
     pub call: Option<u64>,
-    /// Dangles once the member has no use for the result.
+    /// Has no strong reference once the member no longer needs the result.
     waiter: Weak<()>,
 }
 
-/// Work must not wait for work of another queue, so a driver gives each threads of its own.
+/// The queues of jobs. A driver gives each queue its own threads, so that no job waits for a job of
+/// another queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkQueue {
-    /// A large entry, for which all later ones wait.
+    /// Large entries. All later entries wait for such a job.
     Entries,
-    /// Passwords, which anybody may have checked.
+    /// Password hashing, which even unauthenticated clients can cause.
     Passwords,
     /// Reads that are expected to take no more than `SLICE_BUDGET`.
     ShortReads,
@@ -71,7 +73,7 @@ pub enum Job {
     Range(pb::RangeRequest, Counting),
     /// A read-only transaction.
     Txn(pb::TxnRequest),
-    /// A large entry. It has a store of its own.
+    /// Applies a large entry to a fork of the store.
     Entry(Box<Fork>),
     /// Stored rows that a step could not pin.
     Load(Vec<StoredRow>),
@@ -79,7 +81,7 @@ pub enum Job {
     Events(LargeRevision),
     /// The hash of the key space at a revision.
     HashKv(i64),
-    /// Nothing but dropping this and the view, which may be the last of a large store.
+    /// Only frees the value and the view. The view may be the last reference to a large store.
     Discard(Garbage),
     /// Hashes a password. The password jobs do not use the view.
     HashPassword {
@@ -142,7 +144,7 @@ pub enum WorkResult {
 }
 
 impl Job {
-    /// The units that it is expected to take, with the bytes that it reads.
+    /// The job's expected cost in the units of `STEP_BUDGET`, including the bytes that it reads.
     fn weight(&self, store: &Store) -> u64 {
         match self {
             Job::Load(rows) => rows.iter().map(|row| 1 + units_of(row.size_bytes)).sum(),
@@ -175,7 +177,7 @@ impl Work {
         };
         let result = match job {
             _ if waiter.strong_count() == 0 => Err(ApiError::Stopped),
-            Job::Discard(_) => unreachable!("nobody waits for it"),
+            Job::Discard(_) => unreachable!("a discard has no waiter"),
             Job::Range(request, counting) => view.range(&request, counting).map(WorkResult::Range),
             Job::Txn(request) => view.read_txn(&request).map(WorkResult::Txn),
             Job::Entry(fork) => {
@@ -201,7 +203,7 @@ impl Work {
 /// The waiters for work that was handed to the driver.
 #[derive(Debug)]
 pub(super) struct PendingWork<W> {
-    /// Each with what its `Work::waiter` points to.
+    /// Each waiter, with the strong reference that keeps its `Work::waiter` alive.
     waiters: BTreeMap<WorkId, (W, Arc<()>)>,
     last: u64,
 }
@@ -211,6 +213,7 @@ impl<W> PendingWork<W> {
         PendingWork { waiters: BTreeMap::new(), last: 0 }
     }
 
+    /// Registers a waiter, and returns the work to hand to the driver.
     pub fn register(&mut self, waiter: W, call: Option<u64>, job: Job, store: &Store) -> Work {
         self.last += 1;
         let id = WorkId(self.last);
@@ -223,7 +226,7 @@ impl<W> PendingWork<W> {
         work
     }
 
-    /// Work that frees the memory of a view and of something else.
+    /// Returns work that only frees `view` and `garbage`, which may take too long for a step.
     pub fn discard(&mut self, view: View, garbage: impl Any + Send) -> Box<Work> {
         self.last += 1;
         let id = WorkId(self.last);
@@ -239,6 +242,7 @@ impl<W> PendingWork<W> {
         })
     }
 
+    /// Removes a waiter. If its job has not started, the job is skipped.
     pub fn take(&mut self, id: WorkId) -> Option<W> {
         self.waiters.remove(&id).map(|(waiter, _)| waiter)
     }

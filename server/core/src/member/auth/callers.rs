@@ -119,7 +119,8 @@ impl Callers<'_> {
             ReadWaiter::Txn(_, credentials, txn) => {
                 let caller = self.caller_of(credentials)?;
                 self.state.allows_txn(txn, &caller)?;
-                // An outdated token is refused even if the transaction names no key.
+                // An outdated token is refused even if the transaction names no key. Revision 0
+                // belongs to an anonymous caller.
                 let is_outdated = (1..auth.revision()).contains(&caller.revision);
                 if is_outdated { Err(ApiError::AuthRevisionOld) } else { Ok(()) }
             }
@@ -134,6 +135,7 @@ impl Callers<'_> {
         self.may_read_keys(credentials, &key, &range_end)
     }
 
+    /// Checks that the caller may read a key or a range.
     pub fn may_read_keys(
         &self,
         credentials: &Credentials,
@@ -157,7 +159,7 @@ impl Callers<'_> {
         self.state.auth.may_read(&self.caller_of(credentials)?, key, &request.range_end)
     }
 
-    /// Whether a lease may be renewed.
+    /// Checks that the caller may renew a lease.
     pub fn may_keep_alive(&self, credentials: &Credentials, lease: i64) -> Result<(), ApiError> {
         if !self.state.auth.is_enabled() {
             return Ok(());

@@ -94,10 +94,10 @@ impl Logins {
         Ok(answer)
     }
 
-    /// An unguessable string for a token.
-    fn word(&mut self) -> String {
+    /// The unguessable part of a simple token: 16 random letters, as in etcd.
+    fn random_token(&mut self) -> String {
         const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-        // Rejection sampling avoids modulo bias.
+        // Take six random bits, and reject values beyond the 52 letters to avoid modulo bias.
         let mut letter = || loop {
             let drawn = (self.entropy.next_u32() >> 26) as usize;
             if let Some(letter) = LETTERS.get(drawn) {
@@ -125,7 +125,7 @@ impl Logins {
         }
         let command = Command::Authenticate(pb::InternalAuthenticateRequest {
             name: login.request.name.clone(),
-            simple_token: self.word(),
+            simple_token: self.random_token(),
             ..pb::InternalAuthenticateRequest::default()
         });
         Action::Submit(command, Some(ProposalWaiter::Login(login)))
@@ -205,9 +205,10 @@ pub fn log_in(mut login: Box<Login>, auth: &AuthStore, out: &mut Outputs) -> Act
     match auth.password(&login.request.name) {
         Ok(hash) => {
             let password = login.request.password.clone();
-            let hash = hash.clone();
-            let job = Job::CheckPassword { password, hash };
-            Action::Work(WorkWaiter::Login(login), job)
+            Action::Work(
+                WorkWaiter::Login(login),
+                Job::CheckPassword { password, hash: hash.clone() },
+            )
         }
         Err(error) => refuse_login(&login, error, out),
     }
@@ -216,8 +217,7 @@ pub fn log_in(mut login: Box<Login>, auth: &AuthStore, out: &mut Outputs) -> Act
 fn refuse_login(login: &Login, error: ApiError, out: &mut Outputs) -> Action {
     if error != ApiError::AuthNotEnabled {
         let line = LogLine::warn("invalid authentication was requested");
-        let line = line.with("user", &login.request.name).with("error", error.text());
-        out.log(line);
+        out.log(line.with("user", &login.request.name).with("error", error.text()));
     }
     Action::Reply(login.client, Err(error))
 }
@@ -238,6 +238,7 @@ pub fn password_hashed(
     }
 }
 
+/// Proposes an auth request, which must no longer contain a plain password.
 fn write(id: RequestId, request: Box<AuthRequest>, credentials: Credentials) -> Action {
     let password = match &*request {
         AuthRequest::UserAdd(add) => add.password.as_str(),

@@ -67,7 +67,12 @@ impl TokenWaiters {
     }
 
     /// The index that an input must wait for, and its deadline.
-    fn wait(&self, input: &Input, applied: u64, now: Monotonic) -> Option<(u64, Monotonic)> {
+    fn awaited_index(
+        &self,
+        input: &Input,
+        applied: u64,
+        now: Monotonic,
+    ) -> Option<(u64, Monotonic)> {
         match input {
             Input::Request { options, .. } | Input::StreamOpen { options, .. } => {
                 let index = token_index(options).filter(|index| *index > applied)?;
@@ -92,15 +97,17 @@ impl TokenWaiters {
 
     /// Queues an input if its token was issued after the `applied` index.
     pub fn arrive(&mut self, input: Input, applied: u64, now: Monotonic) -> Admission {
-        let Some((index, until)) = self.wait(&input, applied, now) else {
+        let Some((index, until)) = self.awaited_index(&input, applied, now) else {
             return Admission::Now(input);
         };
         assert!(self.waiting.len() <= WAITING_MAX + MESSAGES_MAX, "the queue is bounded");
-        let is_first = matches!(
+        let starts_call = matches!(
             input,
             Input::Request { .. } | Input::StreamOpen { .. } | Input::PeerCall { .. }
         );
-        if is_first && self.waiting.len() >= WAITING_MAX {
+        // Later inputs of a waiting stream must stay behind its `StreamOpen`, so they have a higher
+        // limit.
+        if starts_call && self.waiting.len() >= WAITING_MAX {
             return Admission::Now(input);
         }
         let client = if let Input::Request { id, .. } = input { Some(id) } else { None };

@@ -51,7 +51,7 @@ pub enum Action {
 /// How the member starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// In a new cluster: create the log, with `bootstrap_entries` for all members.
+    /// Found a new cluster: create the log, with `bootstrap_entries` for all members.
     New {
         /// This member.
         id: MemberId,
@@ -60,7 +60,7 @@ pub enum Decision {
         /// All members, ascending by id.
         members: Vec<MemberInfo>,
     },
-    /// In a running cluster: create the log, empty; data comes from the leader.
+    /// Join a running cluster: create an empty log, and get the data from the leader.
     Join {
         /// This member.
         id: MemberId,
@@ -69,7 +69,7 @@ pub enum Decision {
         /// All members as reported by the cluster, ascending by id, this one included.
         members: Vec<MemberInfo>,
     },
-    /// From its log.
+    /// Restart from the existing log.
     Restart {
         /// This member.
         id: MemberId,

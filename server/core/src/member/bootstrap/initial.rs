@@ -65,11 +65,12 @@ impl InitialCluster {
     /// Checks that no URL is listed twice, by the same member or by different ones.
     pub fn check_urls_differ(&self) -> Result<(), InitialError> {
         let mut seen = BTreeSet::new();
-        let mut urls = self.members.values().flatten();
-        if urls.all(|url| seen.insert(url.to_string())) {
-            return Ok(());
+        for url in self.members.values().flatten() {
+            if !seen.insert(url.to_string()) {
+                return Err(InitialError::DuplicateUrl(self.to_string()));
+            }
         }
-        Err(InitialError::DuplicateUrl(self.to_string()))
+        Ok(())
     }
 
     /// The members with their IDs, ascending.
@@ -107,9 +108,9 @@ pub(super) fn mismatch(name: &str, advertised: &[String], listed: &[String], why
     let map: Vec<String> = advertised.iter().map(|url| format!("{name}={url}")).collect();
     let map = map.join(",");
     let advertised_text = advertised.join(",");
-    let missing = |these: &[String], in_those: &[String]| -> Vec<String> {
+    let missing = |urls: &[String], known: &[String]| -> Vec<String> {
         let mut missing: Vec<String> =
-            these.iter().filter(|url| !in_those.contains(url)).cloned().collect();
+            urls.iter().filter(|url| !known.contains(url)).cloned().collect();
         missing.dedup();
         missing
     };

@@ -3,13 +3,12 @@
 
 use super::resolve::{Comparison, Progress};
 use crate::id::{ClusterId, MemberId};
-use crate::membership::MemberInfo;
-use crate::membership::describe;
+use crate::membership::{MemberInfo, describe};
 use crate::report::LogLine;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-/// The cluster that answered.
+/// The running cluster, as one of its members has reported it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Existing {
     pub cluster: ClusterId,
@@ -36,11 +35,14 @@ impl Existing {
 #[derive(Clone, Debug)]
 pub(super) struct Matching {
     pub existing: Existing,
-    /// Ascending by computed ID; their IDs are replaced as they are found.
+    /// The members in `--initial-cluster`, ascending by computed ID. Each gets the ID of the
+    /// existing member that it matches.
     pub listed: Vec<MemberInfo>,
-    /// Indexes of the existing member and the listed member to compare next.
-    at: (usize, usize),
-    /// The comparison of these two, while it waits for a host name.
+    /// The index of the existing member to compare next.
+    existing_at: usize,
+    /// The index of the listed member to compare it with.
+    listed_at: usize,
+    /// The comparison of the current pair's URLs, while it waits for a host name to be resolved.
     pub comparison: Option<Comparison>,
     /// All comparisons share one deadline.
     until: Monotonic,
@@ -49,8 +51,15 @@ pub(super) struct Matching {
 
 impl Matching {
     pub fn new(existing: Existing, listed: Vec<MemberInfo>, until: Monotonic) -> Matching {
-        let at = (0, 0);
-        Matching { existing, listed, at, comparison: None, until, last_error: String::new() }
+        Matching {
+            existing,
+            listed,
+            existing_at: 0,
+            listed_at: 0,
+            comparison: None,
+            until,
+            last_error: String::new(),
+        }
     }
 
     /// Compares until all members match, one has no match, or a host name has to be waited for.
@@ -58,8 +67,8 @@ impl Matching {
         if self.existing.members.len() != self.listed.len() {
             return Progress::Different(self.existing.invalid("member count is unequal"));
         }
-        while let Some(existing) = self.existing.members.get(self.at.0) {
-            let Some(listed) = self.listed.get_mut(self.at.1) else {
+        while let Some(existing) = self.existing.members.get(self.existing_at) {
+            let Some(listed) = self.listed.get_mut(self.listed_at) else {
                 let why = format!(
                     "PeerURLs: no match found for existing member ({}, [{}]), \
                      last resolver error ({})",
@@ -73,11 +82,12 @@ impl Matching {
             match self.comparison.get_or_insert_with(begin).advance(now, lines) {
                 Progress::Equal => {
                     listed.id = existing.id;
-                    self.at = (self.at.0 + 1, 0);
+                    self.existing_at += 1;
+                    self.listed_at = 0;
                 }
                 Progress::Different(cause) => {
                     self.last_error = cause;
-                    self.at.1 += 1;
+                    self.listed_at += 1;
                 }
                 pending @ (Progress::Resolve(_) | Progress::Waiting) => return pending,
             }
@@ -107,7 +117,7 @@ pub(super) fn is_compatible(
     } else {
         (Version::MIN_CLUSTER, local.major_minor())
     };
-    let mut is_met = false;
+    let mut has_compatible = false;
     for PeerVersion { member, cluster_version } in versions {
         let line = |text: &str| {
             LogLine::warn(text)
@@ -132,7 +142,7 @@ pub(super) fn is_compatible(
             lines.push(line.with("maximum-cluster-version-supported", highest));
             return false;
         }
-        is_met = true;
+        has_compatible = true;
     }
-    is_met
+    has_compatible
 }

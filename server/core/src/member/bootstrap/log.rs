@@ -102,12 +102,11 @@ pub struct Forced {
 /// If a configuration change in the log is unreadable, or the database is ahead of a log that must
 /// be extended.
 pub fn force_new_cluster(
-    image: LogImage,
+    mut image: LogImage,
     identity: Identity,
     consistent_index: u64,
     compat: CompatVersion,
 ) -> Result<Forced, Stop> {
-    let mut image = image;
     let commit_before = image.hard_state.commit;
     let commit = commit_before.max(consistent_index);
     let mut lines = Vec::new();
@@ -123,6 +122,7 @@ pub fn force_new_cluster(
     let last = image.entries.last().map_or(image.snapshot.index, |entry| entry.index);
     let ids = effective_ids(&image)?;
     let mut changes = Vec::new();
+    // Like etcd, add this member with a placeholder URL if the log does not list it.
     if !ids.contains(&identity.member) {
         changes.push(MemberChange::Add(MemberInfo {
             id: identity.member,

@@ -45,8 +45,7 @@ use super::io::{PeerAnswer, PeerCall, PeerCallError};
 use crate::config::url::Url;
 use crate::config::{ClusterState, CompatVersion, Config};
 use crate::id::{CallId, MemberId};
-use crate::membership::MemberInfo;
-use crate::membership::{Identity, MembershipError};
+use crate::membership::{Identity, MemberInfo, MembershipError};
 use crate::planted::Defect;
 use crate::report::{LogLine, Stop};
 use crate::time::Monotonic;
@@ -67,10 +66,11 @@ struct Settings {
     compat: CompatVersion,
     max_learners: usize,
     request_timeout: Duration,
-    /// Sorted.
+    /// This member's advertised peer URLs, sorted.
     advertised: Vec<String>,
     initial: InitialCluster,
     token: String,
+    /// Whether the settings ask for a discovery that the driver has not performed.
     discovers: bool,
 }
 
@@ -80,20 +80,25 @@ enum Phase {
     Advertise(Comparison),
     /// Asking peers whether this member was already bootstrapped; holds the remaining URLs.
     Probe(Founding, VecDeque<String>),
-    /// Asking for the members of the cluster.
+    /// Asking for the members of the cluster; holds the listed members and the remaining URLs.
     Fetch(Vec<MemberInfo>, VecDeque<String>),
+    /// Matching the listed members with the cluster's.
     Match(Matching),
+    /// Asking each other member for its cluster version.
     Versions(Joining, PeerPoll),
+    /// Asking whether a downgrade is in progress, until one member answers.
     Downgrade(Joining, PeerPoll),
     Over,
 }
 
+/// This member's ID and all members of a new cluster.
 #[derive(Debug)]
 struct Founding {
     id: MemberId,
     members: Vec<MemberInfo>,
 }
 
+/// What a joining member has learned about its cluster so far.
 #[derive(Debug)]
 struct Joining {
     id: MemberId,
@@ -105,6 +110,7 @@ struct Joining {
 
 /// The timeout of each request in `Phase::Probe`.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of each request in `Phase::Fetch`.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error for discovery settings that the driver has not resolved.
@@ -127,9 +133,10 @@ impl Bootstrap {
             request_timeout: config.request_timeout(),
             advertised,
             initial: InitialCluster::default(),
-            token: match config.planted.is(Defect::BootNoToken) {
-                true => String::new(),
-                false => config.initial_cluster_token.clone(),
+            token: if config.planted.is(Defect::BootNoToken) {
+                String::new()
+            } else {
+                config.initial_cluster_token.clone()
             },
             discovers: config.discovers(),
         };
@@ -188,13 +195,12 @@ impl Bootstrap {
         CallId(self.calls + 1)
     }
 
+    /// Starts the bootstrap of a member that has no log.
     fn begin(&mut self, config: &Config, now: Monotonic, out: &mut Vec<Action>) {
         let initial = match initial_cluster(config) {
             Ok(initial) => initial,
             Err(reason) => {
-                let reason = format!("error setting up initial cluster: {reason}");
-                fatal(reason, out);
-                return;
+                return fatal(format!("error setting up initial cluster: {reason}"), out);
             }
         };
         self.settings.initial = initial;
@@ -212,15 +218,16 @@ impl Bootstrap {
         }
     }
 
+    /// Continues checking that the advertised peer URLs are the ones listed for this member.
     fn advertise(&mut self, mut comparison: Comparison, now: Monotonic, out: &mut Vec<Action>) {
         let mut lines = Vec::new();
         let progress = comparison.advance(now, &mut lines);
         log(lines, out);
         match progress {
-            Progress::Equal => return self.found(now, out),
+            Progress::Equal => return self.found_cluster(now, out),
             Progress::Different(why) => {
                 let Settings { name, advertised, initial, .. } = &self.settings;
-                let listed = initial.urls(name).expect("it was there at the beginning");
+                let listed = initial.urls(name).expect("the local name is listed");
                 return self.fail(mismatch(name, advertised, &listed, &why), out);
             }
             Progress::Resolve(host) => out.push(Action::Resolve(host)),
@@ -229,7 +236,8 @@ impl Bootstrap {
         self.phase = Phase::Advertise(comparison);
     }
 
-    fn found(&mut self, now: Monotonic, out: &mut Vec<Action>) {
+    /// Computes the members of a new cluster, and starts probing them.
+    fn found_cluster(&mut self, now: Monotonic, out: &mut Vec<Action>) {
         let members = match self.listed_members() {
             Ok(members) => members,
             Err(error) => return self.fail(error.to_string(), out),
@@ -242,6 +250,7 @@ impl Bootstrap {
         self.probe(Founding { id, members }, urls, now, out);
     }
 
+    /// Asks the next URL for its members. If no URL is left, the cluster is created.
     fn probe(
         &mut self,
         founding: Founding,
@@ -256,6 +265,8 @@ impl Bootstrap {
         self.phase = Phase::Probe(founding, urls);
     }
 
+    /// Handles the result of a probe. A member that has published client URLs has run before, and
+    /// must not start again with an empty log.
     fn probed(
         &mut self,
         founding: Founding,
@@ -275,6 +286,7 @@ impl Bootstrap {
         finish_new(founding, out);
     }
 
+    /// Starts joining a running cluster.
     fn join(&mut self, config: &Config, now: Monotonic, out: &mut Vec<Action>) {
         let members = match self.listed_members() {
             Ok(members) => members,
@@ -293,6 +305,7 @@ impl Bootstrap {
         self.fetch(members, urls, now, out);
     }
 
+    /// Asks the next URL for the members of the running cluster. Fails if no URL is left.
     fn fetch(
         &mut self,
         listed: Vec<MemberInfo>,
@@ -336,6 +349,7 @@ impl Bootstrap {
         }
     }
 
+    /// Continues matching the listed members with the existing ones.
     fn matching(&mut self, mut matching: Matching, now: Monotonic, out: &mut Vec<Action>) {
         let mut lines = Vec::new();
         let progress = matching.advance(now, &mut lines);
@@ -383,8 +397,8 @@ impl Bootstrap {
         out: &mut Vec<Action>,
     ) {
         let mut lines = Vec::new();
-        let unheard = "failed to get downgrade enabled status";
-        let url = survey.next_url(&joining.others, unheard, &mut lines);
+        let failure_text = "failed to get downgrade enabled status";
+        let url = survey.next_url(&joining.others, failure_text, &mut lines);
         log(lines, out);
         match url {
             Some(url) => {
@@ -395,9 +409,10 @@ impl Bootstrap {
         }
     }
 
+    /// Joins the cluster, unless its version or its number of learners rules that out.
     fn decide_join(&mut self, joining: Joining, is_downgrading: bool, out: &mut Vec<Action>) {
         let local = Version::parse(self.settings.compat.server_version());
-        let local = local.expect("a constant of ours");
+        let local = local.expect("the server's own version is valid");
         let mut lines = Vec::new();
         let is_compatible = is_compatible(&joining.versions, &local, is_downgrading, &mut lines);
         log(lines, out);
@@ -413,6 +428,7 @@ impl Bootstrap {
         out.push(Action::Finished(Decision::Join { id, cluster, members }));
     }
 
+    /// Passes the result of a request to the phase that made it.
     fn answered(
         &mut self,
         now: Monotonic,
@@ -468,8 +484,7 @@ impl Bootstrap {
         let id = self.next_call();
         self.calls = id.0;
         let deadline = now.after(timeout);
-        let call_in_flight = call.clone();
-        self.in_flight = Some(InFlight { id, url: url.clone(), call: call_in_flight, deadline });
+        self.in_flight = Some(InFlight { id, url: url.clone(), call: call.clone(), deadline });
         out.push(Action::Ask { id, url, call, timeout });
     }
 

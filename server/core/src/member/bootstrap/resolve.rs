@@ -1,5 +1,5 @@
 //! Compares two lists of URLs as etcd does: as text first and, if they differ, by the addresses of
-//! their hosts. Names are resolved one at a time, by whoever drives the comparison, and a name that
+//! their hosts. Names are resolved one at a time, by the caller, and a name that
 //! does not resolve is retried until a deadline. IP addresses and `localhost` need no resolver.
 
 use std::net::SocketAddr;
@@ -31,10 +31,10 @@ pub(super) enum Progress {
 /// A comparison in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Comparison {
-    /// The left URLs and then the right ones; none if they are equal as text. `Err` if they differ
-    /// whatever their hosts resolve to.
+    /// The URLs to resolve: the left list followed by the right one. Empty if the lists are equal
+    /// as text. `Err` if they cannot match, whatever their hosts resolve to.
     urls: Result<Vec<Url>, String>,
-    /// The first of `urls`, with addresses in place of names.
+    /// The URLs resolved so far, in the order of `urls`, with addresses in place of host names.
     resolved: Vec<String>,
     /// The lookup of the next URL's host.
     lookup: Lookup,
@@ -56,7 +56,7 @@ impl Comparison {
         Comparison { urls, resolved: Vec::new(), lookup: Lookup::Due, until }
     }
 
-    /// Takes the result of `Progress::Resolve`.
+    /// Supplies the result of a `Progress::Resolve`.
     pub fn resolved(&mut self, resolution: Resolution) {
         if matches!(self.lookup, Lookup::InFlight) {
             self.lookup = Lookup::Answered(resolution);
@@ -94,7 +94,8 @@ impl Comparison {
         }
     }
 
-    /// The URL with its host's address, or why the comparison stops at it.
+    /// Returns the URL with its host replaced by an address. `Err` is the progress to report if the
+    /// address is not known yet or cannot be found.
     fn resolve(
         &mut self,
         url: &Url,
@@ -148,7 +149,7 @@ impl Comparison {
     }
 }
 
-/// See `Comparison::urls`.
+/// Returns the value of `Comparison::urls` for two lists.
 fn to_resolve(left: &[String], right: &[String]) -> Result<Vec<Url>, String> {
     if left.len() != right.len() {
         return Err(format!("len({}) != len({})", quote_list(left), quote_list(right)));

@@ -30,7 +30,7 @@ pub trait Resolver {
     fn sleep(&self, time: Duration);
 }
 
-/// A fixed hosts table, for which there is nothing to wait.
+/// A fixed hosts table. Its answers never change, so `sleep` returns at once.
 impl Resolver for BTreeMap<String, IpAddr> {
     fn resolve(&self, host: &str) -> Resolution {
         // Names ignore case, and may end with the root's dot.

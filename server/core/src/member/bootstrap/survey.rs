@@ -47,17 +47,19 @@ fn unreadable(answer: Result<PeerAnswer, PeerCallError>) -> String {
 /// The current member and URL of a poll.
 #[derive(Debug, Default)]
 pub(super) struct PeerPoll {
+    /// The index of the member that is being asked.
     pub member: usize,
+    /// An index into that member's peer URLs.
     url: usize,
     last_error: String,
 }
 
 impl PeerPoll {
-    /// The next URL to try. Logs each member whose URLs have all failed.
+    /// The next URL to try. Logs `failure_text` for each member whose URLs have all failed.
     pub fn next_url(
         &mut self,
         members: &[MemberInfo],
-        unheard: &str,
+        failure_text: &str,
         lines: &mut Vec<LogLine>,
     ) -> Option<String> {
         while let Some(member) = members.get(self.member) {
@@ -65,7 +67,7 @@ impl PeerPoll {
                 return Some(url.clone());
             }
             lines.push(
-                LogLine::warn(unheard)
+                LogLine::warn(failure_text)
                     .with("remote-member-id", member.id)
                     .with("error", std::mem::take(&mut self.last_error)),
             );

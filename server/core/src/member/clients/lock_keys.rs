@@ -8,7 +8,7 @@ use crate::state::Command;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
 
-/// The key range of all contenders for `name`.
+/// The key range of all contenders for `name`: the prefix `name/`. The byte `0` follows `/`.
 pub fn keys_of(name: &[u8]) -> (Bytes, Bytes) {
     ([name, b"/"].concat().into(), [name, b"0"].concat().into())
 }
@@ -47,6 +47,7 @@ pub fn is_created_at(key: Bytes, revision: i64) -> pb::Compare {
     }
 }
 
+/// Wraps operations for a branch of a transaction.
 pub fn ops(all: impl IntoIterator<Item = Op>) -> Vec<pb::RequestOp> {
     all.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect()
 }
@@ -71,6 +72,7 @@ pub fn proclaim(key: Bytes, created: i64, value: Bytes, lease: LeaseId) -> Comma
     })
 }
 
+/// The operation that reads one key.
 pub fn get_op(key: Bytes) -> Op {
     Op::RequestRange(pb::RangeRequest { key, ..pb::RangeRequest::default() })
 }

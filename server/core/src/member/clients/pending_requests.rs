@@ -7,21 +7,21 @@ use crate::id::RequestId;
 use crate::member::work::WorkId;
 use crate::storage::database::DatabaseTaskId;
 
-/// The reason why a request is waiting. `concurrency` also tracks clients that contend for a lock
-/// or an election, because their keys must be removed when they give up.
+/// What a request is waiting for. `concurrency` also tracks clients that contend for a lock or an
+/// election, because their keys must be removed when they give up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// The entry that issued its token.
     Arrival,
-    /// The result of an entry.
+    /// The result of the entry with this request ID.
     Proposal(u64),
-    /// A read index.
+    /// A read index. The number identifies the reader in `Reads`.
     Read(u64),
     /// Work on a view.
     Work(WorkId),
     /// The leader's answer to a promotion.
     Promotion,
-    /// A lease task.
+    /// The task with this ID in `LeaseTasks`.
     Lease(u64),
     /// The removal of old versions.
     Compaction,

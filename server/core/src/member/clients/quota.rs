@@ -18,6 +18,7 @@ use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::state::State;
 
+/// The largest quota that etcd recommends. A larger one only causes a warning.
 const MAX_BYTES: u64 = 8 * 1024 * 1024 * 1024;
 
 /// The quota in bytes, if there is one.
@@ -29,7 +30,7 @@ pub fn limit(config: &Config) -> Option<u64> {
 pub fn lines(config: &Config) -> Vec<LogLine> {
     let line = |level, text| LogLine::new(level, text).with("quota-name", "v3-applier");
     let Some(bytes) = limit(config) else {
-        let given = config.quota_backend_bytes.to_string();
+        let given = config.quota_backend_bytes;
         return vec![line(Level::Info, "disabled backend quota").with("quota-size-bytes", given)];
     };
     let sized =
@@ -42,13 +43,11 @@ pub fn lines(config: &Config) -> Vec<LogLine> {
                 .with("quota-maximum-size", size(MAX_BYTES)),
         );
     }
-    lines.push(sized(line(
-        Level::Info,
-        match config.quota_backend_bytes {
-            0 => "enabled backend quota with default value",
-            _ => "enabled backend quota",
-        },
-    )));
+    let text = match config.quota_backend_bytes {
+        0 => "enabled backend quota with default value",
+        _ => "enabled backend quota",
+    };
+    lines.push(sized(line(Level::Info, text)));
     lines
 }
 

@@ -6,7 +6,8 @@ use crate::auth::{AuthStore, Caller};
 use crate::id::StreamId;
 use crate::member::io::{Credentials, StreamKind};
 
-/// The user for whom an open call acts; anonymous by default. It outlives the call's token.
+/// The name of the user for whom an open call acts; empty if it is anonymous. The call keeps its
+/// owner after its token has expired.
 #[derive(Clone, Debug, Default)]
 pub struct Owner(pub String);
 
@@ -49,6 +50,7 @@ impl Streams {
         std::mem::take(&mut self.open).into_keys()
     }
 
+    /// The streams that were opened with `hasleader: true`.
     pub fn requiring_leader(&self) -> Vec<StreamId> {
         self.open.iter().filter(|(_, stream)| stream.require_leader).map(|(id, _)| *id).collect()
     }

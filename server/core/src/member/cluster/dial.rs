@@ -26,8 +26,8 @@ pub struct Local<'a> {
 ///
 /// # Errors
 ///
-/// If the sender has an incompatible version or another cluster, is removed or unknown, or means
-/// another member.
+/// If the sender has an incompatible version or another cluster, is removed or unknown, or
+/// addresses another member.
 pub fn check_dial(local: Local<'_>, header: &PeerHeader) -> Result<(), DialRefusal> {
     if !is_compatible(local.compat, header) {
         return Err(DialRefusal::IncompatibleVersion);
@@ -60,14 +60,14 @@ fn is_compatible(local: CompatVersion, header: &PeerHeader) -> bool {
     server >= Version::MIN_CLUSTER && minimum <= server_version(local)
 }
 
-/// Members before 2.1 send no version.
+/// Parses the major and minor version in a header. Members before 2.1 send none, and count as 2.0.
 fn version(text: &str) -> Option<Version> {
     let text = if text.is_empty() { "2.0.0" } else { text };
     Version::parse(text).ok().map(|version| version.major_minor())
 }
 
 fn server_version(compat: CompatVersion) -> Version {
-    Version::parse(compat.server_version()).expect("a constant of ours")
+    Version::parse(compat.server_version()).expect("the server's own version is valid")
 }
 
 /// The line that the refusing side logs, if any.
@@ -82,10 +82,10 @@ pub fn refusal_line(
             .with("remote-peer-id-stream-handler", local.identity.member)
             .with("remote-peer-id-from", header.from)
     };
-    let cluster = local.identity.cluster.to_string();
+    let cluster = local.identity.cluster;
     let versions = |text| {
         warn(text)
-            .with("local-member-cluster-id", cluster.clone())
+            .with("local-member-cluster-id", cluster)
             .with("local-member-server-version", local.compat.server_version())
             .with("local-member-server-minimum-cluster-version", "3.0.0")
             .with("remote-peer-server-name", header.from)
@@ -121,7 +121,7 @@ pub fn refusal_line(
 
 /// The line that the dialing side logs, if any.
 pub fn refused_line(identity: Identity, peer: MemberId, refusal: DialRefusal) -> Option<LogLine> {
-    let local = identity.member.to_string();
+    let local = identity.member;
     match refusal {
         DialRefusal::IncompatibleVersion => Some(
             LogLine::warn(

@@ -28,13 +28,14 @@ use crate::version::Version;
 
 const CANCEL_FAILED: &str = "failed to cancel downgrade";
 
-/// The server and cluster versions that a member reports.
+/// The server and cluster versions that a member reports; `None` if it could not be asked.
 type ReportedVersions = Option<(String, String)>;
 
 /// The leader's check for a completed downgrade. One poll runs at a time.
 #[derive(Debug, Default)]
 pub struct DowngradeMonitor {
     next_at: Option<Monotonic>,
+    /// The unanswered calls of the current poll.
     calls: LiteMap<CallId, MemberId>,
     reported: LiteMap<MemberId, ReportedVersions>,
 }
@@ -49,8 +50,7 @@ impl DowngradeMonitor {
         calls: &mut Calls,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let is_watched = membership.downgrade().enabled && !period.is_zero();
-        if !is_watched || !facts.is_leader {
+        if !membership.downgrade().enabled || period.is_zero() || !facts.is_leader {
             *self = DowngradeMonitor::default();
             return None;
         }
@@ -61,13 +61,13 @@ impl DowngradeMonitor {
         self.next_at = Some(facts.now.after(period));
         let cluster = membership.cluster_version().map(Version::to_string);
         let own = (facts.compat.server_version().to_owned(), cluster.unwrap_or_default());
-        let (calls, unreachable) = ask_versions(facts, membership, calls, out);
-        let mut reported = LiteMap::new();
-        reported.insert(facts.id(), Some(own));
+        let (asked, unreachable) = ask_versions(facts, membership, calls, out);
+        self.calls = asked;
+        self.reported.clear();
+        self.reported.insert(facts.id(), Some(own));
         for peer in unreachable {
-            reported.insert(peer, None);
+            self.reported.insert(peer, None);
         }
-        (self.calls, self.reported) = (calls, reported);
         self.conclude(facts, membership, out)
     }
 
@@ -104,12 +104,12 @@ impl DowngradeMonitor {
         let reported = std::mem::take(&mut self.reported);
         let target_version = Version::parse(&target).ok()?;
         // etcd 3.5 only requires that all members report the lowered cluster version.
-        let is_of_cluster = facts.compat == CompatVersion::V3_5;
+        let uses_cluster_version = facts.compat == CompatVersion::V3_5;
         for (member, reported) in reported {
             let (server, cluster) = reported?;
-            let text = if is_of_cluster { &cluster } else { &server };
+            let text = if uses_cluster_version { &cluster } else { &server };
             let version = match Version::parse(text) {
-                Ok(version) if is_of_cluster => version,
+                Ok(version) if uses_cluster_version => version,
                 Ok(version) => version.major_minor(),
                 Err(error) => {
                     let text = "failed to parse server version of the remote member";

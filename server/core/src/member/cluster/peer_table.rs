@@ -40,14 +40,14 @@ impl PeerTable {
     }
 
     /// Marks a peer reachable. False if it already was.
-    pub fn found(&mut self, peer: MemberId, now: Monotonic) -> bool {
+    pub fn mark_active(&mut self, peer: MemberId, now: Monotonic) -> bool {
         let is_new = !self.active_since.contains_key(&peer);
         self.active_since.entry(peer).or_insert(now);
         is_new
     }
 
     /// Marks a peer unreachable.
-    pub fn lost(&mut self, peer: MemberId, out: &mut Outputs) {
+    pub fn mark_inactive(&mut self, peer: MemberId, out: &mut Outputs) {
         if self.active_since.remove(&peer).is_some() {
             *self.disconnects.entry(peer).or_default() += 1;
             let text = "peer became inactive (message send to peer failed)";
@@ -68,14 +68,16 @@ impl PeerTable {
     /// Applies a change to the peer table and passes it to the transport.
     pub fn change(&mut self, change: PeerChange, out: &mut Outputs) {
         match &change {
-            PeerChange::Add { id, .. } => _ = self.known.insert(*id),
+            PeerChange::Add { id, .. } => {
+                self.known.insert(*id);
+            }
             PeerChange::Remove(id) => self.remove(*id),
             PeerChange::Remote { .. } | PeerChange::Update { .. } => {}
         }
         out.push(Output::Peers(change));
     }
 
-    /// Updates the transport's peers to match the current membership.
+    /// Updates the transport's peers after a loaded database has replaced the membership `before`.
     pub fn adopt(
         &mut self,
         own: MemberId,
@@ -91,13 +93,15 @@ impl PeerTable {
             let id = member.id;
             let urls = member.peer_urls.clone();
             let is_moved = before.get(id).is_none_or(|known| known.peer_urls != urls);
-            match self.has(id) {
-                false => changes.push(PeerChange::Add { id, urls }),
-                true if is_moved => changes.push(PeerChange::Update { id, urls }),
-                true => {}
+            if !self.has(id) {
+                changes.push(PeerChange::Add { id, urls });
+            } else if is_moved {
+                changes.push(PeerChange::Update { id, urls });
             }
         }
-        changes.into_iter().for_each(|change| self.change(change, out));
+        for change in changes {
+            self.change(change, out);
+        }
     }
 
     /// Updates the transport's peers after a change of membership.
@@ -159,7 +163,7 @@ mod tests {
     #[test]
     fn a_removed_peer_leaves_no_state() {
         let mut table = PeerTable::default();
-        table.found(PEER, Monotonic::ZERO);
+        table.mark_active(PEER, Monotonic::ZERO);
         table.remove(PEER);
         assert!(table.disconnects.is_empty() && table.active_since.is_empty());
     }
@@ -167,8 +171,8 @@ mod tests {
     #[test]
     fn an_active_peer_keeps_its_activation_time() {
         let mut table = PeerTable::default();
-        assert!(table.found(PEER, Monotonic::ZERO));
-        assert!(!table.found(PEER, Monotonic::from_nanos(1)));
+        assert!(table.mark_active(PEER, Monotonic::ZERO));
+        assert!(!table.mark_active(PEER, Monotonic::from_nanos(1)));
         assert!(table.is_active_since(PEER, Monotonic::ZERO));
     }
 }

@@ -22,6 +22,7 @@ const NOT_LEARNER: &str = "membership: can only promote a learner member";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// A forwarded request to promote a learner.
 #[derive(Debug)]
 struct Promotion {
     learner: MemberId,
@@ -30,6 +31,7 @@ struct Promotion {
     call: Option<CallId>,
     /// `None` while an attempt is in flight.
     retry_at: Option<Monotonic>,
+    /// When the request times out.
     until: Monotonic,
 }
 
@@ -90,7 +92,8 @@ impl Promotions {
     ) -> Option<Action> {
         let mut promotion = self.0.remove(&id).expect("only a pending promotion is attempted");
         if facts.now >= promotion.until {
-            // Clients take "no leader" to mean that nothing happened.
+            // Clients assume that "no leader" means no effect, so that error is returned only if no
+            // leader was ever asked.
             let error =
                 if promotion.call.is_some() { ApiError::Timeout } else { ApiError::NoLeader };
             return Some(refuse(id, error));

@@ -20,8 +20,10 @@ use crate::time::Monotonic;
 /// The progress of the publication, and when to retry.
 #[derive(Debug, Default)]
 pub struct Publish {
+    /// When the attributes were last proposed.
     requested_at: Option<Monotonic>,
     retry_at: Option<Monotonic>,
+    /// The entry with the attributes has been applied.
     is_done: bool,
     is_ready: bool,
 }
@@ -50,6 +52,7 @@ impl Publish {
         )
     }
 
+    /// Records that the entry with the attributes was applied.
     pub fn published(&mut self, facts: &Facts, out: &mut Outputs) {
         out.log(
             LogLine::info("published local member to cluster through raft")
@@ -70,6 +73,7 @@ impl Publish {
         }
     }
 
+    /// Schedules a retry after the proposal has failed.
     pub fn failed(&mut self, error: ApiError, facts: &Facts, config: &Config, out: &mut Outputs) {
         assert!(self.retry_at.is_none(), "one publication is in flight at a time");
         out.log(
@@ -86,7 +90,8 @@ impl Publish {
 
     /// Proposes the attributes again if a retry is due.
     pub fn timer(&mut self, facts: &Facts, config: &Config) -> Option<Action> {
-        self.retry_at.take_if(|at| *at <= facts.now).map(|_| self.propose(facts, config))
+        self.retry_at.take_if(|at| *at <= facts.now)?;
+        Some(self.propose(facts, config))
     }
 }
 

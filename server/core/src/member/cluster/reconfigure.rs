@@ -34,9 +34,10 @@ impl Reconfigure<'_> {
         out: &mut Outputs,
     ) -> Result<Action, ApiError> {
         let peer_urls = parse_urls(&request.peer_ur_ls)?;
-        let salt = match self.config.planted.is(Defect::MemberIdReuse) {
-            true => Wall::default(),
-            false => self.now.wall,
+        let salt = if self.config.planted.is(Defect::MemberIdReuse) {
+            Wall::default()
+        } else {
+            self.now.wall
         };
         let member = MemberInfo {
             id: added_member_id(&peer_urls, salt),
@@ -46,7 +47,7 @@ impl Reconfigure<'_> {
         };
         if self.config.strict_reconfig_check {
             let refusal = self.membership.may_add(&member, self.identity, self.connectivity());
-            refused(refusal, out)?;
+            log_refusal(refusal, out)?;
             if self.config.planted.is(Defect::MemberQuorumMath) && !self.reaches_all_voters() {
                 return Err(ApiError::Unhealthy);
             }
@@ -64,7 +65,7 @@ impl Reconfigure<'_> {
         let member = MemberId(request.id);
         if self.config.strict_reconfig_check && self.membership.get(member).is_some() {
             let refusal = self.membership.may_remove(member, self.identity, self.connectivity());
-            refused(refusal, out)?;
+            log_refusal(refusal, out)?;
         }
         Ok(Action::Configure(MemberChange::Remove(member), ProposalWaiter::Client(id)))
     }
@@ -74,6 +75,7 @@ impl Reconfigure<'_> {
         id: RequestId,
         request: pb::MemberUpdateRequest,
     ) -> Result<Action, ApiError> {
+        // If both the URLs and the ID are wrong, the error is about the ID.
         let is_known = self.membership.get(MemberId(request.id)).is_some();
         let peer_urls = parse_urls(&request.peer_ur_ls)
             .map_err(|error| if is_known { error } else { ApiError::MemberNotFound })?;
@@ -81,7 +83,8 @@ impl Reconfigure<'_> {
         Ok(Action::Configure(change, ProposalWaiter::Client(id)))
     }
 
-    /// `matched` gives the last index that the leader knows to be in a member's log.
+    /// Checks that a learner has caught up, and proposes its promotion. `matched` gives the last
+    /// index that the leader knows to be in a member's log.
     pub fn promote(
         &self,
         member: MemberId,
@@ -103,12 +106,12 @@ impl Reconfigure<'_> {
             return Err(ApiError::LearnerNotReady);
         }
         if self.config.strict_reconfig_check {
-            refused(self.membership.may_promote(member, self.identity), out)?;
+            log_refusal(self.membership.may_promote(member, self.identity), out)?;
         }
         Ok(Action::Configure(MemberChange::Promote(member), waiter))
     }
 
-    /// The precondition that a planted defect adds.
+    /// Whether all voters are reachable. Only a planted defect requires this.
     fn reaches_all_voters(&self) -> bool {
         let mut voters = self.membership.voters();
         voters.all(|voter| {
@@ -155,13 +158,15 @@ pub(super) fn listing<'a>(
     (Some(pb::ResponseHeader { revision: 0, ..facts.header() }), members.map(to_proto).collect())
 }
 
-fn refused(result: Result<(), Refused>, out: &mut Outputs) -> Result<(), ApiError> {
+/// Logs the lines of a failed strict reconfiguration check, and returns its error.
+fn log_refusal(result: Result<(), Refused>, out: &mut Outputs) -> Result<(), ApiError> {
     result.map_err(|refused| {
         out.extend_lines(refused.lines);
         refused.error
     })
 }
 
+/// Validates peer URLs, and returns them in canonical form.
 pub fn parse_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     let urls = url::parse_list(texts.iter().map(String::as_str));
     urls.map(|urls| url::print(&urls)).map_err(|_| ApiError::BadMemberUrls)

@@ -58,14 +58,15 @@ impl StorageVersion {
     /// The cluster version, if the storage version differs from it.
     fn target(&self, term: u64, facts: &Facts, membership: &Membership) -> Option<Version> {
         let target = membership.cluster_version()?.major_minor();
-        let is_known = facts.compat >= CompatVersion::V3_6
+        let needs_migration = facts.compat >= CompatVersion::V3_6
             && target >= schema::UNWRITTEN_VERSION
             && self.current(term).is_some_and(|stored| stored.major_minor() != target);
-        is_known.then_some(target)
+        needs_migration.then_some(target)
     }
 
     /// Migrates the database if a check is due, and returns the rows to write. `log_version` gives
-    /// the highest version that an entry after the last snapshot requires.
+    /// the highest version that an entry after the last snapshot requires: a downgrade below it is
+    /// refused, and retried later.
     pub fn timer(
         &mut self,
         term: u64,

@@ -16,6 +16,7 @@ use crate::state::Command;
 use crate::time::Monotonic;
 use crate::version::Version;
 
+/// The time between two polls, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The monitor's state. One poll runs at a time.
@@ -23,6 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(4);
 pub struct VersionMonitor {
     next_at: Option<Monotonic>,
     is_due: bool,
+    /// The unanswered calls of the current poll.
     calls: LiteMap<CallId, MemberId>,
     /// The versions reported in this poll; `None` once any member has failed to respond.
     answers: Option<Vec<Version>>,
@@ -100,11 +102,13 @@ impl VersionMonitor {
             // etcd 3.5 follows the lowest member version, up or one minor version down.
             (Some(version), Some(lowest)) if facts.compat == CompatVersion::V3_5 => {
                 let lowest = lowest.major_minor();
-                match *version < lowest || lowest.next_minor() == *version {
-                    true => lowest,
-                    false => return None,
+                if *version >= lowest && lowest.next_minor() != *version {
+                    return None;
                 }
+                lowest
             }
+            // A downgrade lowers the version by one step, while the lowest member still runs the
+            // current one.
             (Some(version), Some(lowest)) if downgrade.enabled => {
                 match Version::parse(&downgrade.target) {
                     Ok(target)
@@ -116,6 +120,7 @@ impl VersionMonitor {
                     _ => return None,
                 }
             }
+            // A new cluster gets a version even if some member did not answer.
             (None, lowest) => lowest.unwrap_or(Version::MIN_CLUSTER).major_minor(),
             (Some(version), Some(lowest)) if *version < lowest.major_minor() => {
                 lowest.major_minor()
@@ -148,7 +153,9 @@ pub(super) fn ask_versions(
     let mut unreachable = Vec::new();
     for peer in membership.members().filter(|member| member.id != facts.id()) {
         match calls.call_member(peer, PeerCall::Version, out) {
-            Some(call) => _ = asked.insert(call, peer.id),
+            Some(call) => {
+                asked.insert(call, peer.id);
+            }
             None => unreachable.push(peer.id),
         }
     }

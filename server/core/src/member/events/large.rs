@@ -5,7 +5,7 @@ use crate::mvcc::Change;
 use crate::proto::mvccpb::Event;
 use crate::stored::{Pins, ReadError};
 
-/// A large revision, and watchers that have had all earlier ones.
+/// A large revision, and the watchers whose next revision it is.
 #[derive(Debug, Hash)]
 pub struct LargeRevision {
     pub(in crate::member) revision: i64,
@@ -33,7 +33,8 @@ impl LargeRevision {
         let mut count = 0;
         for (slot, watcher) in self.watchers {
             let range = &watcher.range;
-            let rest = &changes[changes.partition_point(|it| it.key() < range.fields().0)..];
+            let (first_key, _) = range.fields();
+            let rest = &changes[changes.partition_point(|it| it.key() < first_key)..];
             let within = rest[..rest.partition_point(|it| range.contains(it.key()))].iter();
             // A watcher that matches at most one change is cheap, so it is served despite the
             // limit.
@@ -44,6 +45,7 @@ impl LargeRevision {
             wanted.sort_by_key(|change| change.revision());
             let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
             let rows: Vec<_> = sources.filter_map(|it| it.stored_row()).collect();
+            // The pins keep the values in memory while the events are built.
             let _pins = Pins::load(&rows)?;
             let events: Vec<Event> = wanted.iter().map(|it| watcher.event(it, history)).collect();
             count += events.len();

@@ -59,11 +59,11 @@ impl KeyRange {
 
     /// Whether the range contains a key.
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.meets(key, key)
+        self.overlaps(key, key)
     }
 
     /// Whether the range contains any key from `least` to `greatest`, inclusive.
-    pub fn meets(&self, least: &[u8], greatest: &[u8]) -> bool {
+    pub fn overlaps(&self, least: &[u8], greatest: &[u8]) -> bool {
         match self {
             KeyRange::Key(key) => (least..=greatest).contains(&&key[..]),
             KeyRange::Span { start, end } => &start[..] <= greatest && end.is_after(least),

@@ -60,11 +60,11 @@ impl Slot {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SyncState {
-    /// From each revision as it is applied, but not before `next`.
+    /// The watcher gets each revision from `next` on as it is applied.
     Synced,
-    /// From history, in the order of turns.
+    /// The watcher is queued to read history. The number is its turn: lower ones go first.
     Waiting(u64),
-    /// From history, in the order of turns, once its stream's window opens.
+    /// The watcher is behind, and joins the queue once its stream's window opens.
     Parked(u64),
 }
 
@@ -78,19 +78,19 @@ pub struct Watcher {
     /// The watched keys.
     pub range: KeyRange,
     /// All earlier revisions have been sent. Not updated while the watcher is synced: then all
-    /// revisions up to `WatchHub::told` have been sent too.
+    /// revisions up to `WatchHub::notified` have been sent too.
     pub next: i64,
     /// The start revision that its client asked for, or 0.
     start: i64,
-    /// How it gets its events.
+    /// How the watcher gets its events.
     pub sync_state: SyncState,
-    /// Whether it may get a revision in several responses.
+    /// Whether a revision may be split over several responses.
     pub fragment: bool,
-    /// Whether it wants progress while it is idle.
+    /// Whether the watcher gets progress notifications while it is idle.
     pub progress_notify: bool,
-    /// Whether it had no event since its stream's last progress tick.
+    /// Whether the watcher has had no event since its stream's last progress tick.
     pub is_idle: bool,
-    /// Whether its events have the previous version.
+    /// Whether events include the key's previous version.
     pub wants_prev_kv: bool,
     drops_puts: bool,
     drops_deletes: bool,
@@ -128,13 +128,13 @@ impl Watcher {
         self.start.max(self.next.saturating_sub(1))
     }
 
-    /// Whether it wants this change of a key that it watches.
+    /// Whether the watcher gets an event for this change, whose key must be in its range.
     pub fn wants(&self, change: &Change) -> bool {
         let is_dropped = if change.is_delete() { self.drops_deletes } else { self.drops_puts };
         !is_dropped && self.next <= change.revision().main
     }
 
-    /// Whether the same changes make the same responses for both.
+    /// Whether both watchers get the same responses for the same changes.
     pub fn has_format_of(&self, other: &Watcher) -> bool {
         (self.wants_prev_kv, self.fragment) == (other.wants_prev_kv, other.fragment)
     }
@@ -163,7 +163,7 @@ impl Watcher {
     }
 }
 
-/// The bytes that an event adds to an encoded response.
+/// The bytes that an event adds to an encoded response: its tag, its length and its content.
 pub fn encoded_bytes(event: &Event) -> usize {
     let length = event.encoded_len();
     1 + prost::encoding::encoded_len_varint(length as u64) + length

@@ -10,12 +10,13 @@ use crate::proto::etcdserverpb as pb;
 use crate::state::Command;
 use crate::time::Monotonic;
 
-/// Leases per checkpoint entry.
+/// The maximum number of leases in one checkpoint entry.
 const CHECKPOINTS_MAX: usize = 1_000;
 
 /// The scan for expired leases.
 #[derive(Debug, Default)]
 pub struct LeaseScan {
+    /// The earliest time of the next scan.
     next: Monotonic,
     /// The scan waits for a read index to confirm that this member is still the leader.
     is_confirming: bool,
@@ -61,8 +62,7 @@ impl LeaseScan {
         assert!(expired.len() <= SCAN_LIMIT, "a scan revokes a bounded number of leases");
         out.spend(expired.len() as u64);
         self.expired += expired.len() as u64;
-        let is_reckless = facts.defect.is(Defect::LeaseStaleRevoke);
-        if is_reckless && facts.is_doubtful {
+        if facts.defect.is(Defect::LeaseStaleRevoke) && facts.is_doubtful {
             self.stale.update(|it| it.extend(&expired));
         }
         expired.into_iter().map(revoke).collect()
@@ -73,6 +73,7 @@ impl LeaseScan {
         self.stale.take().into_iter().map(revoke).collect()
     }
 
+    /// When the next scan is due; `None` if no lease can expire or a read index is awaited.
     fn scan_at(&self, lessor: &Lessor) -> Option<Monotonic> {
         lessor.next_expiry().filter(|_| !self.is_confirming).map(|expiry| expiry.max(self.next))
     }
@@ -82,7 +83,8 @@ impl LeaseScan {
     }
 }
 
-/// If the proposal is dropped, the lease is due again after the request timeout.
+/// Proposes a lease's revocation. If the proposal is dropped, the lease is due again after the
+/// request timeout.
 fn revoke(id: LeaseId) -> Action {
     Action::Submit(Command::LeaseRevoke(pb::LeaseRevokeRequest { id }), None)
 }

@@ -25,9 +25,11 @@ use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::time::Monotonic;
 
+/// How long the leader waits for the commit index to be applied before the request fails.
 const APPLY_WAIT: Duration = Duration::from_secs(1);
+/// The pause before a task is retried.
 const CALL_PAUSE: Duration = Duration::from_millis(50);
-/// Between two lists of a crowded lease's keys, so that each has its own turn of the loop.
+/// The pause between two listings of a lease with many keys, so that each gets a step of its own.
 const LISTING_PAUSE: Duration = Duration::from_millis(1);
 
 /// The limit on queued renewals per stream: ten for each of 100,000 leases, since clients resend
@@ -39,9 +41,9 @@ pub const RENEWALS_MAX: usize = if cfg!(test) { 100_000 } else { 1_000_000 };
 pub enum Requester {
     /// A keep-alive stream on this member, whose renewals are answered in order.
     Stream(StreamId),
-    /// `LeaseTimeToLive` of a client.
+    /// A client's `LeaseTimeToLive` request.
     Client(RequestId, Caller),
-    /// A follower.
+    /// A follower that forwards a request.
     Peer(CallId),
 }
 
@@ -77,10 +79,10 @@ struct Task {
     lease: LeaseId,
     until: Monotonic,
     stage: LeaseStage,
-    /// Taken when the task began, so that its revision is never newer than the renewal.
+    /// The header as of the task's start, so that its revision is never newer than the renewal.
     header: pb::ResponseHeader,
     /// This member started the task as the leader.
-    led: bool,
+    began_as_leader: bool,
 }
 
 /// A keep-alive stream.
@@ -100,9 +102,9 @@ pub struct LeaseTasks {
     tasks: BTreeMap<u64, Task>,
     next: u64,
     streams: BTreeMap<StreamId, Renewals>,
-    /// When the keys of a crowded lease may next be listed.
+    /// When the keys of a lease with more than `step_keys_max` keys may next be listed.
     listing_at: Monotonic,
-    /// A lease with more keys than this is crowded.
+    /// See `Config::step_keys_max`.
     step_keys_max: usize,
     /// Whether a known lease is renewed without waiting for the commit index to be applied.
     renews_at_once: bool,
@@ -125,7 +127,7 @@ pub struct LeaseView<'a> {
     pub lessor: &'a mut Lessor,
     /// Decides whether a client may see a lease's keys.
     pub auth: &'a AuthStore,
-    /// Has the leader's URLs.
+    /// Supplies the leader's URLs.
     pub membership: &'a Membership,
     pub calls: &'a mut Calls,
     pub is_defragmenting: bool,
@@ -194,7 +196,9 @@ impl LeaseTasks {
     /// Takes a stream's next renewal, if it may begin. The caller must `add` it or end the stream.
     pub fn next_renewal(&mut self, stream: StreamId) -> Option<LeaseId> {
         let renewals = self.streams.get_mut(&stream).filter(|it| !it.is_busy && it.window > 0)?;
-        renewals.queue.pop_front().inspect(|_| renewals.is_busy = true)
+        let lease = renewals.queue.pop_front()?;
+        renewals.is_busy = true;
+        Some(lease)
     }
 
     /// Adds a task. Returns its ID, which the caller must pass to `advance`.
@@ -218,7 +222,7 @@ impl LeaseTasks {
                 until,
                 stage: LeaseStage::Start,
                 header,
-                led: false,
+                began_as_leader: false,
             },
         );
         id
@@ -242,8 +246,8 @@ impl LeaseTasks {
             let error = if facts.leader.is_none() { ApiError::NoLeader } else { ApiError::Timeout };
             return self.finish(id, Outcome::Failed(error), view.auth, out);
         }
-        let asks_client = matches!(task.requester, Requester::Client(..));
-        if task.led && asks_client && !facts.is_leader {
+        let is_from_client = matches!(task.requester, Requester::Client(..));
+        if task.began_as_leader && is_from_client && !facts.is_leader {
             return self.finish(id, Outcome::Failed(ApiError::LeaderChanged), view.auth, out);
         }
         let stage = match task.stage {
@@ -278,7 +282,8 @@ impl LeaseTasks {
         }
         if let Some(task) = self.tasks.get_mut(&id) {
             task.stage = stage;
-            task.led |= matches!(stage, LeaseStage::Confirming | LeaseStage::Applying(..));
+            task.began_as_leader |=
+                matches!(stage, LeaseStage::Confirming | LeaseStage::Applying(..));
         }
         match stage {
             LeaseStage::Confirming => Some(Action::Read(ReadWaiter::LeaseTask(id))),
@@ -297,10 +302,12 @@ impl LeaseTasks {
                 return LeaseStage::Confirming;
             }
             let is_renewal = task.question == LeaseRequest::Renew;
+            // Without `prompt_renewals`, a client's renewal waits for the end of a defragmentation.
             if is_renewal && view.is_defragmenting && !self.is_prompt && !is_forwarded {
                 return pause;
             }
             let is_fast = self.renews_at_once && is_renewal && (self.is_prompt || !is_forwarded);
+            // Index 0 is always applied, so the task is answered at once.
             if is_fast && view.lessor.exists(task.lease) {
                 return LeaseStage::Applying(0, facts.now);
             }
@@ -309,7 +316,8 @@ impl LeaseTasks {
             return LeaseStage::Applying(index, facts.now.after(APPLY_WAIT));
         }
         if is_forwarded {
-            // This leads to a refusal; the peer finds the leader by itself.
+            // A request is not forwarded twice. `answer_locally` refuses it, and the peer finds the
+            // leader by itself.
             return LeaseStage::Applying(0, facts.now);
         }
         let Some(leader) = facts.leader.and_then(|id| view.membership.get(id)) else {
@@ -379,6 +387,8 @@ impl LeaseTasks {
         self.finish(id, outcome, view.auth, out)
     }
 
+    /// Handles a task that finds this member's lessor demoted: refuses a peer, and otherwise
+    /// retries.
     fn not_primary(&mut self, id: u64, task: &Task, now: Monotonic) -> Option<Action> {
         if let Requester::Peer(call) = task.requester {
             self.tasks.remove(&id);
@@ -440,6 +450,7 @@ impl LeaseTasks {
         self.finish(id, outcome, auth, out)
     }
 
+    /// Removes a task, and sends the outcome to its requester.
     fn finish(
         &mut self,
         id: u64,
@@ -501,6 +512,7 @@ impl LeaseTasks {
 }
 
 enum Outcome {
+    /// The lease's new TTL in seconds; 0 if the lease does not exist.
     Renewed(i64),
     TimeToLive(pb::LeaseTimeToLiveResponse),
     Failed(ApiError),

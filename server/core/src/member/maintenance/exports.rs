@@ -22,7 +22,7 @@ struct Export {
     /// The remaining flow-control window, in bytes.
     window: i64,
     /// The database is pinned.
-    is_held: bool,
+    is_pinned: bool,
     /// A chunk is being read.
     is_reading: bool,
     /// The database's total and unsent bytes; unknown before the first chunk.
@@ -38,21 +38,21 @@ impl Exports {
         self.0.len()
     }
 
-    fn of(&mut self, stream: StreamId) -> Option<PinId> {
+    fn pin_of(&self, stream: StreamId) -> Option<PinId> {
         self.0.iter().find(|(_, export)| export.stream == stream).map(|(pin, _)| *pin)
     }
 
     /// Starts an export for a client.
     pub fn open(&mut self, stream: StreamId, pin: PinId, window_bytes: u64) {
         let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        let export = Export { stream, window, is_held: false, is_reading: false, bytes: None };
+        let export = Export { stream, window, is_pinned: false, is_reading: false, bytes: None };
         let replaced = self.0.insert(pin, export);
         assert!(replaced.is_none(), "each export has its own pin");
     }
 
     /// Grows the client's window by `bytes`.
     pub fn window(&mut self, stream: StreamId, bytes: u64, out: &mut Outputs) {
-        if let Some(pin) = self.of(stream)
+        if let Some(pin) = self.pin_of(stream)
             && let Some(export) = self.0.get_mut(&pin)
         {
             export.window = export.window.saturating_add_unsigned(bytes);
@@ -63,15 +63,15 @@ impl Exports {
     /// Starts reading a pinned database, if the pin belongs to an export.
     pub fn held(&mut self, pin: PinId, out: &mut Outputs) {
         if let Some(export) = self.0.get_mut(&pin) {
-            assert!(!export.is_held, "a pin is reported once");
-            export.is_held = true;
+            assert!(!export.is_pinned, "a pin is reported once");
+            export.is_pinned = true;
             self.read_next_chunk(pin, out);
         }
     }
 
     fn read_next_chunk(&mut self, pin: PinId, out: &mut Outputs) {
         let export = self.0.get_mut(&pin).expect("only an open export is read");
-        if export.is_held && !export.is_reading && export.window > 0 {
+        if export.is_pinned && !export.is_reading && export.window > 0 {
             export.is_reading = true;
             out.push(Output::Snapshot(SnapshotTask::Read(pin)));
         }
@@ -99,25 +99,25 @@ impl Exports {
         };
         let bytes = chunk.blob.len() as u64;
         let total = export.bytes.map_or(bytes + chunk.remaining_bytes, |(total, _)| total);
-        let is_hash = export.bytes.is_some_and(|(_, left)| left == 0);
-        let response = |text: &str| LogLine::info(text).with("total-bytes", total);
+        // One more chunk follows the last byte of the database. It holds the SHA-256 checksum.
+        let is_checksum = export.bytes.is_some_and(|(_, left)| left == 0);
+        let progress = |text: &str| LogLine::info(text).with("total-bytes", total);
         let versioned = |line: LogLine| match compat {
             CompatVersion::V3_5 => line,
             _ => line.with("storage-version", &chunk.version),
         };
         if export.bytes.is_none() {
-            let line = versioned(response("sending database snapshot to client"));
-            out.log(line);
-        } else if is_hash {
-            let line = response("sending database sha256 checksum to client");
+            out.log(versioned(progress("sending database snapshot to client")));
+        } else if is_checksum {
+            let line = progress("sending database sha256 checksum to client");
             out.log(line.with("checksum-size", bytes));
-            out.log(versioned(response("successfully sent database snapshot to client")));
+            out.log(versioned(progress("successfully sent database snapshot to client")));
         }
         export.bytes = Some((total, chunk.remaining_bytes));
         export.window = export.window.saturating_sub_unsigned(bytes);
         let item = Box::new(StreamItem::Snapshot(chunk));
         out.push(Output::StreamItem { id: stream, item, bytes });
-        if is_hash {
+        if is_checksum {
             return Some(Action::EndStream(stream, Ok(())));
         }
         self.read_next_chunk(pin, out);
@@ -126,7 +126,7 @@ impl Exports {
 
     /// Releases the pin of a closed stream.
     pub fn close(&mut self, stream: StreamId, out: &mut Outputs) {
-        if let Some(pin) = self.of(stream) {
+        if let Some(pin) = self.pin_of(stream) {
             self.0.remove(&pin);
             out.push(Output::Snapshot(SnapshotTask::Unpin(pin)));
         }

@@ -24,6 +24,7 @@ pub struct Removal {
     begun: VecDeque<(i64, Monotonic)>,
     /// The store's count of removed versions when a compaction last finished.
     removed: u64,
+    /// The clients of physical compactions, with their responses.
     waiting: Vec<(RequestId, Response)>,
     /// Index of the last compaction whose client waits for the physical removal.
     awaited_index: u64,
@@ -67,7 +68,8 @@ impl Removal {
         out.log(LogLine::info("compact tree index").with("revision", revision));
     }
 
-    /// Logs the compactions that the last batch has finished. One that was resumed has no hash.
+    /// Logs the compactions that the last batch has finished. A compaction that was resumed from a
+    /// loaded database has no hash.
     pub fn log_finished(
         &mut self,
         store: &Store,
@@ -106,7 +108,8 @@ impl Removal {
         }
     }
 
-    /// Answers the compaction at `index`, or keeps a physical one until old versions are removed.
+    /// Answers the client of the compaction at `index`. If the compaction is physical, the response
+    /// is held back until the old versions are removed.
     pub fn applied(
         &mut self,
         id: RequestId,

@@ -37,7 +37,7 @@ impl Transfers {
         self.0.drain(..).filter_map(|transfer| transfer.request).collect()
     }
 
-    /// Records a transfer. The caller tells raft.
+    /// Records a transfer. The caller must also ask raft to perform it.
     pub fn begin(
         &mut self,
         request: Option<RequestId>,
@@ -96,8 +96,10 @@ pub fn may_move_leader(
     facts: &Facts,
     membership: &Membership,
 ) -> Result<(), ApiError> {
+    if !facts.is_leader {
+        return Err(ApiError::NotLeader);
+    }
     match membership.get(to) {
-        _ if !facts.is_leader => Err(ApiError::NotLeader),
         Some(member) if !member.is_learner => Ok(()),
         _ => Err(ApiError::BadLeaderTransferee),
     }
@@ -113,16 +115,18 @@ pub fn successor(
     out: &mut Outputs,
 ) -> Option<MemberId> {
     if !facts.is_leader || membership.voters().count() <= 1 {
-        let text = match facts.is_leader {
-            true => "skipped leadership transfer for single voting member cluster",
-            false => "skipped leadership transfer; local server is not leader",
+        let text = if facts.is_leader {
+            "skipped leadership transfer for single voting member cluster"
+        } else {
+            "skipped leadership transfer; local server is not leader"
         };
         out.log(LogLine::info(text));
         return None;
     }
     let may_be_learner = facts.defect.is(Defect::RaftTransferLearner);
-    let able = peers.active_since().iter().filter(|(peer, _)| may_be_learner || is_voter(**peer));
-    let longest = able.min_by_key(|(_, since)| **since).map(|(peer, _)| *peer);
+    let eligible =
+        peers.active_since().iter().filter(|(peer, _)| may_be_learner || is_voter(**peer));
+    let longest = eligible.min_by_key(|(_, since)| **since).map(|(peer, _)| *peer);
     if longest.is_none() {
         out.push(failure(&ApiError::Unhealthy));
     }

@@ -17,6 +17,7 @@ pub struct Facts {
     pub now: Monotonic,
     pub identity: Identity,
     pub compat: CompatVersion,
+    /// The planted defects that are switched on.
     pub defect: Planted,
     pub request_timeout: Duration,
     pub leader: Option<MemberId>,
@@ -27,6 +28,7 @@ pub struct Facts {
     pub commit: u64,
     /// The index of the last applied entry.
     pub applied: u64,
+    /// The term of the last applied entry.
     pub applied_term: u64,
     /// The store's revision.
     pub revision: i64,
@@ -43,6 +45,7 @@ impl Facts {
     }
 }
 
+/// Builds the header of a response from this member.
 pub fn response_header(identity: Identity, raft_term: u64, revision: i64) -> pb::ResponseHeader {
     pb::ResponseHeader {
         cluster_id: identity.cluster.0,
@@ -52,7 +55,8 @@ pub fn response_header(identity: Identity, raft_term: u64, revision: i64) -> pb:
     }
 }
 
-/// Turns an entry's result into a response. Its header is `own`, with the result's revision.
+/// Turns an entry's result into a response. The header keeps the result's revision, and takes its
+/// other fields from `own`.
 pub fn completed(answer: Answer, own: pb::ResponseHeader) -> Result<Response, ApiError> {
     let mut response = answer?.ok_or(ApiError::UnknownMethod)?;
     let header = match &mut response {

@@ -30,6 +30,7 @@ pub enum ProposalWaiter {
     Login(Box<Login>),
     /// A step of a lock or an election.
     ContenderStep(ContenderStep),
+    /// Nothing needs the result, but the proposal is held back until there is a leader.
     Unawaited,
 }
 
@@ -41,7 +42,7 @@ impl ProposalWaiter {
             ProposalWaiter::NoSpace(client) => *client,
             ProposalWaiter::Downgrade(pending) => pending.client(),
             ProposalWaiter::Login(login) => Some(login.client),
-            ProposalWaiter::ContenderStep(purpose) => purpose.cancelled_with(),
+            ProposalWaiter::ContenderStep(step) => step.cancelled_with(),
             ProposalWaiter::PeerPromote(_)
             | ProposalWaiter::Publish
             | ProposalWaiter::Compactor
@@ -115,7 +116,7 @@ pub enum WorkWaiter {
 }
 
 impl WorkWaiter {
-    /// The number of the client's request or stream that waits, if one does.
+    /// The number in the `RequestId` or `StreamId` of the client that waits, if there is one.
     pub fn call(&self) -> Option<u64> {
         match self {
             WorkWaiter::RangeStream(stream) => Some(stream.0),
@@ -193,7 +194,9 @@ impl From<Promoter> for ProposalWaiter {
 /// The step of a lock or an election for which an entry was proposed.
 #[derive(Debug)]
 pub enum ContenderStep {
+    /// Grants a lease to a contender that named none.
     Grant(RequestId),
+    /// Creates the contender's key.
     Enter(RequestId),
     /// Updates a contender's key that already existed with another value.
     Update(RequestId),
@@ -207,11 +210,13 @@ pub enum ContenderStep {
 impl ContenderStep {
     pub fn client(&self) -> RequestId {
         match self {
-            ContenderStep::Grant(id) | ContenderStep::Enter(id) | ContenderStep::Update(id) => *id,
-            ContenderStep::Unlock(id) | ContenderStep::Proclaim(id) | ContenderStep::Resign(id) => {
-                *id
-            }
-            ContenderStep::GrantToProclaim(id, _) => *id,
+            ContenderStep::Grant(id)
+            | ContenderStep::Enter(id)
+            | ContenderStep::Update(id)
+            | ContenderStep::Unlock(id)
+            | ContenderStep::GrantToProclaim(id, _)
+            | ContenderStep::Proclaim(id)
+            | ContenderStep::Resign(id) => *id,
         }
     }
 

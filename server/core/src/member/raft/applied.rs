@@ -4,7 +4,7 @@ use raft::eraftpb::Entry;
 
 use crate::message::SnapshotMark;
 
-/// The last entry that was applied. Only an entry or a snapshot moves it.
+/// The index and term of the last entry that was applied, or of the last snapshot installed.
 #[derive(Clone, Copy, Debug)]
 pub struct AppliedPosition {
     index: u64,

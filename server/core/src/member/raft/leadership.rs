@@ -75,11 +75,12 @@ impl Leadership {
         self.doubtful_since.is_some()
     }
 
+    /// Whether the first election may still be started early.
     pub fn may_fast_forward(&self, now: Monotonic) -> bool {
         self.fast_forward_until.is_some_and(|until| now <= until)
     }
 
-    /// Only one election is fast-forwarded.
+    /// Prevents a second election from being started early.
     pub fn end_fast_forward(&mut self) {
         self.fast_forward_until = None;
     }

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use crate::time::Monotonic;
 
-/// Smaller batches are not worth waiting for.
+/// No round lingers after a batch with fewer readers than this.
 const BATCH_MIN: usize = 8;
+/// The longest time that a round lingers.
 const LINGER_MAX: Duration = Duration::from_millis(1);
 /// Rounds do not linger for this long after one has lingered in vain. That bounds the cost to
 /// clients that wait for a whole burst of reads before they send more.
@@ -35,13 +36,15 @@ impl Linger {
     pub(super) fn served(&mut self, batch: usize, waiting: usize, now: Monotonic) {
         let is_backing_off = matches!(*self, Linger::BackingOff { until } if now < until);
         if batch >= BATCH_MIN && !is_backing_off {
+            // Wait until three quarters of the served clients are back.
             let readers = waiting + batch * 3 / 4;
             *self = Linger::Waiting { readers, until: now.after(LINGER_MAX) };
         }
     }
 
-    /// Whether a round for `waiting` readers must wait for more. If not, the caller starts it.
-    pub fn holds(&mut self, waiting: usize, now: Monotonic) -> bool {
+    /// Returns true if a round for `waiting` readers must wait for more. Otherwise the wait ends,
+    /// and the caller starts the round.
+    pub fn try_hold(&mut self, waiting: usize, now: Monotonic) -> bool {
         if let Linger::Waiting { readers, until } = *self {
             if waiting >= readers {
                 *self = Linger::Idle;
@@ -67,9 +70,9 @@ mod tests {
         let mut linger = Linger::default();
         let now = Monotonic::ZERO;
         linger.served(7, 3, now);
-        assert!(!linger.holds(3, now));
+        assert!(!linger.try_hold(3, now));
         linger.served(8, 3, now);
-        assert_eq!([8, 9, 1].map(|waiting| linger.holds(waiting, now)), [true, false, false]);
+        assert_eq!([8, 9, 1].map(|waiting| linger.try_hold(waiting, now)), [true, false, false]);
     }
 
     #[test]
@@ -77,10 +80,10 @@ mod tests {
         let mut linger = Linger::default();
         let late = Monotonic::ZERO.after(LINGER_MAX);
         linger.served(8, 1, Monotonic::ZERO);
-        assert!(!linger.holds(1, late));
+        assert!(!linger.try_hold(1, late));
         for (now, is_held) in [(late, false), (late.after(BACKOFF), true)] {
             linger.served(8, 1, now);
-            assert_eq!(linger.holds(1, now), is_held);
+            assert_eq!(linger.try_hold(1, now), is_held);
         }
     }
 }

@@ -36,7 +36,7 @@ struct Waiting<W> {
     since: Monotonic,
     /// The content of its entry.
     data: Bytes,
-    /// The kind of its entry, while that waits for a leader.
+    /// The kind of the entry while it is held back; `None` once raft has it.
     held: Option<EntryKind>,
 }
 
@@ -46,11 +46,11 @@ struct Waiting<W> {
 pub(in crate::member) struct Proposals<W> {
     timeout: Duration,
     waiting: BTreeMap<u64, Waiting<W>>,
-    /// The front always belongs to a pending waiter.
+    /// Each waiter's deadline and ID, oldest first. The front always belongs to a pending waiter.
     deadlines: VecDeque<(Monotonic, u64)>,
     /// Held proposals, in order. The front always belongs to a pending waiter.
     unsent: VecDeque<u64>,
-    /// How many have timed out, were dropped by raft or were given up by their clients.
+    /// How many proposals have timed out, were dropped by raft or were canceled by their clients.
     pub failed: u64,
 }
 
@@ -97,6 +97,7 @@ impl<W> Proposals<W> {
         batch
     }
 
+    /// Drops held proposals without a waiter from the front of the queue.
     fn skip_forgotten(&mut self) {
         while self.unsent.front().is_some_and(|id| !self.waiting.contains_key(id)) {
             self.unsent.pop_front();
@@ -114,12 +115,14 @@ impl<W> Proposals<W> {
 
     /// Removes the waiter that has proposed this entry, and now gets its result.
     pub fn take(&mut self, id: u64, data: &[u8]) -> Option<W> {
-        self.has(id, data).then(|| self.remove(id))?.map(|waiting| waiting.waiter)
+        if self.has(id, data) { Some(self.remove(id)?.waiter) } else { None }
     }
 
     /// Removes a waiter that will get no result. A proposal still held is dropped.
     pub fn give_up(&mut self, id: u64) -> Option<W> {
-        self.remove(id).map(|waiting| waiting.waiter).inspect(|_| self.failed += 1)
+        let waiting = self.remove(id)?;
+        self.failed += 1;
+        Some(waiting.waiter)
     }
 
     /// Removes a waiter, and obsolete deadlines at the front of the queue.

@@ -13,6 +13,9 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::storage::log::{EntryKind, LogEntry};
 
+/// An estimate of the encoded size of an entry without its data.
+const ENTRY_OVERHEAD_BYTES: u64 = 16;
+
 /// Snapshots for peers that need compacted entries. raft-rs asks for one when it is about to send
 /// it, and retries later if none is available.
 #[derive(Debug, Default)]
@@ -33,7 +36,7 @@ pub(in crate::member) struct RaftLog {
     base_index: u64,
     base_term: u64,
     entries: VecDeque<LogEntry>,
-    /// `Storage` methods take `&self`.
+    /// In a `RefCell` because `Storage::snapshot` takes `&self`.
     exchange: RefCell<Exchange>,
 }
 
@@ -156,14 +159,16 @@ impl Storage for RaftLog {
         let slice = self.entries.range(at(low)..at(high));
         let Some(max_size) = max_size.into() else { return Ok(slice.map(to_raft_entry).collect()) };
         let mut size = 0u64;
-        let fits = slice
-            .clone()
-            .take_while(|entry| {
-                size = size.saturating_add(entry.data.len() as u64 + 16);
-                size <= max_size
-            })
-            .count();
-        Ok(slice.take(fits.max(1)).map(to_raft_entry).collect())
+        let mut entries = Vec::new();
+        for entry in slice {
+            size = size.saturating_add(entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES);
+            // raft-rs needs at least one entry, however large.
+            if size > max_size && !entries.is_empty() {
+                break;
+            }
+            entries.push(to_raft_entry(entry));
+        }
+        Ok(entries)
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -173,10 +178,7 @@ impl Storage for RaftLog {
         if index < self.base_index {
             return Err(Error::Store(StorageError::Compacted));
         }
-        match self.get(index) {
-            Some(entry) => Ok(entry.term),
-            None => Err(Error::Store(StorageError::Unavailable)),
-        }
+        self.get(index).map(|entry| entry.term).ok_or(Error::Store(StorageError::Unavailable))
     }
 
     fn first_index(&self) -> raft::Result<u64> {

@@ -1,17 +1,17 @@
 //! The read loop: how a member learns an index that is safe for linearizable reads.
 //!
-//! One round at a time (contract-cluster.md, section 4.7): waiting readers are batched into the
-//! next round; a round asks the leader for a read index under a fresh id, again every 500 ms and
-//! after the first commit of a term; a change of leader fails the whole batch; after the answer the
-//! batch waits until the index is applied. Ids are never reused between rounds, and an answer is
-//! taken only if its id was issued in this round.
+//! One round runs at a time (contract-cluster.md, section 4.7), and readers that arrive meanwhile
+//! form the batch of the next round. A round asks the leader for a read index. It asks again, under
+//! a fresh ID, every 500 ms and after the first commit of a term. Once the index is confirmed and
+//! applied, the batch is served. A change of leader before the confirmation fails the whole batch.
+//! A response counts only if its ID was issued in the current round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::linger::Linger;
 use crate::api::ApiError;
-use crate::member::io::{Output, Outputs};
+use crate::member::io::Outputs;
 use crate::planted::{Defect, Planted, Stash};
 use crate::report::LogLine;
 use crate::time::{Monotonic, Wall};
@@ -46,6 +46,7 @@ pub(in crate::member) struct Reads<W> {
 struct Round<W> {
     batch: Batch<W>,
     started: Monotonic,
+    /// The IDs of this round's read index requests.
     contexts: Vec<u64>,
     retry_at: Monotonic,
     fails_at: Monotonic,
@@ -103,7 +104,7 @@ impl<W> Reads<W> {
         if self.round.is_some() || self.waiting.is_empty() {
             return None;
         }
-        if self.linger.as_mut().is_some_and(|linger| linger.holds(self.waiting.len(), now)) {
+        if self.linger.as_mut().is_some_and(|linger| linger.try_hold(self.waiting.len(), now)) {
             self.lingered += 1;
             return None;
         }
@@ -134,34 +135,36 @@ impl<W> Reads<W> {
         now: Monotonic,
         out: &mut Outputs,
     ) -> Vec<ReadAction<W>> {
-        match &mut self.round {
-            Some(round) if round.contexts.contains(&context) => {
-                round.confirmed.get_or_insert(index);
-            }
-            _ => {
-                self.slow += 1;
-                out.push(Output::LogLine(LogLine::warn(
-                    "ignored out-of-date read index response; local node read indexes queueing up \
-                     and waiting to be in sync with leader",
-                )));
-                return Vec::new();
-            }
-        }
+        let Some(round) = self.round.as_mut().filter(|round| round.contexts.contains(&context))
+        else {
+            self.slow += 1;
+            out.log(LogLine::warn(
+                "ignored out-of-date read index response; local node read indexes queueing up \
+                 and waiting to be in sync with leader",
+            ));
+            return Vec::new();
+        };
+        round.confirmed.get_or_insert(index);
         self.applied(applied, now)
     }
 
     /// Serves the current round if its read index is applied.
     pub fn applied(&mut self, applied: u64, now: Monotonic) -> Vec<ReadAction<W>> {
-        let ready = self.round.as_ref().and_then(|round| round.confirmed);
-        if ready.is_none_or(|index| index > applied) {
-            return Vec::new();
-        }
-        let round = self.round.take().expect("a confirmed round is under way");
-        // The only voter confirms a round at once, and saves nothing by waiting.
+        let is_applied =
+            |round: &mut Round<W>| round.confirmed.is_some_and(|index| index <= applied);
+        let Some(round) = self.round.take_if(is_applied) else { return Vec::new() };
+        // A sole voter confirms a round in the step that starts it, so lingering would save
+        // nothing.
         if let Some(linger) = self.linger.as_mut().filter(|_| round.started < now) {
             linger.served(round.batch.len(), self.waiting.len(), now);
         }
-        let mut actions = vec![ReadAction::Serve { batch: round.batch, started: round.started }];
+        self.end_round(ReadAction::Serve { batch: round.batch, started: round.started }, now)
+    }
+
+    /// Returns the `last` action of a round, followed by the start of the next round if readers
+    /// wait.
+    fn end_round(&mut self, last: ReadAction<W>, now: Monotonic) -> Vec<ReadAction<W>> {
+        let mut actions = vec![last];
         actions.extend(self.start(now));
         actions
     }
@@ -171,26 +174,21 @@ impl<W> Reads<W> {
         if self.defect.is(Defect::ReadNoLeaderRecheck)
             && let Some(round) = self.round.take()
         {
-            let mut actions = vec![ReadAction::Serve { batch: round.batch, started: now }];
-            actions.extend(self.start(now));
-            return actions;
+            return self.end_round(ReadAction::Serve { batch: round.batch, started: now }, now);
         }
         self.fail(ApiError::LeaderChanged, now)
     }
 
     fn fail(&mut self, error: ApiError, now: Monotonic) -> Vec<ReadAction<W>> {
         // A confirmed index stays valid across leader changes; it only has to be applied.
-        if self.round.as_ref().is_none_or(|round| round.confirmed.is_some()) {
+        let Some(round) = self.round.take_if(|round| round.confirmed.is_none()) else {
             return Vec::new();
-        }
-        let round = self.round.take().expect("checked above");
+        };
         match error {
             ApiError::Timeout => self.slow += 1,
             _ => self.failed += 1,
         }
-        let mut actions = vec![ReadAction::Fail(round.batch, error)];
-        actions.extend(self.start(now));
-        actions
+        self.end_round(ReadAction::Fail(round.batch, error), now)
     }
 
     /// Resends the request after the leader's first commit in its term.
@@ -210,9 +208,9 @@ impl<W> Reads<W> {
             return Vec::new();
         }
         if now >= round.fails_at {
-            out.push(Output::LogLine(LogLine::warn(
+            out.log(LogLine::warn(
                 "timed out waiting for read index response (local node might have slow network)",
-            )));
+            ));
             return self.fail(ApiError::Timeout, now);
         }
         if now >= round.retry_at {
@@ -220,9 +218,7 @@ impl<W> Reads<W> {
             if self.defect.is(Defect::ReadNoResend) {
                 return Vec::new();
             }
-            out.push(Output::LogLine(LogLine::warn(
-                "waiting for ReadIndex response took too long, retrying",
-            )));
+            out.log(LogLine::warn("waiting for ReadIndex response took too long, retrying"));
             return vec![ReadAction::Ask];
         }
         Vec::new()

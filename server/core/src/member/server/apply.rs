@@ -37,7 +37,7 @@ use crate::stored::Pins;
 use crate::time::{Monotonic, Now};
 
 impl Server {
-    /// Whether the next entry is with a worker.
+    /// Whether a worker is still applying the next entry.
     pub(super) fn awaits_large_entry(&self) -> bool {
         matches!(self.large_entry, Some(LargeEntry::Running(_)))
     }
@@ -57,7 +57,7 @@ impl Server {
         }
     }
 
-    /// Applies one entry.
+    /// Applies one entry, or hands a large entry to a worker and queues the entry again.
     pub(super) fn apply(&mut self, owned: Entry, now: Now, out: &mut Outputs) {
         let entry = &owned;
         assert_eq!(entry.index, self.applied.next_index(), "unexpected committed entry index");
@@ -81,8 +81,9 @@ impl Server {
         self.applied.advance(entry);
         self.persistence.record_rows(&mut self.state);
         let have_users_changed = self.state.auth.revision() != users_before;
-        let is_uncounted = self.config.planted.is(Defect::AuthNoCi) && have_users_changed;
-        if !is_uncounted {
+        // Planted defect: a change of users or roles does not advance the consistent index.
+        let skips_index = self.config.planted.is(Defect::AuthNoCi) && have_users_changed;
+        if !skips_index {
             self.persistence.advance(entry.index, entry.term);
         }
         out.push(Output::Note(Note::Applied {
@@ -93,6 +94,8 @@ impl Server {
         if have_users_changed || !had_auth && self.state.auth.is_enabled() {
             self.reauthorize_streams(out);
         }
+        // One revision's events cannot be split over steps, so their cost is exempt from the
+        // budget.
         let before = out.spent();
         self.hub.notify(&self.state.store, now.monotonic, out);
         out.exempt(out.spent() - before);
@@ -138,8 +141,7 @@ impl Server {
         let Proposal { id, caller, mut command } = match Proposal::decode(&entry.data) {
             Ok(proposal) => proposal,
             Err(error) => {
-                self.ending.stop_as(error.into());
-                return;
+                return self.ending.stop_as(error.into());
             }
         };
         if matches!(command, Command::NoOp) {
@@ -171,7 +173,8 @@ impl Server {
         }
     }
 
-    /// Pins the values that the next entry's command reads, or else hands it to a worker.
+    /// Pins the values that the next entry's command reads. Returns `None` if the command was
+    /// handed to a worker instead.
     fn pin_or_fork(
         &mut self,
         command: &Command,
@@ -183,10 +186,15 @@ impl Server {
         if self.large_entry.is_some() {
             return Some(Pins::default());
         }
-        let identity = self.identity;
-        let config = &self.config;
         let index = self.applied.next_index();
-        let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
+        let by = Applier {
+            identity: self.identity,
+            config: &self.config,
+            now: now.monotonic,
+            index,
+            caller,
+            is_answered,
+        };
         match self.state.prepare(command, &by, SLICE_BUDGET) {
             Prepared::InStep(pins) => Some(pins),
             Prepared::OnFork(fork) => {
@@ -197,8 +205,9 @@ impl Server {
         }
     }
 
-    /// Stops at a write that an etcd member took through its v2 API, before a snapshot loses it.
-    /// Replayed entries were checked, with the deletions after them, when the log was opened.
+    /// Stops the member if the entry is a write that an etcd member accepted through its v2 API,
+    /// because the next snapshot would lose that data. Replayed entries are skipped: they were
+    /// checked together with later deletions when the log was opened.
     fn check_v2_request(&mut self, entry: &Entry, out: &mut Outputs) {
         if self.applied.is_replayed(entry.index) {
             return;
@@ -214,6 +223,8 @@ impl Server {
         }
     }
 
+    /// Applies a command to the replicated state, or merges the result of the worker that applied
+    /// it.
     fn apply_command(
         &mut self,
         command: Command,
@@ -226,18 +237,24 @@ impl Server {
             // An auth command may rebuild the permissions of all users of a role.
             out.spend(SLICE_BUDGET);
         }
-        let is_overlooked = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));
+        let skips_quota = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));
         let has_space =
-            is_overlooked || quota::has_space(command.cost(), &self.config, &self.persistence);
-        let identity = self.identity;
-        let config = &self.config;
+            skips_quota || quota::has_space(command.cost(), &self.config, &self.persistence);
         let index = self.applied.next_index();
-        let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
+        let by = Applier {
+            identity: self.identity,
+            config: &self.config,
+            now: now.monotonic,
+            index,
+            caller,
+            is_answered,
+        };
         let before = self.state.store.revision();
         let Applied { answer, lines, consequence } = match self.large_entry.take() {
             None => self.state.apply(command, &by),
             Some(LargeEntry::Done(forked)) => {
-                // Only rows and leases are left to move, and a worker frees the old index.
+                // The fork has done most of the work. Freeing the old index is slow, so a worker
+                // does it.
                 out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), ())));
                 out.spend(SLICE_BUDGET);
                 self.state.join(&command, *forked)
@@ -251,14 +268,14 @@ impl Server {
         out.spend(self.state.store.take_units());
         out.extend_lines(lines);
         if let Some(consequence) = consequence {
-            self.follow(consequence, now.monotonic, out);
+            self.apply_consequence(consequence, now.monotonic, out);
         }
         // The command takes effect anyway: quotas and database sizes differ between members.
         if has_space { answer } else { answer.and(Err(ApiError::NoSpace)) }
     }
 
     /// Carries out a command's side effects on this member.
-    fn follow(&mut self, consequence: Consequence, now: Monotonic, out: &mut Outputs) {
+    fn apply_consequence(&mut self, consequence: Consequence, now: Monotonic, out: &mut Outputs) {
         match consequence {
             Consequence::Stop(stop) => self.ending.stop_as(stop),
             Consequence::Compacting { is_physical } => {
@@ -293,6 +310,7 @@ impl Server {
         }
     }
 
+    /// Passes the result of an applied entry to its waiter.
     fn finish(&mut self, waiter: ProposalWaiter, answer: Answer, now: Now, out: &mut Outputs) {
         match waiter {
             ProposalWaiter::Client(id) => match completed(answer, self.header(0)) {
@@ -381,12 +399,12 @@ impl Server {
         out.log(line);
         out.push(Output::Note(Note::Configured { index, voters, learners }));
         self.cluster.peers.follow(self.id(), &change, out);
+        // Planted defect: a promotion reaches raft but not the list of members.
         let is_unlisted = self.config.planted.is(Defect::MemberPromoteUnlisted)
             && matches!(change, MemberChange::Promote(_));
         if !is_unlisted {
-            let line = self.state.change_members(change.clone(), self.identity);
-            out.log(line);
-            self.persistence.configured();
+            out.log(self.state.change_members(change.clone(), self.identity));
+            self.persistence.record_conf_state();
         }
         if self.state.membership.is_removed(self.id()) {
             self.removed(now, out);
@@ -406,9 +424,9 @@ impl Server {
     /// Handles this member's removal. It lingers for a second so that peers learn of it, then
     /// stops.
     fn removed(&mut self, now: Now, out: &mut Outputs) {
-        if self.ending.removed(now.monotonic) {
-            // Raft keeps this member as leader, but its successor would miss its lease renewals.
-            // etcd keeps renewing.
+        if self.ending.mark_removed(now.monotonic) {
+            // Raft keeps a removed member as leader, but its successor would not learn of lease
+            // renewals served here. So this member stops renewing, although etcd continues.
             self.state.lessor.demote();
             self.removed_lines(out);
         }

@@ -53,6 +53,7 @@ struct Contender {
     key: Bytes,
     /// The create revision of its key; 0 until the key exists.
     created: i64,
+    /// The header for the response to the client.
     header: Option<pb::ResponseHeader>,
     /// The newest of the older keys, whose deletion the contender waits for.
     behind: Option<Bytes>,
@@ -61,7 +62,7 @@ struct Contender {
     /// The key already existed, so another request may be waiting with it.
     is_shared: bool,
     /// The client canceled while the put of its key was in flight.
-    is_left: bool,
+    is_canceled: bool,
 }
 
 /// All contenders, by request ID.
@@ -84,8 +85,9 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let is_without = lease == 0;
-        let lease = if is_without { self.lease_ids.next_lease_id() } else { lease };
+        let needs_lease = lease == 0;
+        let lease = if needs_lease { self.lease_ids.next_lease_id() } else { lease };
+        // The key ends with the lease ID as Go's `%x` prints it, with a sign.
         let hex = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = [&keys_of(&name).0, hex.as_bytes()].concat().into();
         let contender = Contender {
@@ -100,10 +102,10 @@ impl Server {
             behind: None,
             is_delayed: false,
             is_shared: false,
-            is_left: false,
+            is_canceled: false,
         };
         self.concurrency.all.insert(client, contender);
-        if is_without {
+        if needs_lease {
             let grant = pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: lease };
             self.propose_step(ContenderStep::Grant(client), Command::LeaseGrant(grant), now, out);
         } else {
@@ -112,30 +114,24 @@ impl Server {
     }
 
     /// Proposes a contender's step with its client's credentials.
-    fn propose_step(
-        &mut self,
-        purpose: ContenderStep,
-        command: Command,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let client = purpose.client();
+    fn propose_step(&mut self, step: ContenderStep, command: Command, now: Now, out: &mut Outputs) {
+        let client = step.client();
         let Some(contender) = self.concurrency.all.get(&client) else { return };
         let credentials = contender.credentials.clone();
-        self.propose_step_as(purpose, command, &credentials, now, out);
+        self.propose_step_as(step, command, &credentials, now, out);
     }
 
     /// Proposes a step with the given credentials.
     pub(super) fn propose_step_as(
         &mut self,
-        purpose: ContenderStep,
+        step: ContenderStep,
         command: Command,
         credentials: &Credentials,
         now: Now,
         out: &mut Outputs,
     ) {
-        let client = purpose.client();
-        let waiter = ProposalWaiter::ContenderStep(purpose);
+        let client = step.client();
+        let waiter = ProposalWaiter::ContenderStep(step);
         if let Err(error) = self.write_for(waiter, client, command, credentials, now, out) {
             self.contender_fail(client, error, out);
         }
@@ -144,17 +140,17 @@ impl Server {
     /// Handles a step that was applied or has failed.
     pub(super) fn step_done(
         &mut self,
-        purpose: ContenderStep,
+        step: ContenderStep,
         answer: Answer,
         now: Now,
         out: &mut Outputs,
     ) {
-        let client = purpose.client();
+        let client = step.client();
         let response = match completed(answer, self.header(0)) {
             Ok(response) => response,
             Err(error) => return self.contender_fail(client, error, out),
         };
-        match (purpose, response) {
+        match (step, response) {
             (ContenderStep::Grant(_), _) => self.enter(client, now, out),
             (ContenderStep::GrantToProclaim(_, next), _) => {
                 let (command, credentials) = *next;
@@ -199,6 +195,7 @@ impl Server {
         };
         let lease = contender.lease;
         let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
+        // Like etcd's client, a lock also reads the current holder's key.
         let owner = match contender.primitive {
             Primitive::Lock => Some(Op::RequestRange(first_of(&contender.name, None))),
             Primitive::Election(_) => None,
@@ -222,7 +219,7 @@ impl Server {
         contender.created = own.map_or(revision, |own| own.create_revision);
         contender.is_shared = own.is_some();
         contender.header = txn.header;
-        if contender.is_left {
+        if contender.is_canceled {
             return self.withdraw(client, now, out);
         }
         if let Primitive::Election(value) = &contender.primitive
@@ -262,8 +259,9 @@ impl Server {
         }
     }
 
-    /// Older keys only ever disappear, so a search of an earlier revision is right if it found
-    /// none, or one that still exists.
+    /// Handles the result of a search for the newest older key. The search may have read an earlier
+    /// revision. Older keys can only disappear, so its result holds unless the key that it found
+    /// has been deleted since.
     pub(super) fn predecessor_found(
         &mut self,
         client: RequestId,
@@ -278,7 +276,8 @@ impl Server {
         let skips = contender.behind.is_some() && self.config.planted.is(Defect::LockSkipsOlder);
         match before.filter(|_| !skips) {
             Some(KeyValue { key, .. }) => {
-                (contender.behind, contender.is_delayed) = (Some(key.clone()), true);
+                contender.behind = Some(key.clone());
+                contender.is_delayed = true;
                 self.concurrency.waiting.insert((key, client));
             }
             None if contender.is_delayed => {
@@ -312,6 +311,7 @@ impl Server {
         self.win(client, out);
     }
 
+    /// Tells a client that it holds the lock or leads the election.
     fn win(&mut self, client: RequestId, out: &mut Outputs) {
         let Some(contender) = self.concurrency.all.remove(&client) else { return };
         let Contender { key, header, name, lease, created: rev, .. } = contender;
@@ -328,7 +328,7 @@ impl Server {
     /// Fails the request with a relayed error, which keeps its text but loses its code.
     pub(super) fn contender_fail(&mut self, client: RequestId, error: ApiError, out: &mut Outputs) {
         let contender = self.concurrency.all.remove(&client);
-        if contender.is_none_or(|contender| !contender.is_left) {
+        if contender.is_none_or(|contender| !contender.is_canceled) {
             self.answer(client, Err(CallError::Relayed(error)), out);
         }
     }
@@ -353,7 +353,7 @@ impl Server {
     /// Handles a contender's cancellation.
     pub(super) fn contender_cancel(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
-        contender.is_left = true;
+        contender.is_canceled = true;
         if contender.created > 0 {
             self.withdraw(client, now, out);
         }
@@ -383,9 +383,9 @@ impl Server {
             let from = self.concurrency.waiting.range((key.clone(), RequestId(0))..);
             free.extend(from.take_while(|(behind, _)| *behind == key).cloned());
         }
-        for next in free {
-            self.concurrency.waiting.remove(&next);
-            self.check_predecessor(next.1, now, out);
+        for (key, client) in free {
+            self.concurrency.waiting.remove(&(key, client));
+            self.check_predecessor(client, now, out);
         }
     }
 
@@ -400,7 +400,7 @@ impl Server {
     pub(super) fn contenders_fail(&mut self, error: ApiError, out: &mut Outputs) {
         self.concurrency.waiting.clear();
         for (client, contender) in std::mem::take(&mut self.concurrency.all) {
-            if !contender.is_left {
+            if !contender.is_canceled {
                 self.reply(client, Err(error), out);
             }
         }
@@ -439,7 +439,7 @@ impl Server {
         if key.is_empty() {
             return self.contender_fail(client, ApiError::EmptyKey, out);
         }
-        let (purpose, command) = match value {
+        let (step, command) = match value {
             // Without a lease, the leader's key would never expire.
             Some(value) if lease == 0 => {
                 let grant =
@@ -450,9 +450,10 @@ impl Server {
             Some(value) => (ContenderStep::Proclaim(client), proclaim(key, rev, value, lease)),
             None => (ContenderStep::Resign(client), leave(key, rev)),
         };
-        self.propose_step_as(purpose, command, credentials, now, out);
+        self.propose_step_as(step, command, credentials, now, out);
     }
 
+    /// Answers a `Leader` request with the oldest key of the election, if there is one.
     pub(super) fn reply_with_leader(
         &mut self,
         client: RequestId,

@@ -40,7 +40,7 @@ use super::part::facts::response_header;
 use super::part::waiters::{Promoter, ProposalWaiter, ReadWaiter, WorkWaiter};
 use super::persistence::DatabaseQueue;
 use super::raft::applied::AppliedPosition;
-use super::raft::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
+use super::raft::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin, ReadState};
 use super::raft::leadership::Leadership;
 use super::raft::linger::Linger;
 use super::raft::proposals::{Proposals, Unsent};
@@ -67,6 +67,7 @@ use crate::time::{Monotonic, Now, Wall};
 pub(super) struct Server {
     pub config: Config,
     identity: Identity,
+    /// Generates the IDs of proposals and of read index requests.
     ids: RequestIds,
     lease_ids: RequestIds,
     pub pace: Schedule,
@@ -157,11 +158,12 @@ pub(super) struct Start {
     /// The snapshot that the entries follow.
     pub snapshot: SnapshotMark,
     pub entries: Vec<LogEntry>,
+    /// The number of the next log write.
     pub next_number: u64,
     pub database: Database,
     /// Lower call IDs were used by the bootstrap.
     pub next_call: CallId,
-    /// Peers known before the log adds them: a joiner's cluster.
+    /// For a joining member, the members of its cluster, which its log does not list yet.
     pub remotes: Vec<MemberInfo>,
 }
 
@@ -204,8 +206,10 @@ impl Start {
     }
 }
 
-/// Entries applied in one step.
+/// The maximum number of entries applied in one step.
 const APPLY_SLICE: usize = 1_000;
+/// A leader that has not ticked for more heartbeat intervals than this may have been deposed.
+const MISSED_TICKS_MAX: u32 = 3;
 
 impl Server {
     pub fn new(
@@ -263,18 +267,14 @@ impl Server {
         Ok(running)
     }
 
-    /// Adds the peers that are known before the log adds them.
-    fn add_known_peers(&mut self, remotes: &[MemberInfo], out: &mut Outputs) {
+    /// Runs the one-time startup work. `remotes` are the peers that the log does not list yet.
+    fn begin(&mut self, remotes: &[MemberInfo], now: Now, out: &mut Outputs) {
         let own = self.id();
         for member in remotes.iter().filter(|peer| peer.id != own) {
             let urls = member.peer_urls.clone();
             self.cluster.peers.change(PeerChange::Add { id: member.id, urls }, out);
         }
-    }
 
-    /// Runs the one-time startup work.
-    fn begin(&mut self, remotes: &[MemberInfo], now: Now, out: &mut Outputs) {
-        self.add_known_peers(remotes, out);
         self.settle(now, out);
         self.fast_forward_alone(out);
         let action = self.cluster.publish.propose(&self.facts(now), &self.config);
@@ -290,9 +290,9 @@ impl Server {
             && self.state.membership.get(self.identity.member).is_some()
         {
             let text = "started as single-node; fast-forwarding election ticks";
-            let line = self.fast_forward_line(text, self.election_ticks() - 1);
-            out.log(line);
-            self.consensus.fast_forward(self.election_ticks() - 1);
+            let ticks = self.election_ticks() - 1;
+            out.log(self.fast_forward_line(text, ticks));
+            self.consensus.fast_forward(ticks);
             self.leadership.end_fast_forward();
         }
     }
@@ -331,9 +331,10 @@ impl Server {
             return self.step(now, input, out);
         }
         self.pace.is_gathering = true;
-        self.take(now, input, out);
+        self.process(now, input, out);
     }
 
+    /// Handles an input, after handing any gathered requests to raft.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         // Flush gathered requests first, before this input can change the leader.
         if std::mem::take(&mut self.pace.is_gathering) {
@@ -341,7 +342,7 @@ impl Server {
             self.settle(now, out);
         }
         if self.ending.stop_reason().is_none() {
-            self.take(now, input, out);
+            self.process(now, input, out);
         }
     }
 
@@ -353,10 +354,12 @@ impl Server {
         }
     }
 
-    fn take(&mut self, now: Now, input: Input, out: &mut Outputs) {
+    /// Accepts an input, fires the due timers, and settles. While requests are being gathered, the
+    /// last two usually wait for the step that ends the batch.
+    fn process(&mut self, now: Now, input: Input, out: &mut Outputs) {
         let tick = Duration::from_millis(self.config.heartbeat_interval_ms);
         let silent = now.monotonic.since(self.consensus.last_tick());
-        if self.consensus.is_leader() && silent > 3 * tick {
+        if self.consensus.is_leader() && silent > MISSED_TICKS_MAX * tick {
             self.leadership.doubt(now.monotonic);
         }
         if self.state.auth.is_enabled() || !self.waiting.token_waiters.is_empty() {
@@ -378,6 +381,7 @@ impl Server {
         self.pace.wake_at = self.next_timer();
     }
 
+    /// Dispatches an input that does not have to wait for its token.
     fn accept(&mut self, now: Now, input: Input, out: &mut Outputs) {
         match input {
             Input::Request { id, request, options } => {
@@ -404,7 +408,7 @@ impl Server {
             Input::DialRefused { peer, refusal } => self.dial_refused(peer, refusal, out),
             Input::PeerActive(peer) => self.peer_active(peer, now, out),
             Input::PeerUnreachable(peer) => {
-                self.cluster.peers.lost(peer, out);
+                self.cluster.peers.mark_inactive(peer, out);
                 self.consensus.report_unreachable(peer);
             }
             Input::MessageLost(peer) => self.consensus.report_unreachable(peer),
@@ -462,31 +466,28 @@ impl Server {
     /// transfer timeouts, stopping a removed member, and most maintenance. The storage version
     /// cannot wait: it must change before the snapshot that a new cluster version forces.
     fn next_timer(&self) -> Monotonic {
-        let mut next = self.consensus.next_tick();
-        let mut consider = |at: Option<Monotonic>| {
-            if let Some(at) = at {
-                next = next.min(at);
-            }
-        };
         if self.may_apply() {
             return Monotonic::ZERO;
         }
-        consider(self.consensus.withheld_until());
-        consider(self.removal_deadline());
-        consider(self.persistence.next_deadline());
-        consider(self.waiting.proposals.next_deadline());
-        consider(self.waiting.reads.next_deadline());
-        consider(self.waiting.token_waiters.next_deadline());
-        consider(self.hub.next_deadline());
-        consider(self.leases.next_deadline());
-        consider(self.expiry.next_deadline(&self.state.lessor));
-        consider(self.cluster.promotions.next_deadline());
-        consider(self.cluster.storage.next_deadline());
-        consider(self.cluster.versions.next_deadline(self.consensus.is_leader()));
-        next
+        let deadlines = [
+            self.consensus.withheld_until(),
+            self.removal_deadline(),
+            self.persistence.next_deadline(),
+            self.waiting.proposals.next_deadline(),
+            self.waiting.reads.next_deadline(),
+            self.waiting.token_waiters.next_deadline(),
+            self.hub.next_deadline(),
+            self.leases.next_deadline(),
+            self.expiry.next_deadline(&self.state.lessor),
+            self.cluster.promotions.next_deadline(),
+            self.cluster.storage.next_deadline(),
+            self.cluster.versions.next_deadline(self.consensus.is_leader()),
+        ];
+        deadlines.into_iter().flatten().fold(self.consensus.next_tick(), Monotonic::min)
     }
 
-    /// Processes all consequences of the input.
+    /// Alternates between raft's readies, held proposals and committed entries, until no work is
+    /// left or the step's budget is spent.
     fn settle(&mut self, now: Now, out: &mut Outputs) {
         let mut slice = APPLY_SLICE;
         while self.ending.stop_reason().is_none() {
@@ -503,16 +504,16 @@ impl Server {
             if slice == 0 || !out.has_budget() || !self.may_apply() {
                 break;
             }
-            let applied = self.apply_slice(slice, now, out);
-            slice -= applied;
+            slice -= self.apply_slice(slice, now, out);
         }
         if self.ending.stop_reason().is_none() {
             self.take_snapshots(now, out);
-            if self.persistence.is_due(now.monotonic) {
+            if self.persistence.poll_due(now.monotonic) {
                 self.persistence.write_changes(&self.consensus, out);
             }
             self.cluster.publish.announce_ready(&self.state.membership, out);
-            // Not in production, where the next step would process it.
+            // Production does not assert this, because its next step would process a leftover
+            // ready.
             if cfg!(any(test, feature = "planted")) {
                 assert!(!self.consensus.has_ready(), "a step processes all of raft's readies");
             }
@@ -535,11 +536,9 @@ impl Server {
         self.hub.set_header(self.cluster_id(), self.id(), self.consensus.term());
         // Handle a leader change first, so that the old leader's confirmations are ignored.
         if changes.soft_state {
-            self.leadership(now, out);
+            self.role_changed(now, out);
         }
-        for state in changes.read_states {
-            let context = state.context;
-            let index = state.index;
+        for ReadState { context, index } in changes.read_states {
             out.push(Output::Note(Note::ReadConfirmed { context, index }));
             let applied = self.applied.index();
             let actions = self.waiting.reads.confirmed(context, index, applied, now.monotonic, out);
@@ -548,9 +547,10 @@ impl Server {
         self.send_snapshots(now, out);
     }
 
+    /// Cleans up at the end of a step, and fails all waiters if the member is stopping.
     fn after_settling(&mut self, now: Now, out: &mut Outputs) {
         self.state.store.archive();
-        // Locks and elections have read the store.
+        // Account for the store reads of locks and elections.
         out.spend(self.state.store.take_units());
         for id in self.hub.take_ended() {
             self.streams.remove(id);
@@ -586,7 +586,7 @@ impl Server {
     }
 
     /// Handles a change of role or leader.
-    fn leadership(&mut self, now: Now, out: &mut Outputs) {
+    fn role_changed(&mut self, now: Now, out: &mut Outputs) {
         let leader = self.consensus.leader();
         let is_leader = self.consensus.is_leader();
         let is_primary_still = self.config.planted.is(Defect::LeaseCkptAfterDemote);
@@ -608,6 +608,7 @@ impl Server {
         self.transfer_timers(now, out);
     }
 
+    /// Performs the actions that the read loop returned.
     fn read_actions(
         &mut self,
         actions: impl IntoIterator<Item = ReadAction<ReadWaiter>>,
@@ -617,9 +618,10 @@ impl Server {
         for action in actions {
             match action {
                 ReadAction::Ask => {
-                    let context = match self.config.planted.is(Defect::ReadReuseCtx) {
-                        true => self.identity.member.0,
-                        false => self.ids.next_id(),
+                    let context = if self.config.planted.is(Defect::ReadReuseCtx) {
+                        self.identity.member.0
+                    } else {
+                        self.ids.next_id()
                     };
                     self.waiting.reads.requested(context);
                     out.push(Output::Note(Note::ReadAsked { context }));
@@ -650,12 +652,10 @@ impl Server {
     /// Builds a proposal for an internal command, which runs as root.
     fn internal_proposal(&mut self, command: Command) -> Proposal {
         let defect = self.config.planted;
+        // Planted defects: the command runs without a user.
         let is_nobody = defect.is(Defect::AuthRevokeDenied)
             || defect.is(Defect::AuthLeaseVersion) && self.config.compat == CompatVersion::V3_5;
-        let credentials = match is_nobody {
-            true => Credentials::None,
-            false => Credentials::Process,
-        };
+        let credentials = if is_nobody { Credentials::None } else { Credentials::Process };
         let caller = self.callers().caller_of(&credentials).unwrap_or_default();
         Proposal { id: self.ids.next_id(), caller, command }
     }
@@ -672,9 +672,10 @@ impl Server {
     ) {
         self.waiting.pending_requests.enter(waiter.client(), WaitReason::Proposal(id));
         self.waiting.proposals.register(id, data.clone(), waiter, now.monotonic);
-        match self.may_propose() {
-            true => self.send_proposals(&mut [Unsent { id, kind, data }], now, out),
-            false => self.waiting.proposals.hold(id, kind),
+        if self.may_propose() {
+            self.send_proposals(&mut [Unsent { id, kind, data }], now, out);
+        } else {
+            self.waiting.proposals.hold(id, kind);
         }
     }
 
@@ -682,6 +683,7 @@ impl Server {
         self.consensus.leader().is_some() && !self.pace.is_gathering
     }
 
+    /// Hands proposals to raft. If raft drops them, their waiters fail.
     fn send_proposals(&mut self, batch: &mut [Unsent], now: Now, out: &mut Outputs) {
         let entries = batch.iter_mut().map(|it| (it.kind, std::mem::take(&mut it.data)));
         if self.consensus.propose(entries).is_err() {
@@ -693,6 +695,7 @@ impl Server {
         }
     }
 
+    /// Tells a waiter that its proposal has failed or timed out.
     fn fail(&mut self, waiter: ProposalWaiter, error: ApiError, now: Now, out: &mut Outputs) {
         match waiter {
             ProposalWaiter::Client(id) => self.reply(id, Err(error), out),
@@ -727,24 +730,17 @@ impl Server {
             return ApiError::TimeoutLeaderFailure;
         }
         let connected_since = |peer: MemberId| self.cluster.peers.is_active_since(peer, since);
-        match self.consensus.leader() {
-            None => ApiError::Timeout,
+        let is_disconnected = match self.consensus.leader() {
+            None => false,
             Some(leader) if leader == self.id() => {
-                let voters: Vec<MemberId> =
-                    self.state.membership.voters().map(|member| member.id).collect();
-                let connected = voters
-                    .iter()
-                    .filter(|voter| **voter == self.id() || connected_since(**voter))
-                    .count();
-                if connected > voters.len() / 2 {
-                    ApiError::Timeout
-                } else {
-                    ApiError::TimeoutConnectionLost
-                }
+                let voters = || self.state.membership.voters();
+                let connected =
+                    voters().filter(|voter| voter.id == leader || connected_since(voter.id));
+                connected.count() <= voters().count() / 2
             }
-            Some(leader) if connected_since(leader) => ApiError::Timeout,
-            Some(_) => ApiError::TimeoutConnectionLost,
-        }
+            Some(leader) => !connected_since(leader),
+        };
+        if is_disconnected { ApiError::TimeoutConnectionLost } else { ApiError::Timeout }
     }
 
     /// Fails all waiters and ends all streams.
@@ -764,10 +760,8 @@ impl Server {
         let mut actions = self.cluster.promotions.fail_all(error);
         actions.extend(self.maintenance.removal.answer_all(Err(error)));
         self.perform_all(actions, now, out);
-        for id in self.maintenance.transfers.drain() {
-            self.reply(id, Err(error), out);
-        }
-        for id in self.maintenance.tasks.take_waiters() {
+        let transfers = self.maintenance.transfers.drain();
+        for id in transfers.into_iter().chain(self.maintenance.tasks.take_waiters()) {
             self.reply(id, Err(error), out);
         }
         for waiter in self.waiting.work.drain() {

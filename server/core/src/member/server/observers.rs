@@ -33,7 +33,7 @@ pub struct Observer {
     window: i64,
     /// The worker's search for the leader, if one is running.
     search: Option<WorkId>,
-    /// Whether the election may have changed since that began.
+    /// Whether the election may have changed since the running search began.
     is_outdated: bool,
 }
 
@@ -62,6 +62,7 @@ impl Server {
         self.concurrency.observers.get(&id)?.name.as_deref().map(keys_of)
     }
 
+    /// Starts reporting, once the observer's read index is applied.
     pub(super) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
             observer.is_served = true;
@@ -75,6 +76,7 @@ impl Server {
         }
     }
 
+    /// Grows the flow-control window. An observer that was blocked gets the current leader.
     pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
             let was_blocked = observer.window <= 0;
@@ -99,7 +101,7 @@ impl Server {
             return;
         }
         let Some(name) = observer.name.clone() else { return };
-        // A leader stays for as long as its key, so each of its values is sent without a search.
+        // The leader cannot change while its key exists, so reading that one key is enough.
         let work = match observer.reported.clone() {
             Some((key, created, _)) if self.still_exists(&key, created) => {
                 let request = RangeRequest { key, ..RangeRequest::default() };
@@ -142,16 +144,17 @@ impl Server {
         out: &mut Outputs,
     ) {
         let observer = &self.concurrency.observers[&id];
-        let name = observer.name.as_ref().expect("it was searched");
-        let known = Some((kv.key.clone(), kv.create_revision, kv.mod_revision));
-        let is_same = observer.reported.as_ref().is_some_and(|it| it.1 == kv.create_revision);
-        if observer.reported == known
-            || is_same && self.config.planted.is(Defect::ElectionProclaimUnseen)
+        let name = observer.name.as_ref().expect("only a named election is searched");
+        let current = Some((kv.key.clone(), kv.create_revision, kv.mod_revision));
+        let is_same_leader =
+            matches!(observer.reported, Some((_, created, _)) if created == kv.create_revision);
+        if observer.reported == current
+            || is_same_leader && self.config.planted.is(Defect::ElectionProclaimUnseen)
         {
             return;
         }
         // The token must be valid for each new leader.
-        if !is_same && let Some(credentials) = self.streams.credentials(id) {
+        if !is_same_leader && let Some(credentials) = self.streams.credentials(id) {
             self.logins.touch(credentials, &self.state.auth, now, out);
             if let Err(error) = self.callers().may_observe(credentials, name) {
                 return self.observe_fail(id, error, out);
@@ -161,7 +164,7 @@ impl Server {
         let response = LeaderResponse { header, kv: Some(kv) };
         let bytes = response.encoded_len() as u64;
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
-            observer.reported = known;
+            observer.reported = current;
             observer.window = observer.window.saturating_sub_unsigned(bytes);
         }
         let item = Box::new(StreamItem::Observe(response));

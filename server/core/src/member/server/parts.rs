@@ -61,7 +61,9 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        actions.into_iter().for_each(|action| self.perform(action, now, out));
+        for action in actions {
+            self.perform(action, now, out);
+        }
     }
 
     pub(super) fn perform(&mut self, action: Action, now: Now, out: &mut Outputs) {
@@ -132,8 +134,8 @@ impl Server {
         self.propose(id, kind, data.into(), waiter, now, out);
     }
 
-    /// Fires the parts' timers. No timer applies an entry or changes this member's role, so the
-    /// facts stay true throughout.
+    /// Fires the parts' timers. No timer applies an entry or changes this member's role, so one
+    /// copy of the `Facts` serves them all.
     pub(super) fn part_timers(&mut self, now: Now, out: &mut Outputs) {
         let facts = &self.facts(now);
         let actions = self.cluster.publish.timer(facts, &self.config);
@@ -151,7 +153,7 @@ impl Server {
         self.stream_timers(now, out);
         self.snapshot_timers(now, out);
         self.maintenance.purge_timer(facts.now, out);
-        let term = self.persistence.consistent().1;
+        let term = self.persistence.consistent_term();
         let membership = &self.state.membership;
         let log_version = || self.snapshots.log_version(&self.consensus);
         for row in self.cluster.storage.timer(term, log_version, facts, membership, out) {
@@ -168,25 +170,31 @@ impl Server {
         let State { store, membership, .. } = &self.state;
         self.maintenance.compact.timer(store, facts, membership, &mut self.calls, out);
         if self.removal_deadline().is_some_and(|at| at <= facts.now) && out.has_budget() {
-            let removal = &mut self.maintenance.removal;
-            let state = &mut self.state;
-            let actions = removal.remove_batch(&mut state.store, &self.config, facts.now, out);
-            self.persistence.record_rows(state);
-            self.persistence.flush_soon();
-            if state.store.compacting().is_none() {
-                self.persistence.end_removal();
-            }
-            removal.log_finished(&state.store, self.persistence.size(), facts, out);
-            self.perform_all(actions, now, out);
+            self.remove_old_versions(facts, now, out);
         }
     }
 
-    /// When old versions are next removed. That needs room in the database's backlog, and a store
-    /// without a fork. Batches pause to let entries through, so they do not while entries wait.
+    /// Removes one batch of the key versions that a compaction has made obsolete.
+    fn remove_old_versions(&mut self, facts: &Facts, now: Now, out: &mut Outputs) {
+        let removal = &mut self.maintenance.removal;
+        let state = &mut self.state;
+        let actions = removal.remove_batch(&mut state.store, &self.config, facts.now, out);
+        self.persistence.record_rows(state);
+        self.persistence.flush_soon();
+        if state.store.compacting().is_none() {
+            self.persistence.end_removal();
+        }
+        removal.log_finished(&state.store, self.persistence.size(), facts, out);
+        self.perform_all(actions, now, out);
+    }
+
+    /// When the next batch of old versions is removed. `None` while the database's backlog is full
+    /// or a worker has a fork of the store. The pause between batches exists to let entries be
+    /// applied, so it is skipped when the next entry itself waits for the removal.
     pub(super) fn removal_deadline(&self) -> Option<Monotonic> {
         let at = self.maintenance.removal.next_deadline(&self.state.store)?;
         let at = if self.awaits_removal() { Monotonic::ZERO } else { at };
-        (self.persistence.takes_removals() && self.large_entry.is_none()).then_some(at)
+        (self.persistence.accepts_removals() && self.large_entry.is_none()).then_some(at)
     }
 
     /// Limits the database's growth while the store has a compaction to finish.
@@ -199,7 +207,8 @@ impl Server {
     }
 
     /// Whether the next entry waits for the pages that a compaction is freeing. A forked entry must
-    /// not, since the removal waits for it. Under the alarm, puts take no space.
+    /// not wait, since the removal waits for the fork. Under the NOSPACE alarm, puts fail and so
+    /// need no pages.
     pub(super) fn awaits_removal(&self) -> bool {
         self.consensus.next_to_apply_bytes().is_some_and(|it| self.persistence.awaits_removal(it))
             && self.large_entry.is_none()
@@ -232,7 +241,11 @@ impl Server {
         match self.waiting.token_waiters.arrive(input, self.applied.index(), now.monotonic) {
             Admission::Now(input) => self.accept(now, input, out),
             Admission::Later(id) => self.waiting.pending_requests.enter(id, WaitReason::Arrival),
-            Admission::Overflow(all) => all.into_iter().for_each(|it| self.accept(now, it, out)),
+            Admission::Overflow(inputs) => {
+                for input in inputs {
+                    self.accept(now, input, out);
+                }
+            }
         }
     }
 
@@ -257,6 +270,7 @@ impl Server {
         None
     }
 
+    /// Advances a lease task, and then begins the next renewals of its stream.
     pub(super) fn advance_lease(&mut self, task: u64, now: Now, out: &mut Outputs) {
         if let Some(stream) = self.step_lease(task, now, out) {
             self.renew(stream, now, out);
@@ -306,6 +320,7 @@ impl Server {
         self.perform_all(actions, now, out);
     }
 
+    /// Handles a finished defragmentation or hash of the database.
     pub(super) fn task_done(
         &mut self,
         id: DatabaseTaskId,

@@ -22,11 +22,10 @@ use crate::time::Now;
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 impl Server {
+    /// Handles a peer's refusal of a raft stream. This member stops if the reason is its removal.
     pub(super) fn dial_refused(&mut self, peer: MemberId, refusal: DialRefusal, out: &mut Outputs) {
-        self.cluster.peers.lost(peer, out);
-        if let Some(line) = refused_line(self.identity, peer, refusal) {
-            out.log(line);
-        }
+        self.cluster.peers.mark_inactive(peer, out);
+        out.extend_lines(refused_line(self.identity, peer, refusal));
         if refusal == DialRefusal::Removed && !self.ending.is_removed() {
             self.removed_lines(out);
             self.stop_removed(out);
@@ -48,8 +47,10 @@ impl Server {
         self.ending.stop(1, reason);
     }
 
+    /// Records that a peer is reachable. Shortly after startup, a second reachable peer shortens
+    /// the wait for the first election.
     pub(super) fn peer_active(&mut self, peer: MemberId, now: Now, out: &mut Outputs) {
-        if self.cluster.peers.found(peer, now.monotonic) {
+        if self.cluster.peers.mark_active(peer, now.monotonic) {
             out.log(LogLine::info("peer became active").with("peer-id", peer));
         }
         if self.config.initial_election_tick_advance
@@ -59,10 +60,11 @@ impl Server {
         {
             self.leadership.end_fast_forward();
             let text = "initialized peer connections; fast-forwarding election ticks";
-            let line = self.fast_forward_line(text, self.election_ticks() - 2);
-            let active = self.cluster.peers.active_since().len().to_string();
-            out.log(line.with("active-remote-members", active));
-            self.consensus.fast_forward(self.election_ticks() - 2);
+            // As in etcd, two ticks are left for the heartbeat of an existing leader to arrive.
+            let ticks = self.election_ticks() - 2;
+            let active = self.cluster.peers.active_since().len();
+            out.log(self.fast_forward_line(text, ticks).with("active-remote-members", active));
+            self.consensus.fast_forward(ticks);
         }
     }
 
@@ -127,15 +129,15 @@ impl Server {
                 return self.peer_promote(id, member, token, now, out);
             }
             PeerCall::LeaseKeepAlive(request) => {
-                let peer = Requester::Peer(id);
                 let question = LeaseRequest::Renew;
-                let task = self.leases.add(peer, question, request.id, &self.facts(now));
+                let task =
+                    self.leases.add(Requester::Peer(id), question, request.id, &self.facts(now));
                 return self.advance_lease(task, now, out);
             }
             PeerCall::LeaseTimeToLive(request) => {
-                let peer = Requester::Peer(id);
                 let question = LeaseRequest::TimeToLive { keys: request.keys };
-                let task = self.leases.add(peer, question, request.id, &self.facts(now));
+                let task =
+                    self.leases.add(Requester::Peer(id), question, request.id, &self.facts(now));
                 return self.advance_lease(task, now, out);
             }
             PeerCall::HashKv { cluster, revision } => {
@@ -167,6 +169,7 @@ impl Server {
         self.promote(Promoter::Peer(id), member, token, now, out);
     }
 
+    /// Responds to a peer's `GET /members/hashkv` with the worker's result.
     pub(super) fn answer_hash_kv(
         &self,
         id: CallId,

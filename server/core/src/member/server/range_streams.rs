@@ -37,13 +37,14 @@ struct RangeStream {
 }
 
 impl RangeStream {
-    /// The request for the next chunk. Only keys that will not be sent need to be counted, with the
-    /// last one.
+    /// The request for the next chunk. Only the last chunk counts the rest of the range, because
+    /// the response's `count` includes the keys beyond the limit.
     fn next_chunk(&self) -> (pb::RangeRequest, Counting) {
         let is_last = (1..=self.keys).contains(&self.rest.limit) || self.rest.count_only;
-        match is_last {
-            true => (self.rest.clone(), Counting::Range),
-            false => (pb::RangeRequest { limit: self.keys, ..self.rest.clone() }, Counting::Chunk),
+        if is_last {
+            (self.rest.clone(), Counting::Range)
+        } else {
+            (pb::RangeRequest { limit: self.keys, ..self.rest.clone() }, Counting::Chunk)
         }
     }
 }
@@ -61,8 +62,7 @@ impl RangeStreams {
 impl Server {
     pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
         let rest = pb::RangeRequest::default();
-        let window = i64::try_from(window_bytes);
-        let window = window.unwrap_or(i64::MAX);
+        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
         let stream =
             RangeStream { rest, keys: FIRST_KEYS, sent: 0, header: None, window, reading: None };
         self.waiting.range_streams.0.insert(id, stream);
@@ -86,7 +86,7 @@ impl Server {
             return self.range_fail(id, error, out);
         }
         let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
-        // The method takes one request.
+        // The method accepts only one request, so later ones are ignored.
         if !stream.rest.key.is_empty() {
             return;
         }
@@ -127,7 +127,7 @@ impl Server {
         }
     }
 
-    /// Reads and sends chunks until the window is exhausted, or one has to be read elsewhere.
+    /// Reads and sends chunks until the window is exhausted, or a worker has to read one.
     fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
         let is_due = |stream: &&RangeStream| {
             stream.header.is_some() && stream.window > 0 && stream.reading.is_none()
@@ -148,7 +148,7 @@ impl Server {
         }
     }
 
-    /// Takes a chunk that was read outside the step.
+    /// Sends a chunk that a worker has read, and continues the stream.
     pub(super) fn range_read(
         &mut self,
         id: StreamId,
@@ -163,6 +163,8 @@ impl Server {
         self.range_resume(id, out);
     }
 
+    /// Sends a chunk and advances the stream past it. Ends the stream after the last chunk or an
+    /// error.
     fn range_send(
         &mut self,
         id: StreamId,
@@ -177,24 +179,26 @@ impl Server {
         let left = stream.rest.limit;
         let keys = chunk.kvs.len() as i64;
         let is_last = !chunk.more || left > 0 && keys >= left;
-        let response = match is_last {
-            true => pb::RangeResponse {
-                header: stream.header,
-                count: stream.sent + chunk.count,
-                ..chunk
-            },
-            false => pb::RangeResponse { kvs: chunk.kvs, ..pb::RangeResponse::default() },
+        // Only the last chunk carries the header, `more` and the total count.
+        let response = if is_last {
+            pb::RangeResponse { header: stream.header, count: stream.sent + chunk.count, ..chunk }
+        } else {
+            pb::RangeResponse { kvs: chunk.kvs, ..pb::RangeResponse::default() }
         };
         if let Some(last) = response.kvs.last() {
-            stream.rest.key = match self.config.planted.is(Defect::RangeStreamContinuation) {
-                true => last.key.clone(),
-                false => [&last.key[..], b"\0"].concat().into(),
+            // The next chunk begins at the smallest key after the last one sent.
+            stream.rest.key = if self.config.planted.is(Defect::RangeStreamContinuation) {
+                last.key.clone()
+            } else {
+                [&last.key[..], b"\0"].concat().into()
             };
             stream.rest.limit = if left > 0 { left - keys } else { 0 };
         }
-        (stream.sent, stream.reading) = (stream.sent + keys, None);
+        stream.sent += keys;
+        stream.reading = None;
         let response = pb::RangeStreamResponse { range_response: Some(response) };
         let bytes = response.encoded_len();
+        // Aim for chunks between half and twice the size limit of a request.
         let small = self.config.max_request_bytes / 2;
         if bytes < small {
             stream.keys *= 2;

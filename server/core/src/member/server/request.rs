@@ -61,11 +61,12 @@ impl Server {
         }
     }
 
+    /// Refuses a request that the member cannot serve in its current state.
     fn admit(&self, request: &Request, options: &CallOptions) -> Result<(), ApiError> {
         if self.ending.leaves_by().is_some() {
             return Err(ApiError::Stopped);
         }
-        // The rest are rules for clients' calls. A health check reads directly, also at a learner.
+        // The remaining checks apply only to clients. A health check must also work on a learner.
         if options.credentials == Credentials::Process {
             return Ok(());
         }
@@ -85,6 +86,7 @@ impl Server {
         Ok(())
     }
 
+    /// Routes key-value, lease, alarm and login requests, and passes the others on.
     fn route(
         &mut self,
         id: RequestId,
@@ -205,7 +207,9 @@ impl Server {
             Request::MemberPromote(request) => {
                 // As in etcd, a client with only a certificate must contact the leader directly.
                 let token = match credentials {
-                    Credentials::Token(it) if self.state.auth.is_enabled() => Some(it.clone()),
+                    Credentials::Token(token) if self.state.auth.is_enabled() => {
+                        Some(token.clone())
+                    }
                     _ => None,
                 };
                 self.waiting.pending_requests.enter(Some(id), WaitReason::Promotion);
@@ -283,6 +287,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
+        // Planted defect: the database claims the alarm's entry before the log has it.
         if self.config.planted.is(Defect::WalCiAhead) && self.consensus.is_leader() {
             let view = self.consensus.view();
             self.persistence.run_ahead((view.last_index + 1, view.term));
@@ -298,6 +303,7 @@ impl Server {
             ReadWaiter::Txn(_, _, txn) => check::is_serializable(txn),
             _ => false,
         };
+        // Planted defects: the leader skips the read index, always or during a wall-clock lease.
         let is_leased = self.config.planted.is(Defect::ReadLeaseWallclock)
             && self.waiting.reads.leased_until.read(|until| now.wall < *until);
         let is_planted =
@@ -318,17 +324,12 @@ impl Server {
         self.waiting.reads.leased_until.update(|it| *it = until);
     }
 
+    /// Queues a reader for the next read index.
     pub(super) fn register_read(&mut self, reader: ReadWaiter, now: Now, out: &mut Outputs) {
         let client = reader.client();
         let number = self.waiting.reads.register(reader);
         self.waiting.pending_requests.enter(client, WaitReason::Read(number));
         self.start_reads(now, out);
-    }
-
-    fn downgrade_info(&self) -> pb::DowngradeInfo {
-        let crate::membership::Downgrade { enabled, target } =
-            self.state.membership.downgrade().clone();
-        pb::DowngradeInfo { enabled, target_version: target }
     }
 
     fn status(&self) -> pb::StatusResponse {
@@ -339,12 +340,14 @@ impl Server {
         }
         for alarm in self.state.alarms.all() {
             let name = alarm.alarm().as_str_name();
+            // Before 3.7, etcd ends this text with a space.
             let end = if compat >= CompatVersion::V3_7 { "" } else { " " };
             errors.push(format!("memberID:{} alarm:{name}{end}", alarm.member_id));
         }
-        let is_36 = compat >= CompatVersion::V3_6;
+        let is_since_3_6 = compat >= CompatVersion::V3_6;
         let quota = self.config.quota_or_default();
         let size = self.persistence.size();
+        let downgrade = self.state.membership.downgrade();
         let view = self.consensus.view();
         pb::StatusResponse {
             header: Some(self.header(self.state.store.revision())),
@@ -358,11 +361,14 @@ impl Server {
             storage_version: self
                 .cluster
                 .storage
-                .current(self.persistence.consistent().1)
-                .filter(|_| is_36)
+                .current(self.persistence.consistent_term())
+                .filter(|_| is_since_3_6)
                 .map_or_else(String::new, |version| version.to_string()),
-            db_size_quota: if is_36 { quota } else { 0 },
-            downgrade_info: is_36.then(|| self.downgrade_info()),
+            db_size_quota: if is_since_3_6 { quota } else { 0 },
+            downgrade_info: is_since_3_6.then(|| pb::DowngradeInfo {
+                enabled: downgrade.enabled,
+                target_version: downgrade.target.clone(),
+            }),
             db_size: size.total_bytes as i64,
             db_size_in_use: size.in_use_bytes as i64,
         }

@@ -32,7 +32,7 @@ impl Server {
         self.answer(id, result.map_err(error), out);
     }
 
-    /// Like `reply`, but also takes errors that are not API errors.
+    /// Like `reply`, but also accepts errors that are not API errors.
     pub(super) fn answer(
         &mut self,
         id: RequestId,
@@ -109,6 +109,7 @@ impl Server {
         }
     }
 
+    /// Answers the read of a single key within the step if possible. A worker reads anything else.
     fn serve_range(&mut self, id: RequestId, range: pb::RangeRequest, out: &mut Outputs) {
         let store = &self.state.store;
         let is_cheap = range.range_end.is_empty()
@@ -127,10 +128,13 @@ impl Server {
         self.reply(id, result.map(|it| Response::Range(pb::RangeResponse { header, ..it })), out);
     }
 
+    /// Answers a read-only transaction within the step if it is cheap and its values are in memory.
+    /// Otherwise a worker runs it.
     fn serve_txn(&mut self, id: RequestId, txn: pb::TxnRequest, out: &mut Outputs) {
         let store = &self.state.store;
         let is_cheap = out.affords(store.txn_cost(&txn, SLICE_BUDGET));
         let pins = is_cheap.then(|| store.pin_txn(&txn, true)).flatten();
+        // The pins keep the values in memory until the read ends.
         let result = pins.map(|_pins| store.read_txn(&txn));
         out.spend(store.take_units());
         let Some(result) = result else {
@@ -140,6 +144,7 @@ impl Server {
         self.reply(id, result.map(|it| Response::Txn(pb::TxnResponse { header, ..it })), out);
     }
 
+    /// Tells a reader that it has no read index, or lacks permission.
     pub(super) fn fail_read(
         &mut self,
         reader: ReadWaiter,
@@ -169,16 +174,17 @@ impl Server {
         }
     }
 
-    pub(super) fn start_work(&mut self, worker: WorkWaiter, job: Job, out: &mut Outputs) {
-        let client = worker.client();
-        let id = self.hand_out(worker, job, out);
+    /// Hands a job to a worker. If a client waits for the job, its cancellation drops the waiter.
+    pub(super) fn start_work(&mut self, waiter: WorkWaiter, job: Job, out: &mut Outputs) {
+        let client = waiter.client();
+        let id = self.hand_out(waiter, job, out);
         self.waiting.pending_requests.enter(client, WaitReason::Work(id));
     }
 
     /// Like `start_work`, for a waiter that keeps the ID in order to give the work up.
-    pub(super) fn hand_out(&mut self, worker: WorkWaiter, job: Job, out: &mut Outputs) -> WorkId {
-        let call = worker.call();
-        let work = self.waiting.work.register(worker, call, job, &self.state.store);
+    pub(super) fn hand_out(&mut self, waiter: WorkWaiter, job: Job, out: &mut Outputs) -> WorkId {
+        let call = waiter.call();
+        let work = self.waiting.work.register(waiter, call, job, &self.state.store);
         let id = work.id;
         out.push(Output::Work(Box::new(work)));
         id
@@ -210,20 +216,21 @@ impl Server {
         }
     }
 
+    /// Passes a job's result to its waiter. If the waiter is gone, a worker frees the result.
     pub(super) fn work_done(&mut self, done: WorkDone, now: Now, out: &mut Outputs) {
         if let Some(error) = done.read_failure {
             let text = "failed to read a value from the database";
             out.log(LogLine::fatal(text).with("error", &*error));
             return self.ending.stop(1, format!("{text}: {error}"));
         }
-        let Some(worker) = self.waiting.work.take(done.id) else {
+        let Some(waiter) = self.waiting.work.take(done.id) else {
             if let Ok(result) = done.result {
                 out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), result)));
             }
             return;
         };
         let result = done.result;
-        match worker {
+        match waiter {
             WorkWaiter::Client(id) => self.reply(id, result.map(|it| self.work_response(it)), out),
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, result, out),
             WorkWaiter::CorruptionCheck => {

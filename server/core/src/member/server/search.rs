@@ -18,8 +18,8 @@ use crate::stored::Pins;
 use crate::time::Now;
 
 impl Server {
-    /// Searches the keys under `name`, and goes on with the result. Returns the work, if that is
-    /// to happen later.
+    /// Searches the keys under `name`, and passes the result to the request or stream that needs
+    /// it. Returns a `WorkId` if a worker runs the search, so that the result comes later.
     pub(super) fn search(
         &mut self,
         search: Search,
@@ -52,11 +52,12 @@ impl Server {
             self.waiting.pending_requests.enter(search.client(), WaitReason::Work(work));
             return Some(work);
         };
-        self.go_on(search, self.state.store.revision(), found, now, out);
+        self.deliver_found(search, self.state.store.revision(), found, now, out);
         None
     }
 
-    /// The key that `request` selects, if any. `None` if this step cannot tell.
+    /// Runs `request` within the step. The inner option is the key that it selects. The outer one
+    /// is `None` if the search is too expensive or the value is not in memory.
     fn search_now(&self, request: &pb::RangeRequest, out: &Outputs) -> Option<Option<KeyValue>> {
         let store = &self.state.store;
         let is_cheap = || {
@@ -67,7 +68,7 @@ impl Server {
             return None;
         }
         let keys = store.range(&pb::RangeRequest { keys_only: true, ..request.clone() });
-        match keys.expect("it names no revision").kvs.pop() {
+        match keys.expect("the current revision is not compacted").kvs.pop() {
             Some(kv) if !request.keys_only => {
                 let put = store.kv_at(&kv.key, store.revision()).expect("the key exists");
                 let mut pins = Pins::default();
@@ -94,11 +95,12 @@ impl Server {
         let Ok(WorkResult::Range(mut range)) = result else {
             unreachable!("a range is read or the member stops, not {result:?}")
         };
-        let revision = range.header.expect("it has the revision").revision;
-        self.go_on(search, revision, range.kvs.pop(), now, out);
+        let revision = range.header.expect("a range response has a header").revision;
+        self.deliver_found(search, revision, range.kvs.pop(), now, out);
     }
 
-    fn go_on(
+    /// Passes the key that was found at `revision` to the request or stream that searched for it.
+    fn deliver_found(
         &mut self,
         search: Search,
         revision: i64,

@@ -30,16 +30,18 @@ use crate::version::Version;
 const COMPACT_AFTER: u64 = 100;
 /// How long the log is retained after a snapshot was delivered, so that the peer can catch up.
 const HOLD_AFTER_SEND: Duration = Duration::from_secs(30);
-/// How long the database stays pinned for a snapshot that raft does not send.
+/// How long the database stays pinned while raft has not sent the offered snapshot.
 const OFFER_LIMIT: Duration = Duration::from_secs(30);
-/// How long sending may take.
+/// How long the transfer of a snapshot may take.
 const SEND_LIMIT: Duration = Duration::from_secs(600);
 
 /// A database pin for a peer.
 #[derive(Debug)]
 struct Pin {
     to: MemberId,
+    /// Whether raft has produced the snapshot message, so that the transfer has begun.
     is_sent: bool,
+    /// When the pin is released at the latest.
     until: Monotonic,
     /// The membership in the pinned state. A receiver may prefer it to the database's.
     membership: Membership,
@@ -56,29 +58,40 @@ struct Saving {
 /// The member's snapshots.
 #[derive(Debug, Default)]
 pub struct Snapshots {
-    /// Index of the last snapshot on disk.
-    saved: u64,
+    /// The index of the last snapshot on disk.
+    pub saved: u64,
     saving: Option<Saving>,
     /// Take a snapshot as soon as any entry has been applied since the last one.
     is_forced: bool,
     pins: LiteMap<PinId, Pin>,
-    last_pin: u64,
-    /// The log is kept for a peer until then.
+    /// How many pins have been taken, for peers and for clients. This is also the last pin's ID.
+    pub pin_count: u64,
+    /// The log is not compacted before this time, so that a peer can catch up from its snapshot.
     hold_until: Option<Monotonic>,
     /// The applied index at the last attempt to compact the log.
     compacted_at: u64,
-    /// The last image of the members, with the configuration and membership it was built from.
-    members: Option<(Option<ConfState>, Membership, MembersImage)>,
+    last_members: Option<CachedMembers>,
+}
+
+/// An encoded membership, with the values that it was encoded from.
+#[derive(Debug)]
+struct CachedMembers {
+    conf_state: Option<ConfState>,
+    membership: Membership,
+    image: MembersImage,
 }
 
 impl Snapshots {
     /// The members as of `mark`. They rarely change between snapshots, and are slow to encode.
     fn members_at(&mut self, mark: &SnapshotMark, membership: &Membership) -> MembersImage {
-        self.members.take_if(|it| (&it.0, &it.1) != (&mark.conf_state, membership));
-        let (.., image) = self.members.get_or_insert_with(|| {
-            (mark.conf_state.clone(), membership.clone(), MembersImage::at(mark, membership))
+        self.last_members
+            .take_if(|last| last.conf_state != mark.conf_state || last.membership != *membership);
+        let cached = self.last_members.get_or_insert_with(|| CachedMembers {
+            conf_state: mark.conf_state.clone(),
+            membership: membership.clone(),
+            image: MembersImage::at(mark, membership),
         });
-        image.clone()
+        cached.image.clone()
     }
 
     /// `saved` is the index of the snapshot that the log follows at startup.
@@ -90,18 +103,13 @@ impl Snapshots {
         self.pins.iter().find(|(_, pin)| pin.to == to).map(|(id, _)| *id)
     }
 
-    /// The newest snapshot's index, the total number of pins, and whether the log is retained.
-    pub fn stats(&self, now: Monotonic) -> (u64, u64, bool) {
-        (self.saved, self.last_pin, self.holds_log(now))
-    }
-
     /// How many pins wait for raft to send their snapshot.
     pub fn offers(&self) -> usize {
         self.pins.values().filter(|pin| !pin.is_sent).count()
     }
 
     /// Whether log compaction is suspended for a peer.
-    fn holds_log(&self, now: Monotonic) -> bool {
+    pub fn holds_log(&self, now: Monotonic) -> bool {
         !self.pins.is_empty() || self.hold_until.is_some_and(|until| now < until)
     }
 
@@ -119,13 +127,12 @@ impl Server {
         let since = self.applied.index().saturating_sub(self.snapshots.saved);
         let is_enough =
             since > self.config.snapshot_count || (self.snapshots.is_forced && since > 0);
-        let is_due = is_enough && !is_replaying;
-        if is_due && self.snapshots.saving.is_none() {
+        if is_enough && !is_replaying && self.snapshots.saving.is_none() {
             self.begin_saving(out);
         }
         self.save_covered(out);
-        let applied = self.applied.index().saturating_sub(self.snapshots.compacted_at);
-        if self.config.compat >= CompatVersion::V3_6 && applied > COMPACT_AFTER {
+        let uncompacted = self.applied.index().saturating_sub(self.snapshots.compacted_at);
+        if self.config.compat >= CompatVersion::V3_6 && uncompacted > COMPACT_AFTER {
             self.compact_log(self.applied.index(), now, out);
         }
     }
@@ -168,9 +175,11 @@ impl Server {
 
     /// Asks the driver to save the pending snapshot once the database covers it.
     fn save_covered(&mut self, out: &mut Outputs) {
-        let durable = match self.config.planted.is(Defect::SnapRecordBeforeDb) {
-            true => self.applied.index(),
-            false => self.persistence.durable_index(),
+        // Planted defect: the snapshot is saved before the database is durable.
+        let durable = if self.config.planted.is(Defect::SnapRecordBeforeDb) {
+            self.applied.index()
+        } else {
+            self.persistence.durable_index()
         };
         if let Some(saving) = &mut self.snapshots.saving
             && saving.mark.index <= durable
@@ -187,6 +196,7 @@ impl Server {
             return;
         }
         let defect = self.config.planted;
+        // Two planted defects break the invariant that is asserted here.
         let is_early = defect.is(Defect::SnapRecordBeforeDb) || defect.is(Defect::RaftOldSnapshot);
         let is_covered = mark.index <= self.persistence.durable_index();
         assert!(is_covered || is_early, "the database covers a saved snapshot");
@@ -205,12 +215,12 @@ impl Server {
         if self.snapshots.holds_log(now.monotonic) {
             return out.log(LogLine::info("skip compaction since there is an inflight snapshot"));
         }
-        let kept = self.config.snapshot_catchup_entries;
         if self.config.planted.is(Defect::RaftLogKept) {
             return;
         }
         // After a crash, the member replays the entries that are not durable in its database.
         let covered = index.min(self.persistence.durable_index());
+        let kept = self.config.snapshot_catchup_entries;
         if let Some(index) = self.consensus.compact_log(covered.saturating_sub(kept).max(1)) {
             let level = match self.config.compat {
                 CompatVersion::V3_5 => Level::Info,
@@ -264,8 +274,8 @@ impl Server {
 
     /// Pins the database as of the writes already issued.
     pub(super) fn pin_written(&mut self, out: &mut Outputs) -> PinId {
-        self.snapshots.last_pin += 1;
-        let id = PinId(self.snapshots.last_pin);
+        self.snapshots.pin_count += 1;
+        let id = PinId(self.snapshots.pin_count);
         out.push(Output::Snapshot(SnapshotTask::Pin(id)));
         id
     }
@@ -305,17 +315,10 @@ impl Server {
 
     /// Releases pins that have timed out.
     pub(super) fn snapshot_timers(&mut self, now: Now, out: &mut Outputs) {
-        let is_late = |pin: &Pin| now.monotonic >= pin.until;
-        let pins = &self.snapshots.pins;
-        if pins.is_empty() {
-            return;
-        }
-        let late: Vec<PinId> =
-            pins.iter().filter(|(_, pin)| is_late(pin)).map(|(id, _)| *id).collect();
+        let late = self.snapshots.pins.iter().filter(|(_, pin)| now.monotonic >= pin.until);
+        let late: Vec<PinId> = late.map(|(id, _)| *id).collect();
         for id in late {
-            let pin = &self.snapshots.pins[&id];
-            let to = pin.to;
-            let is_sent = pin.is_sent;
+            let Pin { to, is_sent, .. } = self.snapshots.pins[&id];
             self.unpin(id, out);
             if is_sent {
                 self.consensus.report_snapshot(to, false);
@@ -333,18 +336,21 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(snapshot) = message.snapshot() else { return };
-        let defect = self.config.planted;
         let is_busy = self.consensus.is_installing() || self.maintenance.tasks.is_defragmenting();
         let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
+        // Like any raft message, a snapshot may be dropped. The leader sends another one when it
+        // finds that this member is still behind.
         if is_busy || is_foreign {
             return;
         }
-        // A snapshot older than the commit index is answered but has no effect.
+        // Raft answers a snapshot below the commit index and discards it, so its database is not
+        // checked.
         let is_old = snapshot.index < self.consensus.commit();
-        let is_void = is_old && !defect.is(Defect::RaftOldSnapshot);
-        // The database may be newer than the snapshot, since it records its own index. An older one
-        // is rejected.
-        if !is_void && state.mark.index < snapshot.index {
+        // Planted defect: the member installs such a snapshot anyway.
+        let installs_old = is_old && self.config.planted.is(Defect::RaftOldSnapshot);
+        // The database records its own index, which may be later than the snapshot's but not
+        // earlier.
+        if (!is_old || installs_old) && state.mark.index < snapshot.index {
             let text = "database snapshot is older than its message";
             return out.log(
                 LogLine::error(text)
@@ -360,7 +366,7 @@ impl Server {
             assert!(mark.index >= self.applied.index(), "an install undoes no applied entry");
             assert!(state.mark.index >= mark.index, "a snapshot's database covers its index");
             self.install(&mark, state, now, out);
-        } else if is_old && !is_void {
+        } else if installs_old {
             self.install_old(&snapshot, state, now, out);
         }
     }
@@ -379,7 +385,13 @@ impl Server {
     }
 
     /// Replaces the member's state with the leader's.
-    fn install(&mut self, mark: &SnapshotMark, recovered: Recovered, now: Now, out: &mut Outputs) {
+    fn install(
+        &mut self,
+        mark: &SnapshotMark,
+        mut recovered: Recovered,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         let log_line = |text: &str, snapshots: &Snapshots, applied: u64| {
             LogLine::info(text)
                 .with("current-snapshot-index", snapshots.saved)
@@ -398,7 +410,6 @@ impl Server {
         self.snapshots.saving = None;
         // Tokens may have been invalidated by the entries that this member skipped.
         self.logins.log_out_all();
-        let mut recovered = recovered;
         if self.config.planted.is(Defect::SnapAlarmsKept) {
             recovered.state.alarms = self.state.alarms.clone();
         }
@@ -410,7 +421,9 @@ impl Server {
         self.read_actions(actions, now, out);
     }
 
-    /// Adopts the state loaded from a database, at startup or from a snapshot.
+    /// Adopts the state loaded from a database, at startup or from a snapshot. The state is
+    /// replaced first. Then the parts that derive data from it follow, and waiting clients come
+    /// last.
     pub(super) fn adopt(&mut self, recovered: Recovered, now: Now, out: &mut Outputs) {
         out.extend_lines(recovered.lines(self.identity));
         let before = std::mem::replace(&mut self.state, recovered.state);
@@ -422,28 +435,15 @@ impl Server {
         {
             self.ending.stop_as(stop);
         }
-        let term = self.persistence.consistent().1;
+        let term = self.persistence.consistent_term();
         let membership = &self.state.membership;
         self.cluster.storage.adopt(recovered.storage_version, term, &self.facts(now), membership);
         self.cluster.peers.adopt(self.id(), &before.membership, membership, out);
-        let SnapshotMark { index, term, .. } = recovered.mark;
-        if index > 0 {
-            let revision = self.state.store.revision();
-            let digest = self.state.digest();
-            let (voters, learners) = self.consensus.configuration();
-            let is_known = |known: &ConfState| {
-                let ids = |ids: &[MemberId]| ids.iter().map(|id| id.0).collect::<BTreeSet<u64>>();
-                let known_ids = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
-                known_ids(&known.voters) == ids(&voters)
-                    && known_ids(&known.learners) == ids(&learners)
-            };
-            if !recovered.mark.conf_state.as_ref().is_some_and(is_known) {
-                self.persistence.configured();
-            }
-            let note = Note::Loaded { index, term, revision, digest, voters, learners };
-            out.push(Output::Note(note));
+        if recovered.mark.index > 0 {
+            self.note_loaded(&recovered.mark, out);
         }
         self.hub.on_snapshot_installed(&self.state.store, now.monotonic);
+        // Apply changed passwords and permissions before anything is sent from the new state.
         for user in self.state.auth.passwords_changed_since(&before.auth) {
             self.logins.log_out(&user, self.state.auth.revision());
         }
@@ -452,5 +452,24 @@ impl Server {
         self.observers_resync(now, out);
         let actions = self.maintenance.removal.adopt(&self.state.store, now.monotonic, out);
         self.perform_all(actions, now, out);
+    }
+
+    /// Reports the state that was loaded at `mark`. If raft's voters or learners differ from the
+    /// ones that the database records, the next database write stores raft's.
+    fn note_loaded(&mut self, mark: &SnapshotMark, out: &mut Outputs) {
+        let SnapshotMark { index, term, .. } = *mark;
+        let revision = self.state.store.revision();
+        let digest = self.state.digest();
+        let (voters, learners) = self.consensus.configuration();
+        let differ = |stored: &[u64], ids: &[MemberId]| {
+            BTreeSet::from_iter(stored) != ids.iter().map(|id| &id.0).collect()
+        };
+        let is_outdated = |stored: &ConfState| {
+            differ(&stored.voters, &voters) || differ(&stored.learners, &learners)
+        };
+        if mark.conf_state.as_ref().is_none_or(is_outdated) {
+            self.persistence.record_conf_state();
+        }
+        out.push(Output::Note(Note::Loaded { index, term, revision, digest, voters, learners }));
     }
 }

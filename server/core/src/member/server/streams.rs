@@ -19,6 +19,7 @@ use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::time::Now;
 
 impl Server {
+    /// Opens a client's stream, or ends it at once if the member cannot serve it.
     pub(super) fn stream_open(
         &mut self,
         id: StreamId,
@@ -45,9 +46,10 @@ impl Server {
         match kind {
             StreamKind::Watch => self.hub.open(id, window_bytes, now.monotonic),
             StreamKind::Snapshot => {
-                let pin = match self.config.planted.is(Defect::BackupStaleSave) {
-                    true => self.pin_written(out),
-                    false => self.pin_applied(out),
+                let pin = if self.config.planted.is(Defect::BackupStaleSave) {
+                    self.pin_written(out)
+                } else {
+                    self.pin_applied(out)
                 };
                 self.maintenance.exports.open(id, pin, window_bytes);
             }
@@ -61,7 +63,8 @@ impl Server {
         self.streams.open.insert(id, OpenStream { kind, require_leader, credentials, owner });
     }
 
-    /// How many streams the services keep, or the member if that is more.
+    /// The number of open streams. The services and `self.streams` each keep a record of them, and
+    /// the larger count is returned so that a leak in either shows.
     pub(in crate::member) fn stream_count(&self) -> usize {
         let kept = self.hub.counts().streams
             + self.maintenance.exports.stream_count()
@@ -71,8 +74,8 @@ impl Server {
         kept.max(self.streams.open.len())
     }
 
-    /// Ends whatever a stream's owner may not read. Call it when users or roles have changed,
-    /// before anything else is sent.
+    /// Ends the streams and cancels the watchers whose owner has lost the permission to read. Call
+    /// it when users or roles have changed, before anything else is sent.
     pub(super) fn reauthorize_streams(&mut self, out: &mut Outputs) {
         if !self.state.auth.is_enabled() {
             return;
@@ -101,9 +104,7 @@ impl Server {
             match allowed {
                 Ok(()) => {}
                 Err(error) if kind == StreamKind::Observe => self.observe_fail(id, error, out),
-                Err(error) => {
-                    self.stream_end(id, Err(error.into()), out);
-                }
+                Err(error) => self.stream_end(id, Err(error.into()), out),
             }
         }
     }
@@ -125,6 +126,7 @@ impl Server {
         }
     }
 
+    /// Routes a client's message to the service of its stream.
     pub(super) fn stream_message(
         &mut self,
         id: StreamId,
@@ -199,6 +201,7 @@ impl Server {
         out.push(Output::StreamEnd { id, result });
     }
 
+    /// Drops a stream's state without sending anything to the client.
     pub(super) fn stream_close(&mut self, id: StreamId, out: &mut Outputs) {
         if let Some(stream) = self.streams.open.remove(&id) {
             match stream.kind {
@@ -222,8 +225,8 @@ impl Server {
             }
         }
         let timeout = Duration::from_millis(3 * self.config.election_timeout_ms);
-        let is_hopeless = self.leadership.is_leaderless_for(timeout, now.monotonic);
-        if !is_hopeless || self.config.planted.is(Defect::WatchNoRequireLeader) {
+        let is_leaderless = self.leadership.is_leaderless_for(timeout, now.monotonic);
+        if !is_leaderless || self.config.planted.is(Defect::WatchNoRequireLeader) {
             return;
         }
         for id in self.streams.requiring_leader() {

@@ -9,30 +9,38 @@ use crate::member::io::Outputs;
 use crate::mvcc::Change;
 use crate::time::Monotonic;
 
-/// How many events of one revision a step makes for all watchers together, as a multiple of
-/// `step_keys_max`. Either takes 10 to 20 ms: synced watchers share their events, others do not.
+/// The limit on the events that a step builds from one revision for all synced watchers together,
+/// as a multiple of `step_keys_max`. That many take 10 to 20 ms.
 pub(super) const SYNCED_FACTOR: usize = 20;
+/// The same limit for unsynced watchers. It is lower because they do not share their events.
 pub(super) const UNSYNCED_FACTOR: usize = 4;
 
 impl WatchHub {
-    /// Whether a revision is too large for a step that serves these watchers. A single change never
-    /// is: a worker would send as many responses.
+    /// Whether a revision is too large for a step that serves these watchers. A revision with a
+    /// single change never is, because a worker would not reduce the number of responses to send.
     pub(super) fn is_large<'c, W: Copy + Ord>(
         &self,
-        mut changes: impl ExactSizeIterator<Item = &'c Change>,
+        changes: impl ExactSizeIterator<Item = &'c Change>,
         watchers: &Matcher<W>,
         factor: usize,
     ) -> bool {
         let count = changes.len();
         let keys_max = self.settings.step_keys_max;
-        let mut events = 0;
+        if count > keys_max {
+            return true;
+        }
         let events_max = keys_max.saturating_mul(factor);
-        let exceeds = |change: &Change| {
+        if count <= 1 || count * watchers.len() <= events_max {
+            return false;
+        }
+        let mut events = 0;
+        for change in changes {
             watchers.find(change.key(), |_| events += 1);
-            events > events_max
-        };
-        count > keys_max
-            || (count > 1 && count * watchers.len() > events_max && changes.any(exceeds))
+            if events > events_max {
+                return true;
+            }
+        }
+        false
     }
 
     /// Unsyncs the watchers of any key from the least to the greatest that a revision changes.
@@ -43,7 +51,7 @@ impl WatchHub {
             let watcher = self.watchers.get(*slot);
             watcher.sync_state == SyncState::Synced
                 && watcher.next <= revision
-                && watcher.range.meets(least, greatest)
+                && watcher.range.overlaps(least, greatest)
         };
         for slot in self.watchers.slots().filter(is_concerned).collect::<Vec<_>>() {
             self.fall_behind(slot, revision, now);
@@ -61,8 +69,11 @@ impl WatchHub {
     /// Sends a worker's events, and advances their watchers.
     pub(super) fn send_large(&mut self, events: LargeEvents, now: Monotonic, out: &mut Outputs) {
         for (slot, watcher, events) in events.0 {
-            // Turns are unique, so this is the same watcher and it has not moved.
-            let SyncState::Waiting(turn) = watcher.sync_state else { unreachable!("it waited") };
+            // Turns are unique. If the slot still waits with this turn, it holds the same watcher
+            // at the same revision.
+            let SyncState::Waiting(turn) = watcher.sync_state else {
+                unreachable!("jobs are for waiting watchers")
+            };
             if !self.waiting.has(turn, slot) {
                 continue;
             }

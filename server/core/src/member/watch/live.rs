@@ -18,6 +18,12 @@ use crate::proto::mvccpb::Event;
 use crate::stored::Pins;
 use crate::time::Monotonic;
 
+/// A watcher, and the position in a revision of a change within the watcher's range.
+struct Match {
+    slot: Slot,
+    change_at: usize,
+}
+
 impl WatchHub {
     /// Notifies watchers of an applied revision. Call it after each one, before any other method.
     pub fn notify(&mut self, history: &impl History, now: Monotonic, out: &mut Outputs) {
@@ -26,6 +32,7 @@ impl WatchHub {
         if revision == self.notified {
             return;
         }
+        // Some revisions were compacted before they were sent, so all watchers must resync.
         if self.notified + 1 < history.compact_revision() {
             return self.on_snapshot_installed(history, now);
         }
@@ -36,13 +43,13 @@ impl WatchHub {
             self.send_revision(revision, last, history, now, out);
         } else {
             let mut changes = history.events(self.notified + 1).peekable();
-            let mut same: Vec<Change> = Vec::new();
+            let mut of_revision: Vec<Change> = Vec::new();
             while let Some(change) = changes.next() {
-                let own = change.revision().main;
-                same.push(change.into_owned());
-                if changes.peek().is_none_or(|next| next.revision().main != own) {
-                    self.send_revision(own, &same, history, now, out);
-                    same.clear();
+                let main = change.revision().main;
+                of_revision.push(change.into_owned());
+                if changes.peek().is_none_or(|next| next.revision().main != main) {
+                    self.send_revision(main, &of_revision, history, now, out);
+                    of_revision.clear();
                 }
             }
         }
@@ -65,43 +72,50 @@ impl WatchHub {
         if self.is_large(changes.iter(), &self.synced, SYNCED_FACTOR) {
             return self.defer(revision, changes, now);
         }
-        let mut touched: Vec<(Slot, usize)> = Vec::new();
-        for (at, change) in changes.iter().enumerate() {
-            self.synced.find(change.key(), |slot| touched.push((slot, at)));
+        let mut matches = Vec::new();
+        for (change_at, change) in changes.iter().enumerate() {
+            self.synced.find(change.key(), |slot| matches.push(Match { slot, change_at }));
         }
-        out.spend((changes.len() + touched.len()) as u64);
-        touched.retain(|&(slot, at)| self.watchers.get(slot).wants(&changes[at]));
+        out.spend((changes.len() + matches.len()) as u64);
+        matches.retain(|it| self.watchers.get(it.slot).wants(&changes[it.change_at]));
         // A stable sort keeps each watcher's changes in order.
-        touched.sort_by_key(|&(slot, _)| slot);
-        let mut shared = BTreeMap::new();
+        matches.sort_by_key(|it| it.slot);
+        // A run holds all matches of one watcher.
+        let runs: Vec<_> = matches.chunk_by(|one, other| one.slot == other.slot).collect();
+        // Planted defect: watchers reuse an event that was built for another format.
         let is_sharing = self.settings.defect.is(Defect::WatchSharedEvents);
-        let runs: Vec<_> = touched.chunk_by(|one, other| one.0 == other.0).collect();
+        let mut shared = BTreeMap::new();
         let mut rest = &runs[..];
         let mut pins = Pins::default();
         while let Some(first) = rest.first() {
-            // Neighbours that see the same events share one response.
-            let watcher = self.watchers.get(first[0].0);
-            let is_alike = |run: &&&[(Slot, usize)]| {
-                watcher.has_format_of(self.watchers.get(run[0].0))
-                    && run.iter().map(|it| it.1).eq(first.iter().map(|it| it.1))
+            // Adjacent watchers that see the same events form a group, which shares one response.
+            let watcher = self.watchers.get(first[0].slot);
+            let is_alike = |run: &&&[Match]| {
+                watcher.has_format_of(self.watchers.get(run[0].slot))
+                    && run.iter().map(|it| it.change_at).eq(first.iter().map(|it| it.change_at))
             };
             let group;
             (group, rest) = rest.split_at(rest.iter().take_while(is_alike).count());
-            let sources = |touch: &(Slot, usize)| watcher.sources(&changes[touch.1], history);
+            let slots = group.iter().map(|run| run[0].slot);
+            // If a value is not in memory, the group reads the revision from history later.
+            let sources = |found: &Match| watcher.sources(&changes[found.change_at], history);
             let pin = |change: Cow<'_, Change>| change.try_pin(&mut pins);
             if history.has_stored_values() && !first.iter().flat_map(sources).all(pin) {
-                group.iter().for_each(|run| self.fall_behind(run[0].0, revision, now));
+                for slot in slots {
+                    self.fall_behind(slot, revision, now);
+                }
                 continue;
             }
-            let event = |&(_, at): &(Slot, usize)| match is_sharing {
-                true => {
-                    let event = shared.entry(at);
-                    event.or_insert_with(|| watcher.event(&changes[at], history)).clone()
+            let event = |found: &Match| {
+                let build = || watcher.event(&changes[found.change_at], history);
+                if is_sharing {
+                    shared.entry(found.change_at).or_insert_with(build).clone()
+                } else {
+                    build()
                 }
-                false => watcher.event(&changes[at], history),
             };
             let events = first.iter().map(event).collect();
-            self.send_to_all(group.iter().map(|run| run[0].0), revision, events, now, out);
+            self.send_to_all(slots, revision, events, now, out);
         }
     }
 

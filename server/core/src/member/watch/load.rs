@@ -8,15 +8,17 @@ use crate::member::work::{Job, WorkResult};
 use crate::stored::Pins;
 use crate::time::Monotonic;
 
-/// Rows of further revisions are loaded up to this size.
+/// A job loads the rows of one revision, and then the rows of later ones up to this total size.
 pub const LOADED_BYTES: usize = 4 << 20;
 
-/// The state of the job. The numbers are the revision before which the turn ended.
+/// The state of the hub's one job. Each `i64` is the revision that the job is for.
 #[derive(Debug)]
 pub enum Load {
     None,
+    /// The job waits for `take_job`.
     Wanted(i64, Box<Job>),
     Running(i64),
+    /// The values are loaded, and stay pinned until the next turn has read them.
     Done(i64, #[expect(dead_code, reason = "they are only held")] Pins),
 }
 
@@ -28,18 +30,18 @@ impl Load {
 }
 
 impl WatchHub {
-    /// The job that the last `tick` needs done, on the history that it saw. Watchers that are
-    /// behind wait for `job_done`.
+    /// Takes the job that the last `tick` asked for. It must run on the history that this `tick`
+    /// saw. Unsynced watchers wait until `job_done` is called.
     pub fn take_job(&mut self) -> Option<Job> {
         let Load::Wanted(revision, _) = self.load else { return None };
         let Load::Wanted(_, job) = std::mem::replace(&mut self.load, Load::Running(revision))
         else {
-            unreachable!("it was wanted")
+            unreachable!("the state was checked above")
         };
         Some(*job)
     }
 
-    /// Takes the result of the job.
+    /// Handles the result of the job, and lets unsynced watchers continue.
     pub fn job_done(&mut self, result: WorkResult, now: Monotonic, out: &mut Outputs) {
         let Load::Running(revision) = self.load else { unreachable!("one job runs at a time") };
         self.load = match result {

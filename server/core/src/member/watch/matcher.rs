@@ -16,6 +16,7 @@ use crate::member::events::range::{End, KeyRange};
 pub struct Matcher<W> {
     keys: BTreeMap<Bytes, BTreeSet<W>>,
     ranges: Tree<W>,
+    /// The source of the nodes' priorities.
     counter: u64,
     len: usize,
 }
@@ -53,8 +54,7 @@ impl<W: Copy + Ord> Matcher<W> {
             KeyRange::Span { start, end } => {
                 self.counter = self.counter.wrapping_add(1);
                 let priority = spread(self.counter);
-                let position = find(&mut self.ranges, start, end);
-                match position {
+                match find(&mut self.ranges, start, end) {
                     Some(watchers) => watchers.insert(watcher),
                     None => {
                         let node =
@@ -101,10 +101,12 @@ impl<W: Copy + Ord> IntervalNode<W> {
         IntervalNode { start, last: end.clone(), end, watchers, priority, left: None, right: None }
     }
 
+    /// How the given range sorts relative to this node's range.
     fn order(&self, start: &Bytes, end: &End) -> Ordering {
         start.cmp(&self.start).then_with(|| end.cmp(&self.end))
     }
 
+    /// Recomputes `last` from this node and its children.
     fn refresh(&mut self) {
         let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.last);
         self.last = below.fold(&self.end, |last, other| last.max(other)).clone();
@@ -119,6 +121,7 @@ const fn spread(counter: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
+/// The watchers of exactly this range, if the tree has it.
 fn find<'t, W: Copy + Ord>(
     mut tree: &'t mut Tree<W>,
     start: &Bytes,
@@ -182,8 +185,7 @@ fn take<W: Copy + Ord>(tree: &mut Tree<W>, start: &Bytes, end: &End, watcher: W)
         Ordering::Equal => {
             let was_there = node.watchers.remove(&watcher);
             if node.watchers.is_empty() {
-                let joined = join(node.left.take(), node.right.take());
-                *tree = joined;
+                *tree = join(node.left.take(), node.right.take());
                 return was_there;
             }
             was_there
@@ -211,6 +213,7 @@ fn join<W: Copy + Ord>(below: Tree<W>, above: Tree<W>) -> Tree<W> {
     }
 }
 
+/// Calls `found` for the watchers of every range that contains `key`, in range order.
 fn stab<W: Copy + Ord>(tree: &Tree<W>, key: &[u8], found: &mut impl FnMut(W)) {
     let Some(node) = tree else {
         return;
@@ -221,7 +224,9 @@ fn stab<W: Copy + Ord>(tree: &Tree<W>, key: &[u8], found: &mut impl FnMut(W)) {
     stab(&node.left, key, found);
     if &node.start[..] <= key {
         if node.end.is_after(key) {
-            node.watchers.iter().for_each(|&watcher| found(watcher));
+            for &watcher in &node.watchers {
+                found(watcher);
+            }
         }
         stab(&node.right, key, found);
     }

@@ -1,10 +1,10 @@
 //! The watch hub: every watch stream of one member, with its watchers.
 //!
-//! A *synced* watcher is notified of each revision as it is applied (`live`). Any other reads
-//! history from the store in bounded slices (`sync`), because it starts in the past, its stream's
-//! window was exhausted, a value is on the disk (`load`), a revision is large (`large`), or a
-//! snapshot replaced the store. No events are buffered for it: its position is a single revision,
-//! `Watcher::next`.
+//! A *synced* watcher is notified of each revision as it is applied (`live`). An *unsynced* watcher
+//! reads history from the store in bounded slices (`sync`), because it starts in the past, its
+//! stream's window was exhausted, a value is on the disk (`load`), a revision is large (`large`),
+//! or a snapshot replaced the store. No events are buffered for it: its position is a single
+//! revision, `Watcher::next`.
 //!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent
@@ -90,7 +90,7 @@ impl History for Store {
 /// A hub's configuration.
 #[derive(Clone, Debug)]
 pub struct WatchSettings {
-    /// `--watch-progress-notify-interval`; each stream adds up to a tenth.
+    /// `--watch-progress-notify-interval`. Each stream adds a random jitter of up to a tenth.
     pub progress_interval: Duration,
     /// `--max-request-bytes`.
     pub max_request_bytes: usize,
@@ -104,7 +104,7 @@ pub struct WatchSettings {
     pub sync_period: Duration,
     /// How soon a watcher resumes after its stream's window opens.
     pub retry_period: Duration,
-    /// How soon a slice follows another that left work to do.
+    /// The pause between two slices of history reading, while work remains.
     pub slice_period: Duration,
     /// A planted defect.
     pub defect: Planted,
@@ -179,9 +179,9 @@ impl WatchHub {
     pub fn new(settings: WatchSettings, entropy: ChaCha8Rng, revision: i64) -> WatchHub {
         let fragment_bytes = settings.max_request_bytes + FRAGMENT_MARGIN;
         // Use a separate random stream: clients see the jitter, and its draws must not shift.
-        let mut apart = entropy.clone();
-        apart.set_stream(!entropy.get_stream());
-        let matcher_seed = apart.next_u64();
+        let mut separate = entropy.clone();
+        separate.set_stream(!entropy.get_stream());
+        let matcher_seed = separate.next_u64();
         WatchHub {
             settings,
             entropy,
@@ -247,7 +247,7 @@ impl WatchHub {
         for slot in slots {
             self.remove(slot);
         }
-        let stream = self.streams.remove(&id).expect("it was found");
+        let stream = self.streams.remove(&id).expect("an open stream");
         assert!(stream.unsynced == 0 && stream.parked.is_empty(), "no watcher outlives its stream");
         assert_eq!(stream.ticker.listeners, 0, "a stream ticks only for its watchers");
     }
@@ -317,7 +317,8 @@ impl WatchHub {
         self.control(stream, response, out);
     }
 
-    /// Cancels the watchers of a stream for whose key and range end `refusal` gives a reason.
+    /// Cancels each watcher of a stream for which `refusal`, given its key and range end, returns a
+    /// reason.
     pub fn cancel_refused(
         &mut self,
         stream: StreamId,
@@ -331,9 +332,13 @@ impl WatchHub {
             Some((slot, refusal(key, range_end)?))
         });
         let refused: Vec<(Slot, String)> = refused.collect();
-        // A response may overflow the stream, which then removes its watchers.
-        let removed = refused.into_iter().map(|(slot, reason)| (self.remove(slot).id, reason));
-        for (watch_id, cancel_reason) in removed.collect::<Vec<_>>() {
+        // Remove all watchers before responding: a response may overflow the stream, which closes
+        // it.
+        let mut removed = Vec::new();
+        for (slot, reason) in refused {
+            removed.push((self.remove(slot).id, reason));
+        }
+        for (watch_id, cancel_reason) in removed {
             let canceled = WatchResponse {
                 header: revision_header(history.revision()),
                 watch_id,
@@ -354,8 +359,11 @@ impl WatchHub {
         let forgets = self.settings.defect.is(Defect::WatchRestoreMinrev);
         let forgets_start = self.settings.defect.is(Defect::WatchRestoreFutureRev);
         self.synced = Matcher::new(self.matcher_seed);
-        // The revision may have gone back, which puts the start of watchers into the future.
-        self.streams.values_mut().for_each(|stream| stream.latest_start = i64::MAX);
+        // The revision may have gone back, so that a watcher's start is in the future again. The
+        // next progress request recomputes `latest_start`.
+        for stream in self.streams.values_mut() {
+            stream.latest_start = i64::MAX;
+        }
         let slots: Vec<Slot> = self.watchers.slots().collect();
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);
@@ -459,10 +467,10 @@ impl WatchHub {
             return;
         };
         let sent = stream.control(response, &self.sender, out);
-        self.end_if_overflown(id, sent, out);
+        self.end_on_overflow(id, sent, out);
     }
 
-    fn end_if_overflown(&mut self, id: StreamId, sent: Result<(), Overflow>, out: &mut Outputs) {
+    fn end_on_overflow(&mut self, id: StreamId, sent: Result<(), Overflow>, out: &mut Outputs) {
         if let Err(Overflow) = sent {
             self.close(id);
             self.ended.push(id);
@@ -470,8 +478,8 @@ impl WatchHub {
         }
     }
 
-    /// Places a detached watcher among the synced, waiting or parked ones. A waiting watcher reads
-    /// history by `sync_at`.
+    /// Places a detached watcher among the synced, waiting or parked watchers. If it has to wait,
+    /// history reading is scheduled for `sync_at` at the latest.
     fn settle(&mut self, slot: Slot, sync_at: Monotonic) {
         let watcher = self.watchers.get_mut(slot);
         if watcher.next > self.notified {
@@ -529,6 +537,7 @@ impl WatchHub {
         watcher
     }
 
+    /// Makes sure that waiting watchers read history at `at` or earlier.
     fn schedule(&mut self, at: Monotonic) {
         self.sync_at = Some(self.sync_at.map_or(at, |other| other.min(at)));
     }

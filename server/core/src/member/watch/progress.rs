@@ -23,17 +23,18 @@ impl WatchHub {
             return;
         }
         if stream.latest_start > self.notified {
+            // `latest_start` is only an upper bound, so compute the exact value.
             out.spend(stream.watchers.len() as u64);
             let starts =
                 stream.watchers.values().map(|&slot| self.watchers.get(slot).progress_from());
-            stream.latest_start = starts.max().expect("it has watchers");
+            stream.latest_start = starts.max().expect("the stream has watchers");
             if stream.latest_start > self.notified {
                 return;
             }
         }
         let response = progress(NO_WATCHER, self.notified);
         let sent = stream.control_progress(response, &self.sender, out);
-        self.end_if_overflown(id, sent, out);
+        self.end_on_overflow(id, sent, out);
     }
 
     /// Serves the streams whose progress tick is due. Returns the units spent.
@@ -59,11 +60,11 @@ impl WatchHub {
     fn tick_stream(&mut self, id: StreamId, budget: u64, out: &mut Outputs) -> u64 {
         let stream = self.streams.get_mut(&id).expect("an open stream");
         let from = stream.ticker.resume.take().unwrap_or(i64::MIN);
-        let some = budget.try_into().unwrap_or(usize::MAX);
+        let limit = budget.try_into().unwrap_or(usize::MAX);
         let slots: Vec<(i64, Slot)> =
-            stream.watchers.range(from..).take(some).map(|(&id, &slot)| (id, slot)).collect();
+            stream.watchers.range(from..).take(limit).map(|(&id, &slot)| (id, slot)).collect();
         if let Some(&(last, _)) = slots.last() {
-            stream.ticker.resume = following(stream, last);
+            stream.ticker.resume = watcher_after(stream, last);
         }
         for &(_, slot) in &slots {
             let watcher = self.watchers.get_mut(slot);
@@ -71,7 +72,7 @@ impl WatchHub {
             if watcher.progress_notify
                 && was_idle
                 && stream.has_window()
-                && knows(watcher, self.notified)
+                && is_up_to_date(watcher, self.notified)
             {
                 self.sender.send(stream, progress(watcher.id, self.notified), out);
             }
@@ -81,11 +82,12 @@ impl WatchHub {
 }
 
 /// Whether a watcher is synced up to revision `notified` and has reached its start revision.
-fn knows(watcher: &Watcher, notified: i64) -> bool {
+fn is_up_to_date(watcher: &Watcher, notified: i64) -> bool {
     watcher.sync_state == SyncState::Synced && watcher.progress_from() <= notified
 }
 
-fn following(stream: &Stream, id: i64) -> Option<i64> {
+/// The smallest watcher ID on the stream that is above `id`.
+fn watcher_after(stream: &Stream, id: i64) -> Option<i64> {
     let above = (std::ops::Bound::Excluded(id), std::ops::Bound::Unbounded);
     stream.watchers.range(above).next().map(|(&id, _)| id)
 }

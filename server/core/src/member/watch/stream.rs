@@ -19,7 +19,8 @@ use crate::time::Monotonic;
 /// The id of responses that are for no watcher, or for all watchers of a stream.
 pub const NO_WATCHER: i64 = -1;
 
-/// A stream ends beyond this many queued control responses: its client sends without reading.
+/// The limit on queued control responses. A client that exceeds it sends requests without reading,
+/// and its stream is ended.
 pub const CONTROL_MAX: usize = 65_536;
 
 /// An open stream.
@@ -33,7 +34,7 @@ pub struct Stream {
     pub watchers: BTreeMap<i64, Slot>,
     /// The next ID to allocate. Skips IDs in use and never decreases.
     next_id: i64,
-    /// No synced watcher starts later than this, or else than the current revision.
+    /// An upper bound on the start revisions of the synced watchers that start in the future.
     pub latest_start: i64,
     /// How many watchers are not synced.
     pub unsynced: usize,
@@ -96,6 +97,7 @@ impl Stream {
 
     /// Charges the window for a response that is `shared_bytes` long without its watch ID.
     pub fn charge(&mut self, watch_id: i64, shared_bytes: usize) -> Recipient {
+        // Protobuf omits a field that is 0. Otherwise the field takes a tag byte and a varint.
         let id_bytes = if watch_id == 0 { 0 } else { 1 + encoded_len_varint(watch_id as u64) };
         let bytes = shared_bytes + id_bytes;
         self.window = self.window.saturating_sub(bytes as i64);

@@ -74,10 +74,11 @@ impl Waiting {
 struct Reader {
     slot: Slot,
     stream: StreamId,
-    /// Found and not yet sent.
+    /// The events that were found and not yet sent.
     events: Vec<Event>,
-    /// The number of revisions in `events`, and the last of them.
+    /// The number of revisions in `events`.
     revisions: usize,
+    /// The revision of the last event found in this turn; 0 if there was none.
     last: i64,
     /// The revision at which its stream's window was exhausted.
     blocked: Option<i64>,
@@ -85,11 +86,14 @@ struct Reader {
 
 /// The watchers of a turn.
 struct Turn {
+    /// The readers that are not blocked, as indexes into `readers`.
     matcher: Matcher<usize>,
     readers: Vec<Reader>,
     /// The bytes of unsent events, by stream.
     held: Vec<(StreamId, u64)>,
+    /// The number of changes visited.
     changes: u64,
+    /// The cost of the turn so far.
     units: u64,
 }
 
@@ -104,6 +108,7 @@ impl Turn {
         }
     }
 
+    /// The bytes of a stream's unsent events.
     fn held(&mut self, stream: StreamId) -> &mut u64 {
         let at = match self.held.binary_search_by_key(&stream, |&(id, _)| id) {
             Ok(at) => at,
@@ -134,6 +139,8 @@ impl WatchHub {
         spent
     }
 
+    /// Runs one slice of catching up: requeues parked watchers, cancels those whose next revision
+    /// is compacted, and gives out turns. Returns the units spent.
     fn sync(
         &mut self,
         history: &impl History,
@@ -156,12 +163,14 @@ impl WatchHub {
         // Watchers queued after this point have already had a turn in this tick.
         let had_turn = self.turn;
         let mut watchers = 0;
+        // The values that a job has loaded are read first, and are unpinned after that one turn.
         if let Load::Done(revision, _) = self.load
             && spent < budget
         {
             if let Some(&(_, slot)) = self.waiting.from(revision, 1).first() {
                 let (units, readers) = self.take_turn(slot, history, now, budget - spent, out);
-                (spent, watchers) = (spent + units, readers);
+                spent += units;
+                watchers = readers;
             }
             self.load = Load::None;
         }
@@ -193,7 +202,7 @@ impl WatchHub {
             if spent >= budget {
                 break;
             }
-            let id = self.thawing.pop_front().expect("there are so many");
+            let id = self.thawing.pop_front().expect("each iteration takes one stream");
             for _ in 0..self.settings.sync_watchers_max {
                 spent += 1;
                 let Some(stream) = self.streams.get_mut(&id) else {
@@ -257,8 +266,9 @@ impl WatchHub {
         let others = others.take(self.settings.sync_watchers_max - 1);
         let mut joining = std::iter::once(first).chain(others).peekable();
         let mut changes = history.events(from).peekable();
-        let mut same = Vec::new();
+        let mut of_revision = Vec::new();
         let mut is_large = false;
+        // Read one revision at a time. The loop yields the last revision that was read completely.
         let up_to = loop {
             let next = changes.peek().map(|change| change.revision().main);
             let Some(revision) = next.filter(|&revision| revision <= self.notified) else {
@@ -270,24 +280,29 @@ impl WatchHub {
                 // All joined watchers are blocked, and no other needs this revision.
                 break revision - 1;
             }
-            same.clear();
+            of_revision.clear();
             let all = std::iter::from_fn(|| changes.next_if(|it| it.revision().main == revision));
-            same.extend(all.take(self.settings.step_keys_max + 1));
-            is_large = self.is_large(same.iter().map(|it| &**it), &turn.matcher, UNSYNCED_FACTOR);
+            of_revision.extend(all.take(self.settings.step_keys_max + 1));
+            // A large revision, or one with values that are not in memory, ends the turn and needs
+            // a job.
+            is_large =
+                self.is_large(of_revision.iter().map(|it| &**it), &turn.matcher, UNSYNCED_FACTOR);
             if is_large {
-                turn.units += same.len() as u64;
+                turn.units += of_revision.len() as u64;
                 break revision - 1;
             }
             let mut pins = Pins::default();
             let pin = |change: Cow<'_, Change>| change.try_pin(&mut pins);
             if history.has_stored_values()
-                && !self.sources(&turn, &same, history).into_iter().all(pin)
+                && !self.sources(&turn, &of_revision, history).into_iter().all(pin)
             {
-                self.want(revision, |hub| Job::Load(hub.rows_ahead(&turn, revision, history)));
+                self.request_job(revision, |hub| {
+                    Job::Load(hub.rows_ahead(&turn, revision, history))
+                });
                 break revision - 1;
             }
             let before = turn.units;
-            self.read(&mut turn, &same, history, out);
+            self.read(&mut turn, &of_revision, history, out);
             out.exempt(turn.units - before);
             if turn.units >= budget || turn.changes >= TURN_CHANGES {
                 break revision;
@@ -300,19 +315,20 @@ impl WatchHub {
             self.end_turn(reader, up_to, now, out);
         }
         if is_large {
-            self.want(up_to + 1, |hub| Job::Events(hub.large_revision(up_to + 1)));
+            self.request_job(up_to + 1, |hub| Job::Events(hub.large_revision(up_to + 1)));
         }
         (units, readers)
     }
 
-    /// Asks for a job, unless one has just been done: the other watchers have their turns first.
-    fn want(&mut self, revision: i64, job: impl FnOnce(&WatchHub) -> Job) {
+    /// Asks for a job, unless this turn follows a finished one. In that case the other watchers get
+    /// their turns first.
+    fn request_job(&mut self, revision: i64, job: impl FnOnce(&WatchHub) -> Job) {
         if matches!(self.load, Load::None) {
             self.load = Load::Wanted(revision, Box::new(job(self)));
         }
     }
 
-    /// The changes whose values the watchers of a turn need for the events of these.
+    /// The changes whose values are needed to build the turn's events for `changes`.
     fn sources<'h>(
         &self,
         turn: &Turn,
@@ -321,7 +337,7 @@ impl WatchHub {
     ) -> Vec<Cow<'h, Change>> {
         let mut sources = Vec::new();
         for change in changes {
-            // Of the watchers that want a change, one with `prev_kv` needs what any other does.
+            // A watcher with `prev_kv` needs the most values, so one such watcher stands for all.
             let mut neediest: Option<&Watcher> = None;
             turn.matcher.find(change.key(), |reader| {
                 let watcher = self.watchers.get(turn.readers[reader].slot);
@@ -409,34 +425,33 @@ impl WatchHub {
         history: &impl History,
         out: &mut Outputs,
     ) {
-        let watcher = self.watchers.get(turn.readers[at].slot);
-        if turn.readers[at].blocked.is_some() || !watcher.wants(change) {
+        let Reader { slot, stream, revisions, last, blocked, .. } = turn.readers[at];
+        let watcher = self.watchers.get(slot);
+        if blocked.is_some() || !watcher.wants(change) {
             return;
         }
         let revision = change.revision().main;
-        assert!(revision >= turn.readers[at].last, "a watcher's events are in order");
-        if turn.readers[at].last != revision {
-            if turn.readers[at].revisions == self.settings.response_revisions_max {
+        assert!(revision >= last, "a watcher's events are in order");
+        if last != revision {
+            if revisions == self.settings.response_revisions_max {
                 self.send_found(turn, at, out);
             }
-            let stream = turn.readers[at].stream;
             let window = self.streams.get(&stream).expect("a reader's stream is open").window();
             if *turn.held(stream) >= window {
                 turn.readers[at].blocked = Some(revision);
-                let watcher = self.watchers.get(turn.readers[at].slot);
-                turn.matcher.remove(&watcher.range, at);
+                turn.matcher.remove(&self.watchers.get(slot).range, at);
                 return;
             }
             turn.readers[at].revisions += 1;
             turn.readers[at].last = revision;
         }
-        let mut event = self.watchers.get(turn.readers[at].slot).event(change, history);
+        let mut event = self.watchers.get(slot).event(change, history);
         if self.settings.defect.is(Defect::WatchHistoryNoPrev) {
             event.prev_kv = None;
         }
         let bytes = encoded_bytes(&event);
         turn.units += units_of(bytes);
-        *turn.held(turn.readers[at].stream) += bytes as u64;
+        *turn.held(stream) += bytes as u64;
         turn.readers[at].events.push(event);
     }
 
@@ -479,9 +494,10 @@ impl WatchHub {
             ..WatchResponse::default()
         };
         watcher.is_idle = false;
-        match watcher.fragment {
-            true => self.sender.send_fragments(stream, response, out),
-            false => self.sender.send(stream, response, out),
+        if watcher.fragment {
+            self.sender.send_fragments(stream, response, out);
+        } else {
+            self.sender.send(stream, response, out);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The compaction hash check. Every member compacts at the same revisions and keeps a hash of each
 //! compaction, so members can be compared long after a revision was current.
 //!
-//! The newest compactions are checked first. One on which all members agree is not checked again;
-//! one for which some member returns no hash is retried in the next check.
+//! The newest compactions are checked first. A compaction on which all members agree is not checked
+//! again. If some member returns no hash, the next check retries that compaction.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -64,18 +64,16 @@ impl CompactCheck {
         calls: &mut Calls,
         out: &mut Outputs,
     ) {
-        match self.stage {
-            CompactCheckStage::Waiting(until) if until <= facts.now => {}
-            _ => return,
+        if !matches!(self.stage, CompactCheckStage::Waiting(until) if until <= facts.now) {
+            return;
         }
         if !facts.is_leader {
             return self.wait(facts);
         }
-        let timeout = facts.request_timeout.as_nanos() as i64;
         out.log(
             LogLine::info("starting compact hash check")
                 .with("local-member-id", facts.id())
-                .with("timeout", quote::duration(timeout)),
+                .with("timeout", quote::span(facts.request_timeout)),
         );
         let stored = store.compaction_hashes().iter().rev();
         let unchecked = stored.take_while(|hash| hash.revision > self.checked);
@@ -84,8 +82,7 @@ impl CompactCheck {
     }
 
     fn wait(&mut self, facts: &Facts) {
-        let until = facts.now.after(self.interval);
-        self.stage = CompactCheckStage::Waiting(until);
+        self.stage = CompactCheckStage::Waiting(facts.now.after(self.interval));
     }
 
     fn finish(&mut self, count: usize, facts: &Facts, out: &mut Outputs) {
@@ -141,7 +138,7 @@ impl CompactCheck {
         }
         let Round { current, survey, rest, count } = round;
         let peers = survey.hashes();
-        match judge(current, &peers, facts, out) {
+        match compare_hashes(current, &peers, facts, out) {
             Verdict::Incomplete => self.next_hash(rest, count, facts, membership, calls, out),
             Verdict::Agreed => {
                 self.checked = self.checked.max(current.revision);
@@ -180,7 +177,14 @@ fn agreed_line(own: CompactionHash, checked: usize, peers: usize) -> LogLine {
     line.with("revision", own.revision).with("compactRevision", own.compact_revision)
 }
 
-fn judge(own: CompactionHash, peers: &[PeerHash], facts: &Facts, out: &mut Outputs) -> Verdict {
+/// Groups the members by their hash of one compaction, and logs the outcome. A peer without a
+/// comparable hash is skipped.
+fn compare_hashes(
+    own: CompactionHash,
+    peers: &[PeerHash],
+    facts: &Facts,
+    out: &mut Outputs,
+) -> Verdict {
     let mut groups = BTreeMap::from([(own.hash, vec![facts.id()])]);
     let mut checked = 0;
     for peer in peers {
@@ -203,23 +207,19 @@ fn judge(own: CompactionHash, peers: &[PeerHash], facts: &Facts, out: &mut Outpu
     }
     if groups.len() == 1 {
         out.log(agreed_line(own, checked, peers.len()));
-        let is_whole = checked == peers.len();
-        return if is_whole { Verdict::Agreed } else { Verdict::Incomplete };
+        return if checked == peers.len() { Verdict::Agreed } else { Verdict::Incomplete };
     }
     let members = peers.len() + 1;
     let quorum = members / 2 + 1;
-    let right = groups.iter().find(|(_, members)| members.len() >= quorum);
-    let right = right.map(|(hash, _)| *hash);
-    match right {
-        Some(hash) => groups.remove(&hash),
-        None => {
-            let text = "Detected compaction hash mismatch but cannot identify the corrupted \
-                            members, so intentionally set the memberID as 0";
-            out.log(mismatch_line(facts, text, own));
-            None
-        }
-    };
-    let has_quorum = right.is_some();
+    let majority = groups.iter().find(|(_, members)| members.len() >= quorum);
+    let has_quorum = majority.is_some();
+    if let Some((&hash, _)) = majority {
+        groups.remove(&hash);
+    } else {
+        let text = "Detected compaction hash mismatch but cannot identify the corrupted \
+                    members, so intentionally set the memberID as 0";
+        out.log(mismatch_line(facts, text, own));
+    }
     for (hash, members) in &groups {
         let line = mismatch_line(facts, "Detected compaction hash mismatch", own);
         let ids: Vec<String> = members.iter().map(ToString::to_string).collect();

@@ -9,11 +9,10 @@ use super::survey::{NoHash, PeerHash, PeerPoll};
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
-use crate::membership::Identity;
-use crate::membership::MemberInfo;
+use crate::membership::{Identity, MemberInfo};
 use crate::mvcc::View;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine, Stop};
+use crate::report::{LogLine, Stop};
 
 /// A check in progress.
 #[derive(Debug)]
@@ -47,11 +46,11 @@ impl InitialCheck {
         out: &mut Outputs,
     ) -> InitialCheck {
         let nanos = i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX);
-        out.push(Output::LogLine(
+        out.log(
             LogLine::info("starting initial corruption check")
                 .with("local-member-id", identity.member)
                 .with("timeout", quote::duration(nanos)),
-        ));
+        );
         let own = view.hash_kv(0).expect("the newest revision has a hash");
         let survey = PeerPoll::new(own.hash_revision, identity, members);
         InitialCheck { identity, timeout, own, survey, calls: next_call.0 }
@@ -64,17 +63,13 @@ impl InitialCheck {
 
     /// Sends the next request, or concludes the check.
     pub fn advance(&mut self, out: &mut Outputs) -> Progress {
-        match self.survey.next_url() {
-            None => self.conclude(out),
-            Some(url) => {
-                let id = self.next_call();
-                let call = self.survey.question();
-                self.calls += 1;
-                self.survey.call_sent(id);
-                out.push(Output::PeerCall { id, url, call, timeout: self.timeout });
-                Progress::Asking
-            }
-        }
+        let Some(url) = self.survey.next_url() else { return self.conclude(out) };
+        let id = self.next_call();
+        let call = self.survey.question();
+        self.calls += 1;
+        self.survey.call_sent(id);
+        out.push(Output::PeerCall { id, url, call, timeout: self.timeout });
+        Progress::Asking
     }
 
     /// Handles a response if it belongs to the request in flight.
@@ -91,6 +86,8 @@ impl InitialCheck {
         self.advance(out)
     }
 
+    /// Logs each peer whose hash differs or is missing. Only a different hash at the same compact
+    /// revision fails the check.
     fn conclude(&self, out: &mut Outputs) -> Progress {
         let mut is_different = false;
         for peer in self.survey.results() {
@@ -113,11 +110,8 @@ impl InitialCheck {
         let id = self.identity.member;
         if is_different {
             let reason = format!("{id} found data inconsistency with peers");
-            for (level, text) in
-                [(Level::Error, "checkInitialHashKV failed"), (Level::Fatal, "discovery failed")]
-            {
-                out.log(LogLine::new(level, text).with("error", reason.as_str()));
-            }
+            out.log(LogLine::error("checkInitialHashKV failed").with("error", &reason));
+            out.log(LogLine::fatal("discovery failed").with("error", &reason));
             return Progress::Failed(Stop { exit_code: 1, reason });
         }
         let text = "initial corruption checking passed; no corruption";

@@ -29,16 +29,20 @@ pub struct PeriodicCheck {
     /// The next tick; `None` if the check is disabled.
     next_at: Option<Monotonic>,
     /// A tick is pending. Ticks that arrive during a check coalesce into one.
-    is_late: bool,
+    has_tick: bool,
     stage: Stage,
 }
 
 #[derive(Debug)]
 enum Stage {
     Idle,
+    /// A worker computes the leader's first hash, which the later stages carry.
     Own,
+    /// The peers are asked for their hashes at the same revision.
     Peers(pb::HashKvResponse, PeerPoll),
+    /// The leader waits for a read index.
     Confirming(pb::HashKvResponse, Vec<PeerHash>),
+    /// A worker computes the leader's second hash.
     Again(pb::HashKvResponse, Vec<PeerHash>),
 }
 
@@ -46,7 +50,7 @@ impl PeriodicCheck {
     /// An interval of zero disables the check.
     pub fn new(interval: Duration, now: Monotonic) -> PeriodicCheck {
         let next_at = (!interval.is_zero()).then(|| now.after(interval));
-        PeriodicCheck { interval, next_at, is_late: false, stage: Stage::Idle }
+        PeriodicCheck { interval, next_at, has_tick: false, stage: Stage::Idle }
     }
 
     /// The line to log at startup, if the check is enabled.
@@ -59,23 +63,19 @@ impl PeriodicCheck {
         })
     }
 
-    /// Whether a check begins now.
-    fn is_due(&mut self, now: Monotonic) -> bool {
-        if let Some(next_at) = self.next_at.filter(|next_at| *next_at <= now) {
-            self.is_late = true;
-            let late = now.since(next_at).as_nanos() / self.interval.as_nanos();
+    /// Begins a check if one is due.
+    pub fn timer(&mut self, facts: &Facts) -> Option<Action> {
+        if let Some(next_at) = self.next_at.filter(|next_at| *next_at <= facts.now) {
+            self.has_tick = true;
+            // Skip missed ticks, but keep the phase.
+            let late = facts.now.since(next_at).as_nanos() / self.interval.as_nanos();
             let ticks = u32::try_from(late + 1).unwrap_or(u32::MAX);
             self.next_at = Some(next_at.after(self.interval.saturating_mul(ticks)));
         }
-        self.is_late && matches!(self.stage, Stage::Idle)
-    }
-
-    /// Begins a check if one is due.
-    pub fn timer(&mut self, facts: &Facts) -> Option<Action> {
-        if !self.is_due(facts.now) {
+        if !self.has_tick || !matches!(self.stage, Stage::Idle) {
             return None;
         }
-        self.is_late = false;
+        self.has_tick = false;
         facts.is_leader.then(|| self.start_hash(Stage::Own))
     }
 
@@ -109,6 +109,7 @@ impl PeriodicCheck {
         }
     }
 
+    /// Asks the next peer for its hash, or requests the read index once all have been asked.
     fn ask_about(
         &mut self,
         own: pb::HashKvResponse,
@@ -159,6 +160,7 @@ impl PeriodicCheck {
     }
 }
 
+/// The log line for two different hashes that the leader computed at the same revision.
 fn changed_line(own: pb::HashKvResponse, again: pb::HashKvResponse) -> LogLine {
     LogLine::warn("found hash mismatch")
         .with("revision-1", own.hash_revision)
@@ -169,7 +171,8 @@ fn changed_line(own: pb::HashKvResponse, again: pb::HashKvResponse) -> LogLine {
         .with("hash-2", again.hash)
 }
 
-/// Returns a log line for each inconsistency between a follower's response and the leader's.
+/// Returns a log line for each inconsistency between a follower's `answer` and the leader's first
+/// hash (`own`) or second hash (`again`).
 fn differences(
     own: pb::HashKvResponse,
     again: pb::HashKvResponse,

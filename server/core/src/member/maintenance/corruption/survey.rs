@@ -27,6 +27,7 @@ pub(super) enum NoHash {
 }
 
 impl NoHash {
+    /// Classifies a failed call by the status and the text that etcd responds with.
     fn of(error: &PeerCallError) -> NoHash {
         let (status, body) = match error {
             PeerCallError::Unreachable(error) => return NoHash::Failed(error.clone()),
@@ -74,6 +75,7 @@ pub(super) struct PeerPoll {
     /// An index into the current member's URLs.
     url: usize,
     call: Option<CallId>,
+    /// The results so far. Their number is the index of the member that is being asked.
     hashes: Vec<PeerHash>,
 }
 
@@ -113,9 +115,7 @@ impl PeerPoll {
     /// Records a result, and returns a line to log if it is a failure.
     pub fn answered(&mut self, result: &PeerResult) -> Option<LogLine> {
         self.call = None;
-        let (member, urls) = self.members.get(self.hashes.len()).expect("somebody was asked");
-        let member = *member;
-        let urls = urls.clone();
+        let (member, urls) = self.members[self.hashes.len()].clone();
         let error = match result {
             Ok(PeerAnswer::HashKv(response)) => {
                 self.hashes.push(PeerHash { member, urls, answer: Ok(*response) });

@@ -20,6 +20,7 @@ pub(super) fn role(state: StateRole) -> Role {
     }
 }
 
+/// Drains raft-rs's outgoing messages, and returns each with its receiver, ready to send.
 pub(super) fn addressed(
     messages: &mut Vec<eraftpb::Message>,
 ) -> impl Iterator<Item = (MemberId, RaftMessage)> {

@@ -1,12 +1,16 @@
 //! Raft as etcd runs it: raft-rs's `RawNode` with ticks, staged writes and the hand-over to apply.
 //!
-//! Invariants: a non-leader sends messages only after every write staged before them is durable; an
-//! entry is applied only when it is committed and locally durable; a non-leader does not tick while
-//! a write is outstanding, and a leader whose current sync has exceeded a heartbeat interval
-//! neither ticks nor sends (etcd's loop does both by blocking). raft-rs is unmodified; its only
-//! source of entropy, the election timeout, is overwritten from the member's random stream after
-//! every reset. Long because the code that touches raft-rs is kept together; snapshots have their
-//! own file.
+//! Invariants:
+//!
+//! * A non-leader sends a message only after every write staged before it is durable.
+//! * An entry is applied only when it is committed and locally durable.
+//! * A non-leader does not tick while a write is outstanding. A leader whose current sync has
+//!   exceeded a heartbeat interval neither ticks nor sends. etcd's loop does both by blocking.
+//!
+//! raft-rs is unmodified. Its only source of entropy, the election timeout, is overwritten from the
+//! member's random stream after every reset.
+//!
+//! Long because the code that touches raft-rs is kept together.
 // Generated types have private fields, so they are built from their default.
 #![allow(clippy::field_reassign_with_default)]
 
@@ -82,12 +86,15 @@ pub(in crate::member) struct ReadState {
     pub index: u64,
 }
 
+/// A log write that is not durable yet, with the number of the raft-rs `Ready` that it stores.
 struct Outstanding {
     number: LogNumber,
     ready: u64,
     since: Monotonic,
 }
 
+/// The messages of a `Ready` that needs no sync. They wait until the earlier write `number` is
+/// durable.
 struct Behind {
     number: LogNumber,
     ready: u64,
@@ -141,10 +148,11 @@ pub(in crate::member) struct Consensus {
     /// An empty message buffer, for reuse.
     spare: Vec<eraftpb::Message>,
     next_number: u64,
+    /// A non-leader's postponed tick happens once this write is durable.
     tick_waits_for: Option<LogNumber>,
     /// When the last write became durable, which is when the writes queued behind it started.
     synced_at: Monotonic,
-    /// The write of a term that this member won before it was durable.
+    /// The write that stores the term which this member won before that term was durable.
     term_write: LogNumber,
     /// A leader's messages, held back while it waits for its disk.
     stuck: Vec<(MemberId, RaftMessage)>,
@@ -250,9 +258,10 @@ impl Consensus {
 
     fn tick(&mut self, now: Monotonic) {
         self.last_tick = now;
-        match self.defect.is(Defect::RaftPrecandVotes) {
-            true => self.tick_with_leader(),
-            false => _ = self.node.tick(),
+        if self.defect.is(Defect::RaftPrecandVotes) {
+            self.tick_with_leader();
+        } else {
+            self.node.tick();
         }
         if self.defect.is(Defect::RaftLearnerCampaign) {
             self.campaign_as_learner();
@@ -279,9 +288,9 @@ impl Consensus {
         self.syncing_for(now) > self.tick_interval
     }
 
-    /// Whether a leader's messages must wait for its disk. A sole voter wins a term before it is
-    /// durable, and would win it again after a crash: its learners could get two entries with the
-    /// same index and term (`findings/raft/rust/raft-term-led-twice.sh`).
+    /// Whether a leader's messages must wait for its disk. A sole voter wins a term before that
+    /// term is durable, and would win the same term again after a crash. Its learners could then
+    /// get two entries with the same index and term (`findings/raft/rust/raft-term-led-twice.sh`).
     fn holds_messages(&self, now: Monotonic) -> bool {
         let oldest = self.outstanding.front().map_or(LogNumber(self.next_number), |it| it.number);
         oldest <= self.term_write || self.is_stuck(now)
@@ -294,13 +303,11 @@ impl Consensus {
 
     /// Overrides the timeout that raft-rs draws at each reset, detected as a new term or role.
     fn draw_election_timeout(&mut self) {
-        let at = (self.node.raft.term, self.node.raft.state);
-        if at == self.drawn_for {
-            return;
-        }
-        let same_term = at.0 == self.drawn_for.0;
-        self.drawn_for = at;
-        if same_term && at.1 == StateRole::PreCandidate {
+        let term = self.node.raft.term;
+        let role = self.node.raft.state;
+        let (last_term, last_role) = std::mem::replace(&mut self.drawn_for, (term, role));
+        // raft-rs does not reset its timeout when it becomes a pre-candidate.
+        if term == last_term && (role == last_role || role == StateRole::PreCandidate) {
             return;
         }
         let spread = self.entropy.next_u32() as usize % self.election_ticks;
@@ -333,7 +340,8 @@ impl Consensus {
         let last_index = self.node.raft.raft_log.last_index();
         let persisted = self.node.raft.raft_log.persisted;
         if message.msg_type == MessageType::MsgTimeoutNow && persisted < last_index {
-            // Only a durable log campaigns. The leader retries or aborts the transfer.
+            // A member campaigns only once its whole log is durable. The leader retries or aborts
+            // the transfer.
             return Ok(());
         }
         // Errors are for messages from unknown or removed peers, which raft drops as well.
@@ -464,12 +472,11 @@ impl Consensus {
         );
         self.note_sync(now, out);
         let mut ready = None;
-        while self.outstanding.front().is_some_and(|write| write.number <= number) {
-            ready = self.outstanding.pop_front().map(|write| write.ready);
+        while let Some(write) = self.outstanding.pop_front_if(|write| write.number <= number) {
+            ready = Some(write.ready);
         }
         let mut released = durable.into_held();
-        while self.behind.front().is_some_and(|behind| behind.number <= number) {
-            let behind = self.behind.pop_front().expect("checked above");
+        while let Some(behind) = self.behind.pop_front_if(|behind| behind.number <= number) {
             ready = ready.max(Some(behind.ready));
             released.extend(behind.messages);
         }
@@ -496,11 +503,11 @@ impl Consensus {
     fn note_sync(&mut self, now: Monotonic, out: &mut Outputs) {
         let took = self.syncing_for(now);
         if took > SYNC_WARNING {
-            out.push(Output::LogLine(
+            out.log(
                 LogLine::warn("slow fdatasync")
                     .with("took", quote::span(took))
                     .with("expected-duration", quote::span(SYNC_WARNING)),
-            ));
+            );
         }
         self.synced_at = now;
     }
@@ -529,23 +536,19 @@ impl Consensus {
             if ready.ss().is_some() || ready.hs().is_some_and(|_| ready.must_sync()) {
                 out.push(Output::Note(self.role_note()));
             }
-            for state in ready.take_read_states() {
-                self.thrifty.iter_mut().for_each(Thrifty::confirmed);
-                if let Ok(context) = state.request_ctx.as_slice().try_into() {
-                    let context = u64::from_be_bytes(context);
-                    changes.read_states.push(ReadState { context, index: state.index });
-                }
-            }
-            let ballot = self.ballot();
-            if self.is_leader() && self.term() > ballot.0 {
+            self.collect_read_states(&mut ready, &mut changes.read_states);
+            let ballot @ (staged_term, _) = self.ballot();
+            if self.is_leader() && self.term() > staged_term {
                 self.term_write = LogNumber(self.next_number);
             }
+            // A leader's messages may be sent before its own write is durable.
             let mut immediate = ready.take_messages();
             if self.holds_messages(now) {
                 self.stuck.extend(addressed(&mut immediate));
             } else {
                 self.send(addressed(&mut immediate), out);
             }
+            // A non-leader's messages must wait for the write.
             let mut persisted = ready.take_persisted_messages();
             // Hand a buffer back to raft-rs, which would otherwise allocate a new one.
             self.node.raft.msgs = if self.is_leader() { immediate } else { take(&mut self.spare) };
@@ -561,24 +564,37 @@ impl Consensus {
             let number = ready.number();
             let sync = ready.must_sync() && !self.skips_sync(ballot);
             self.node.advance_append_async(ready);
-            let is_nothing = entries.is_empty() && hard_state.is_none();
+            // Stage the write. If nothing needs a sync, the messages wait only for earlier writes.
+            let is_empty = entries.is_empty() && hard_state.is_none();
             let write = LogWrite::Save { entries, hard_state, sync };
-            if is_nothing {
-                self.follow(number, &mut persisted, out);
+            if is_empty {
+                self.queue_behind(number, &mut persisted, out);
             } else if write.is_commit() {
                 assert_eq!(self.ballot(), ballot, "a new term or vote is synced");
-                self.note_commit(write, out);
-                self.follow(number, &mut persisted, out);
+                self.stage_commit(write, out);
+                self.queue_behind(number, &mut persisted, out);
             } else {
                 let held = addressed(&mut persisted).collect();
                 self.stage(number, write, held, now, out);
             }
             self.spare = persisted;
-            if !is_nothing && self.defect.is(Defect::WalApplyBeforeFsync) {
+            if !is_empty && self.defect.is(Defect::WalApplyBeforeFsync) {
                 self.node.on_persist_ready(number);
             }
         }
         changes
+    }
+
+    /// Moves a ready's confirmed read indexes to `states`.
+    fn collect_read_states(&mut self, ready: &mut Ready, states: &mut Vec<ReadState>) {
+        for state in ready.take_read_states() {
+            if let Some(thrifty) = &mut self.thrifty {
+                thrifty.confirmed();
+            }
+            if let Ok(context) = state.request_ctx.as_slice().try_into() {
+                states.push(ReadState { context: u64::from_be_bytes(context), index: state.index });
+            }
+        }
     }
 
     /// Puts a ready's hard state, snapshot and entries into the in-memory log. Returns the entries,
@@ -644,7 +660,7 @@ impl Consensus {
     }
 
     /// Stages a write of the commit index, which nothing waits for.
-    fn note_commit(&mut self, write: LogWrite, out: &mut Outputs) {
+    fn stage_commit(&mut self, write: LogWrite, out: &mut Outputs) {
         out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
     }
 
@@ -675,7 +691,7 @@ impl Consensus {
     }
 
     /// Orders a ready that needs no sync behind the outstanding writes.
-    fn follow(&mut self, ready: u64, held: &mut Vec<eraftpb::Message>, out: &mut Outputs) {
+    fn queue_behind(&mut self, ready: u64, held: &mut Vec<eraftpb::Message>, out: &mut Outputs) {
         match self.outstanding.back() {
             Some(last) => {
                 let messages = addressed(held).collect();
@@ -702,7 +718,7 @@ impl Consensus {
         self.node.has_ready() || self.unguarded.read(|it| !it.is_empty())
     }
 
-    /// Makes an entry that was taken and not applied the next one again.
+    /// Puts an entry back at the front of the queue of entries to apply.
     pub fn apply_later(&mut self, entry: Entry) {
         self.to_apply.push_front(entry);
     }
@@ -765,8 +781,7 @@ impl Consensus {
     /// The largest number of appends in flight to any peer; 0 on a non-leader.
     pub fn appends_in_flight(&self) -> usize {
         let raft = &self.node.raft;
-        let is_leader = raft.state == StateRole::Leader;
-        let peers = raft.prs().iter().filter(|_| is_leader);
+        let peers = raft.prs().iter().filter(|_| self.is_leader());
         peers.map(|(_, progress)| progress.ins.count()).max().unwrap_or_default()
     }
 

@@ -31,7 +31,7 @@ impl Consensus {
         if raft.state == StateRole::Leader && !raft.commit_to_current_term() {
             let term = raft.term;
             let log = &mut raft.raft_log;
-            let is_old = |index: &u64| log.term(*index).is_ok_and(|of| of < term);
+            let is_old = |index: &u64| log.term(*index).is_ok_and(|entry_term| entry_term < term);
             let old = (log.committed..=log.last_index()).take_while(is_old).last();
             log.commit_to(old.unwrap_or(0));
         }
@@ -92,15 +92,16 @@ impl Consensus {
     fn read_what_is_applied(&mut self) {
         let raft = &mut self.node.raft;
         let applied = raft.raft_log.applied;
-        let waiting = raft.read_only.pending_read_index.values_mut();
-        waiting.for_each(|read| read.index = read.index.min(applied));
+        for read in raft.read_only.pending_read_index.values_mut() {
+            read.index = read.index.min(applied);
+        }
     }
 
     /// A page of committed entries that hit the size limit loses its last entry.
     pub(super) fn skip_end_of_page(&mut self) {
         let log = &self.node.raft.raft_log;
-        let is_cut = |last: &Entry| log.has_next_entries_since(last.index);
-        if self.to_apply.back().is_some_and(is_cut) {
+        let has_more = |last: &Entry| log.has_next_entries_since(last.index);
+        if self.to_apply.back().is_some_and(has_more) {
             self.to_apply.pop_back();
         }
     }

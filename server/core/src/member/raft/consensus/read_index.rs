@@ -30,15 +30,15 @@ impl Consensus {
         self.direct_follower_reads && is_follower && raft.commit_to_current_term() && is_quorum()
     }
 
-    pub(super) fn answer_directly(&mut self, question: Message) {
+    pub(super) fn answer_directly(&mut self, request: Message) {
         let raft = &mut self.node.raft;
         let answer = Message {
             msg_type: MessageType::MsgReadIndexResp,
             from: raft.id,
-            to: question.from,
+            to: request.from,
             term: raft.term,
             index: raft.raft_log.committed,
-            entries: question.entries,
+            entries: request.entries,
             ..Message::default()
         };
         raft.msgs.push(answer);
@@ -46,8 +46,8 @@ impl Consensus {
 }
 
 /// Appends a unique number to a request's context.
-pub(super) fn number(question: &mut Message, number: u64) {
-    if let Some(entry) = question.entries.first_mut() {
+pub(super) fn number(request: &mut Message, number: u64) {
+    if let Some(entry) = request.entries.first_mut() {
         entry.data = [&entry.data[..], &number.to_be_bytes()].concat().into();
     }
 }

@@ -32,7 +32,7 @@ impl Consensus {
         self.step(message)
     }
 
-    /// Whether a snapshot is being written to disk. Another that arrives meanwhile must be resent.
+    /// Whether a snapshot is being written to disk. A snapshot that arrives meanwhile is dropped.
     pub fn is_installing(&self) -> bool {
         self.installing.is_some()
     }
@@ -120,9 +120,10 @@ impl Consensus {
         let ids = |members: Vec<MemberId>| members.into_iter().map(|id| id.0).collect();
         raftpb::ConfState {
             voters: ids(voters),
-            learners: match self.defect.is(Defect::SnapLearnersLost) {
-                true => Vec::new(),
-                false => ids(learners),
+            learners: if self.defect.is(Defect::SnapLearnersLost) {
+                Vec::new()
+            } else {
+                ids(learners)
             },
             auto_leave: Some(false),
             ..raftpb::ConfState::default()

@@ -1,9 +1,10 @@
 //! Thrifty reads: a busy leader confirms a read index with a bare quorum instead of all followers
 //! ("thrifty" as in Moraru et al., "There is more consensus in egalitarian parliaments", 2013).
 //!
-//! The heartbeats of a round go to the followers that confirmed the previous round. The others are
-//! withheld, and sent after all if the round is slow. To raft they are delayed or lost messages, so
-//! safety is unaffected. The first round after each tick goes to everybody, to find the fastest.
+//! The heartbeats of a round go to the followers that confirmed the previous round. The heartbeats
+//! for the other followers are withheld, and sent only if the round is slow. To raft they are
+//! delayed or lost messages, so safety is unaffected. The first round after each tick goes to all
+//! followers, to find the fastest ones.
 
 use std::mem::take;
 
@@ -54,7 +55,7 @@ impl Consensus {
         let Some(thrifty) = &mut self.thrifty else { return };
         let raft = &mut self.node.raft;
         let mut quorum = take(&mut thrifty.responders);
-        // A follower that is writing entries answers only after its sync; another may be sooner.
+        // A follower that is writing entries answers only after its sync, so it is not relied on.
         let last_index = raft.raft_log.last_index();
         quorum.retain(|id| raft.prs().get(*id).is_some_and(|it| it.matched == last_index));
         quorum.push(raft.id);

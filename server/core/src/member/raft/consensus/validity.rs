@@ -32,7 +32,7 @@ fn require(holds: bool, invariant: &'static str) -> Result<(), Refusal> {
 }
 
 impl Consensus {
-    /// Fails unless a peer's raft can have sent this message.
+    /// Fails if no correct raft peer could have sent this message.
     pub(super) fn check_form(&self, message: &Message) -> Result<(), Refusal> {
         let snapshot = message.get_snapshot().get_metadata();
         let largest = message.term.max(message.index).max(snapshot.index);
@@ -58,16 +58,19 @@ impl Consensus {
         }
     }
 
-    /// Whether an append's entries have terms, and leave no gap after an entry that has one.
+    /// Whether an append's entries have terms and follow its index without a gap. raft-rs gives a
+    /// missing entry the term 0, so an append with `log_term` 0 would match beyond the end of the
+    /// log.
     fn is_contiguous(&self, append: &Message) -> bool {
         let follows = |(entry, index): (&Entry, u64)| entry.index == index && entry.term > 0;
-        let is_lacking = append.log_term == 0 && append.index > self.node.store().last();
+        let is_past_end = append.log_term == 0 && append.index > self.node.store().last();
         append.entries.is_empty()
-            || !is_lacking && append.entries.iter().zip(append.index + 1..).all(follows)
+            || !is_past_end && append.entries.iter().zip(append.index + 1..).all(follows)
     }
 }
 
-/// Whether a configuration is valid for etcd, which has no joint ones.
+/// Whether a configuration is valid for etcd: it is not joint, it has a voter, and its IDs are
+/// distinct and not 0.
 fn is_simple(state: &ConfState) -> bool {
     let mut ids: Vec<u64> = state.voters.iter().chain(&state.learners).copied().collect();
     let count = ids.len();

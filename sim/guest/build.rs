@@ -25,7 +25,7 @@ fn main() {
     if variable("CARGO_CFG_TARGET_ARCH") != "x86_64" || variable("CARGO_CFG_TARGET_OS") != "linux" {
         return std::fs::write(image, []).expect("the output directory is writable");
     }
-    // Under `cargo clippy` this is clippy's driver, which so lints the kernel too.
+    // Under `cargo clippy`, the wrapper is clippy's driver, so the guest kernel is linted too.
     let mut programs = [variable("RUSTC_WORKSPACE_WRAPPER"), variable("RUSTC")].into_iter();
     let mut rustc = Command::new(programs.find(|it| !it.is_empty()).expect("Cargo names rustc"));
     rustc.args(programs).args([

@@ -13,6 +13,7 @@ pub enum Buffers {
 }
 
 impl Buffers {
+    /// The buffers as slices of the program's memory. An `iovec` has 16 bytes.
     pub fn slices<'a>(self) -> impl Iterator<Item = &'a mut [u8]> {
         let count = if let Buffers::Many(_, count) = self { count } else { 1 };
         (0..count).map(move |index| match self {
@@ -45,7 +46,7 @@ impl Buffers {
         bytes
     }
 
-    /// Fills them from an offset on, and returns how many bytes that took.
+    /// Copies bytes into the buffers from an offset on, and returns how many of them fit.
     pub fn scatter(self, offset: u64, mut bytes: &[u8]) -> u64 {
         let offered = bytes.len();
         for slice in self.slices_from(offset) {

@@ -7,13 +7,13 @@ pub const PAGE: u64 = 4096;
 
 /// Where a position-independent program is loaded.
 pub const PROGRAM: u64 = crate::protocol::LOAD_BIAS;
-/// Where its dynamic linker is.
+/// Where the dynamic linker is loaded.
 pub const INTERPRETER: u64 = crate::protocol::INTERPRETER_BIAS;
-/// Where its libraries are.
+/// Where shared libraries are mapped.
 pub const LIBRARIES: Range<u64> = 0x4000_0000..0x5f00_0000;
 /// The vDSO, and the code to which patched instructions jump.
 pub const STUBS: Range<u64> = 0x5f00_0000..0x6000_0000;
-/// This executable, as `layout.ld` places it.
+/// The guest kernel's own executable, as `layout.ld` places it.
 pub const KERNEL: Range<u64> = 0x6000_0000..0x6100_0000;
 /// Mappings for which the program names no address.
 pub const MAPPINGS: Range<u64> = 0x6000_0000_0000..0x6e00_0000_0000;

@@ -135,8 +135,9 @@ impl Kernel {
     }
 }
 
-/// Loads the program that the world names. With any argument, only says whether that would work on
-/// this machine: prints the CPU features that a program would see, and what must be patched.
+/// Loads the program that the world names. If the executable gets any argument, it only probes this
+/// machine: it prints the CPU features that a program would see, and the instructions that cannot
+/// be trapped.
 fn boot(argument_count: u64) -> Kernel {
     machine::entry::take_control();
     let mut kernel = Kernel { cpu: Cpu::detect(), ..Kernel::default() };

@@ -1,5 +1,5 @@
-//! The commands of `fcntl`, `ioctl` and `prctl`, and the options of sockets. Those that the sandbox
-//! lacks are here so that it can name them.
+//! The commands of `fcntl`, `ioctl` and `prctl`, and the socket options. Unsupported ones are
+//! listed too, so that messages can name them.
 
 macro_rules! tables {
     ($($table:ident { $($name:ident = $number:literal)* })*) => {$(
@@ -8,7 +8,8 @@ macro_rules! tables {
 
             /// The name of a number, or else its digits.
             pub fn name(number: u32) -> alloc::string::String {
-                let found = [$(($name, stringify!($name))),*].iter().find(|(known, _)| *known == number);
+                let all = [$(($name, stringify!($name))),*];
+                let found = all.iter().find(|(known, _)| *known == number);
                 found.map_or_else(|| alloc::format!("{number:#x}"), |(_, name)| (*name).into())
             }
         }

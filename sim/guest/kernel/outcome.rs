@@ -1,18 +1,19 @@
 //! How an attempt at a system call ends.
 //!
-//! A part cannot see whether a signal interrupts a wait, and cannot end the guest. For such things
-//! it returns an `Action`, which decides the result of the call when the kernel performs it.
+//! A part of the kernel cannot see whether a signal interrupts a wait, and cannot end the guest. It
+//! returns an `Action` instead, which the kernel performs to get the result of the call.
 
 use alloc::string::String;
 
 use crate::abi::{EINTR, ETIMEDOUT, Errno};
 
-/// The error of a call that begins again after a handler with `SA_RESTART`. Otherwise it is EINTR.
+/// Like Linux's ERESTARTSYS: the call is restarted if the handler has `SA_RESTART`, and otherwise
+/// fails with EINTR.
 pub const ERESTART: Errno = Errno(512);
 
 pub type Outcome<T = u64> = Result<T, Stop>;
 
-/// Names an open file description, in all parts that keep something about it.
+/// Identifies an open file description, in every part that has state for it.
 pub type DescriptionId = usize;
 
 /// The identity of a futex: an address space or a shared file, and an offset in it.
@@ -47,7 +48,7 @@ pub enum Action {
     Exit(Exit),
 }
 
-/// The end of the first process, and so of the guest: by a signal, or with a code if that is 0.
+/// How the first process, and with it the guest, has ended. `code` counts only if `signal` is 0.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Exit {
     pub code: i32,
@@ -71,12 +72,12 @@ pub struct Wait {
 pub enum Channel {
     #[default]
     None,
-    /// Only a signal.
+    /// Only a signal wakes the thread.
     Sleep,
     Futex(Futex),
     /// A change of an open file.
     Description(DescriptionId),
-    /// A change of any.
+    /// A change of any open file description, for `poll` and `select`.
     Poll,
     /// The release of a file's lock.
     Lock,

@@ -22,7 +22,7 @@ const CALL_NS: u64 = 1_000;
 const ENTRY_NS: u64 = 100;
 
 impl Kernel {
-    /// Takes an entry of the current thread.
+    /// Handles an entry of the current thread into the kernel, and returns what runs next.
     pub fn entered(&mut self, cause: Cause) -> Next {
         const SI_KERNEL: u64 = 0x80;
         let Some(mut cause) = self.absorb_own_fault(cause) else {
@@ -32,6 +32,8 @@ impl Kernel {
         self.scheduler.clock_mut().advance(ENTRY_NS);
         let thread = self.scheduler.current();
         let registers = &mut thread.frame.general;
+        // A patched instruction begins with HLT, and so raises this fault. `HLT 0x05` is a patched
+        // `syscall`.
         let is_privileged = matches!(cause, Cause::Fault { signal: SIGSEGV, code: SI_KERNEL, .. });
         let instruction = if is_privileged { user::load_or_zero(registers[RIP]) } else { 0 };
         if let [patch::HLT, 0x05, ..] = instruction.to_le_bytes() {
@@ -44,7 +46,8 @@ impl Kernel {
                     let patches = self.spaces.current_mut().patches();
                     registers[RIP] = patches.system_call(registers[RIP], registers[RAX]);
                 }
-                // `syscall` clobbers them, and a patch must not show.
+                // A real `syscall` clobbers these registers. Clearing them makes patched and
+                // trapped calls look the same.
                 registers[RCX] = 0;
                 registers[R11] = 0;
                 thread.call = Some(Pending::new(registers[RAX], registers));
@@ -75,7 +78,8 @@ impl Kernel {
         self.run()
     }
 
-    /// Mends a fault that the guest kernel has caused. Returns `None` if the run must not show it.
+    /// Handles the faults that the guest kernel has caused itself, by breakpoints or by protecting
+    /// generated code. Returns `None` if the entry must leave no trace in the run.
     fn absorb_own_fault(&mut self, cause: Cause) -> Option<Cause> {
         let at = self.scheduler.current().frame.general[RIP];
         match cause {
@@ -85,6 +89,7 @@ impl Kernel {
                 (!is_resolved).then_some(cause)
             }
             Cause::Fault { signal: SIGTRAP, .. } => {
+                // The trap leaves the instruction pointer just after the one-byte breakpoint.
                 let address = at - 1;
                 let Some(hit) = self.breakpoints.hit(address) else { return Some(cause) };
                 self.scheduler.current().frame.general[RIP] = address;
@@ -159,7 +164,8 @@ impl Kernel {
         Ok(())
     }
 
-    /// Tries the current thread's call, if it is in one. Returns whether it has returned.
+    /// Attempts the current thread's pending call, if it has one. Returns whether the thread can
+    /// return to its program.
     fn serve(&mut self) -> Result<bool, Exit> {
         let Some(Pending { number, arguments, is_clock, .. }) = self.scheduler.current().call
         else {
@@ -185,13 +191,14 @@ impl Kernel {
         let call_and_thread = number << 32 | u64::from(thread.id);
         self.world.record(call_and_thread ^ result);
         self.world.record(now ^ thread.frame.general[RSP]);
+        // Go's signal handlers must not run inside the vDSO.
         if !(is_clock && self.spaces.current().is_go()) {
             self.signal_calls().deliver(restart)?;
         }
         Ok(true)
     }
 
-    /// Performs the action in an outcome, if there is one. What it returns has none.
+    /// Performs the actions that an outcome asks for, until it is no longer a `Stop::Action`.
     pub fn settle(&mut self, mut outcome: Outcome) -> Outcome {
         while let Err(Stop::Action(action)) = outcome {
             outcome = self.perform(action);

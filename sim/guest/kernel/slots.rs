@@ -55,10 +55,12 @@ impl<T> Slots<T> {
         self.slots.iter_mut().flatten()
     }
 
+    /// The index of the first entry that matches.
     pub fn position(&self, predicate: impl Fn(&T) -> bool) -> Option<usize> {
         self.iter().find(|(_, value)| predicate(value)).map(|(index, _)| index)
     }
 
+    /// The indices of all entries that match, in ascending order.
     pub fn select(&self, predicate: impl Fn(&T) -> bool) -> Vec<usize> {
         self.iter().filter(|(_, value)| predicate(value)).map(|(index, _)| index).collect()
     }

@@ -23,7 +23,8 @@ impl Kernel {
         self.await_turn();
     }
 
-    /// Ends the program. Its memory stays for the world to hash, until that ends the process.
+    /// Reports the program's exit. The real process stays alive until the world ends it, so that
+    /// the world can still hash its memory.
     pub fn exit(&mut self, Exit { code, signal }: Exit) -> ! {
         self.tell(&Call::Exit { code, signal });
         self.world.flush();
@@ -31,7 +32,8 @@ impl Kernel {
         unreachable!("a program that has ended has no turn")
     }
 
-    /// Takes the world's events, up to the next turn.
+    /// Waits for the next turn, and answers the world's immediate requests meanwhile. Then handles
+    /// the events that have arrived.
     pub fn await_turn(&mut self) {
         let mut events = Vec::new();
         loop {
@@ -65,7 +67,8 @@ impl Kernel {
         }
     }
 
-    /// Copies the process. Returns the copy's ID, 0 if that is impossible, and in the copy `None`.
+    /// Forks the real process for a checkpoint. The copy talks to the world through the pipes at
+    /// these paths. Returns the copy's ID, or 0 if no copy can be made, and `None` in the copy.
     fn checkpoint(&mut self, input: &str, output: &str) -> Option<u32> {
         let input = host::File::open(input);
         let output = host::File::open_for_writing(output);
@@ -75,7 +78,7 @@ impl Kernel {
         let (Ok(input), Ok(output), Some(mapped)) = (input, output, mapped) else {
             return Some(0);
         };
-        // Linux would let both processes share the page cache.
+        // A fork would share the page caches of mapped files, so the copy needs its own.
         let caches = Vec::from_iter(mapped.iter().map(|inode| self.files.copy_page_cache(*inode)));
         match host::fork() {
             Ok(0) => {}

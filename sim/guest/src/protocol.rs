@@ -36,7 +36,7 @@ pub const CPUID: u32 = 2;
 /// The instructions that `PR_SET_TSC` traps.
 pub const RDTSC: u32 = 4;
 
-/// The most that one answer brings of a file that is mapped. Both sides copy it several times.
+/// The most bytes of a mapped file in one reply. Both sides copy a reply several times.
 pub const LOADED_MAX: u64 = 64 << 20;
 
 /// Where the world answers DNS queries, on each host: 127.0.0.53.
@@ -218,8 +218,8 @@ messages! {
     pub struct Program {
         /// The program to execute.
         pub executable: Executable,
-        /// The host is that of a server. It has only IPv4 and no `/proc`, and all its connections
-        /// go through the world.
+        /// Whether the guest is a server. Its host then has only IPv4 and no `/proc`, and all its
+        /// connections go through the world.
         pub is_minimal: bool,
         /// Whether the process shares its host with a server.
         pub is_sidecar: bool,
@@ -237,7 +237,7 @@ messages! {
         pub ip: u32,
         /// How many processors it sees unless computing takes time; 1 to 64.
         pub cpus: u32,
-        /// Every system call takes the slow path of a signal. That must not change the run.
+        /// Whether every system call traps, even after its first use. That must not change the run.
         pub always_traps: bool,
         /// The instructions that are patched, so that the host need not trap them. That must not
         /// change the run.
@@ -267,7 +267,7 @@ messages! {
         pub salt: u64,
         /// The entries of these Go functions are chosen too, by their addresses in memory.
         pub functions: Vec<u64>,
-        /// So are the instructions at these ascending addresses. Each rests after a stall.
+        /// The instructions at these ascending addresses are chosen too. Each rests after a stall.
         pub instructions: Vec<u64>,
         /// A thread stalls at one in this many visits to a chosen place.
         pub one_in: u32,
@@ -335,24 +335,24 @@ messages! {
     pub struct Reply {
         /// Linux's error number, or 0.
         pub errno: i32,
-        /// Of `Open`: the name of the open file, or 0 if the world holds nothing open.
+        /// For `Open`: the file's handle, or 0 if the world holds nothing open.
         pub handle: u32,
-        /// Of `Open`, `Stat`, `StatOpen` and `Make`.
+        /// For `Open`, `Stat`, `StatOpen` and `Make`: the file's status.
         pub status: Option<Status>,
-        /// Of `Open`, `Stat` and `Rename`: the path, without symbolic links.
+        /// For `Open`, `Stat` and `Rename`: the path, without symbolic links.
         pub path: String,
-        /// Of `Stat`: the target of a symbolic link. Of `Rename`: the new path. Of `Open`: the path
-        /// on the real machine, if the guest is to read the file there.
+        /// For `Stat`: the target of a symbolic link. For `Rename`: the new path. For `Open`: the
+        /// path on the real machine, if the guest is to read the file there.
         pub target: String,
-        /// Of `Write`: the offset after its bytes.
+        /// For `Write`: the offset after the written bytes.
         pub end: u64,
-        /// Of `Read` and `Load`.
+        /// For `Read`, `Load` and `LoadFrom`: the file's bytes.
         pub bytes: Vec<u8>,
-        /// Of `Load` and `Open`: the offsets at which instructions are patched in mapped code.
+        /// For `Load` and `Open`: the offsets of the instructions to patch in mapped code.
         pub sites: Vec<u64>,
-        /// Of `List`.
+        /// For `List`: the directory's entries.
         pub entries: Vec<Entry>,
-        /// Of `Execute`.
+        /// For `Execute`: the program to load.
         pub executable: Option<Executable>,
     }
 }
@@ -376,7 +376,7 @@ impl Status {
 messages! {
     /// A message from a world to a guest.
     pub enum Event {
-        /// Seeds the scheduler, the stalls and the entropy. It comes first, and may come again.
+        /// Seeds the scheduler, the stalls and the entropy. It is sent first, and may be repeated.
         Seed { seed: u64 } = 0,
         /// Loads the program. It comes second.
         Boot { program: Program } = 1,
@@ -390,7 +390,7 @@ messages! {
         Full { socket: u32 } = 5,
         /// Bytes have arrived.
         Received { socket: u32, bytes: Vec<u8> } = 6,
-        /// Nothing more arrives: because of this error, or 0 if the peer has finished.
+        /// A connection has ended. `errno` is the reason, or 0 if the peer has finished sending.
         Closed { socket: u32, errno: i32 } = 7,
         /// Wakes a thread that has asked something.
         Answer { thread: u32, reply: Reply } = 8,
@@ -404,7 +404,7 @@ messages! {
         /// Asks at once, outside of any turn, for a copy of the process. The copy is a child of the
         /// world, and takes its batches from and answers to the pipes at these paths.
         Fork { input: String, output: String } = 12,
-        /// Makes computing take time. If it comes at all, it comes third.
+        /// Makes computing take time. If it is sent, it is the third event.
         Compute { processor: Processor } = 13,
         /// A UDP datagram has arrived.
         Datagram { from: Address, to: Address, bytes: Vec<u8> } = 14,
@@ -442,7 +442,7 @@ messages! {
         /// Ends a turn. A thread can run at `ready`, or when `CLOCK_MONOTONIC` reads `deadline`.
         /// `hash` covers all entries of the kernel so far, and `computed` is their CPU time.
         Yield { ready: u64, deadline: u64, hash: u64, computed: u64 } = 10,
-        /// The program has ended: by this signal, or with this code if that is 0.
+        /// The program has ended. `code` is its exit code if `signal` is 0.
         Exit { code: i32, signal: u32 } = 11,
         /// The program cannot go on here. `what` follows "cannot".
         Unsupported { what: String, stack: Vec<u64> } = 12,

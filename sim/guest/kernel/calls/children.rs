@@ -1,4 +1,5 @@
-//! `clone`, `execve` and the end of threads and processes, each of which concerns most parts.
+//! Creates and ends threads and processes: `clone`, `execve` and `exit`. These calls must update
+//! the scheduler, the process table, address spaces, descriptors and timers together.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -24,13 +25,14 @@ const CLONE_CHILD_CLEARTID: u64 = 0x20_0000;
 const CLONE_CHILD_SETTID: u64 = 0x100_0000;
 pub const VFORK_FLAGS: u64 = CLONE_VM | CLONE_VFORK | SIGCHLD;
 
-/// `Pending::progress` of the call from which a new process returns.
+/// The `Pending::progress` of the `clone` call that a new process finishes when it first runs.
 const IN_CHILD: u64 = u64::MAX;
 
 /// The virtual time after which a new thread first runs.
 const START_NS: u64 = 20_000;
 
 impl Kernel {
+    /// Loads the guest's program, and opens its standard input, output and error.
     pub fn start_first_process(&mut self) {
         self.processes.add_first(&self.program, self.spaces.add_first());
         let executable = core::mem::take(&mut self.program.executable);
@@ -41,6 +43,8 @@ impl Kernel {
         }
     }
 
+    /// Loads an executable into the current address space. Returns the registers of its first
+    /// thread.
     fn load(&mut self, executable: Executable) -> Frame {
         let process = self.processes.current();
         let arguments = process.arguments.iter().map(|word| String::from_utf8_lossy(word).into());
@@ -52,6 +56,7 @@ impl Kernel {
         self.spaces.current_mut().load(executable, process, &self.program, &mut self.entropy.stream)
     }
 
+    /// Reports a process event to the world, which follows the processes only of sidecars.
     fn tell_of_sidecar(&mut self, call: &Call) {
         if self.program.is_sidecar {
             self.tell(call);
@@ -59,8 +64,9 @@ impl Kernel {
     }
 
     /// Serves `clone`, `fork` and `vfork`. The call is dispatched more than once, and
-    /// `Pending::progress` tells the cases apart: it is 0 on the parent's first attempt, the child's ID
-    /// when a parent retries that waits in `vfork`, and `IN_CHILD` when a new process first runs.
+    /// `Pending::progress` tells the cases apart: it is 0 on the parent's first attempt, the
+    /// child's ID when a parent retries that waits in `vfork`, and `IN_CHILD` when a new process
+    /// first runs.
     pub fn clone_task(&mut self, arguments @ [flags, _, _, child_tid, ..]: [u64; 6]) -> Outcome {
         match self.scheduler.call().progress {
             0 => self.create_task(arguments),
@@ -113,6 +119,8 @@ impl Kernel {
         self.await_vfork(child_id)
     }
 
+    /// Returns the child's ID, but first blocks as long as a child of `vfork` uses the parent's
+    /// memory.
     fn await_vfork(&mut self, child: u32) -> Outcome {
         self.scheduler.call().progress = child.into();
         if self.processes.holds_parent(child) {
@@ -133,11 +141,13 @@ impl Kernel {
         Ok(self.processes.add_child(&mut self.descriptions, self.scheduler.next_id(), space, flags))
     }
 
+    /// Replaces the program of the current process. `lists` has the addresses of `argv` and `envp`.
     pub fn execve(&mut self, at: At, lists: [u64; 2], flags: u64) -> Outcome {
         let (reply, name) = self.path_calls().find_executable(at, flags)?;
         let process = self.processes.current_index();
         if self.processes.count_in(self.spaces.current_index()) > 1 {
-            // The call is tried again in an address space of its own.
+            // Another process shares this address space, as after `vfork`. So the caller gets a
+            // copy, and retries the call there with the world's saved reply.
             self.processes[process].space = self.spaces.fork(&mut self.world)?;
             self.scheduler.call().reply = Some(Box::new(reply));
             return Err(Stop::Blocked);
@@ -167,6 +177,8 @@ impl Kernel {
         Err(Stop::ThreadEnded)
     }
 
+    /// Frees the resources of the processes that have exited or were killed, and makes them
+    /// zombies.
     pub fn end_dying_processes(&mut self) -> Result<(), Exit> {
         for index in self.processes.take_dying() {
             let dying = &self.processes[index];
@@ -184,7 +196,7 @@ impl Kernel {
         Ok(())
     }
 
-    /// Removes some threads, whatever they are doing. Afterwards there is no current thread.
+    /// Removes the matching threads, and aborts their calls. Afterwards there is no current thread.
     fn remove_threads(&mut self, should_remove: impl Fn(&Thread) -> bool) {
         while let Some(index) = self.scheduler.threads().iter().position(&should_remove) {
             self.end_call(index);

@@ -40,7 +40,7 @@ impl Kernel {
                 }
                 pipe.resize(&mut self.pollers, &mut self.scheduler, argument as u32)
             }
-            // nginx insists on this and on FIOASYNC, but does without the signal.
+            // nginx fails unless this and FIOASYNC succeed, but it works without SIGIO.
             F_SETOWN => done(self.world.note_refusal(self.scheduler.now(), "send SIGIO")),
             F_GETOWN | F_GETSIG => Ok(0),
             _ => refuse(format!("serve `fcntl` with {}", name(command)), EINVAL),
@@ -72,11 +72,12 @@ impl Kernel {
             (SIOCGIFNAME..=SIOCGIFINDEX, Object::Socket) => {
                 interfaces::ioctl(self.program.ip, request, argument)
             }
-            // Many file systems lack these.
+            // Many real file systems lack these requests too, so programs have a fallback.
             (FICLONE | FICLONERANGE | FIDEDUPERANGE | FS_IOC_FIEMAP | FS_IOC_GETFLAGS, _) => {
                 Err(EOPNOTSUPP.into())
             }
-            // Nothing here is a terminal or a tape.
+            // The second byte of a request is its type: `T` for terminals and `m` for tapes. The
+            // sandbox has neither.
             _ if request != FIOQSIZE && b"Tm".contains(&((request >> 8) as u8)) => {
                 Err(ENOTTY.into())
             }
@@ -89,7 +90,8 @@ impl Kernel {
     }
 }
 
-/// Locks. Those of a server and its sidecars concern the world too.
+/// File locks. A server and its sidecars are separate guests that share a disk, so the world must
+/// know their locks too.
 impl Kernel {
     pub fn flock(&mut self, descriptor: u64, operation: u32) -> Outcome {
         const LOCK_NB: u32 = 4;
@@ -114,8 +116,10 @@ impl Kernel {
         }
     }
 
+    /// Takes or releases a lock. If another owner holds it, the call blocks if `waits` is set, and
+    /// otherwise fails with EAGAIN.
     fn lock(&mut self, id: DescriptionId, wanted: Lock, waits: bool) -> Outcome {
-        // etcd and bbolt take no locks that belong to a process.
+        // Locks that belong to a process stay inside this guest, because etcd and bbolt use none.
         let on_host = self.files.handle(id).filter(|_| !matches!(wanted.owner, Owner::Process(_)));
         if let Some(handle) = on_host
             && self.program.is_sidecar
@@ -146,6 +150,7 @@ impl Kernel {
         let is_exclusive = (kind != F_UNLCK).then_some(kind == F_WRLCK);
         let lock = || FileOperation::Lock { handle, is_exclusive };
         match self.world.on_disk(&mut self.scheduler, lock) {
+            // The world does not announce the release of a lock, so the thread polls.
             Err(Stop::Errno(EAGAIN)) if waits => {
                 if self.signal_calls().next_signal()?.is_some() {
                     return Err(ERESTART.into());

@@ -1,5 +1,6 @@
-//! The life of descriptors. The end of a description concerns each part that knows it, and may end
-//! other descriptions. So no part gives a reference up by itself: `release` does.
+//! Opens, duplicates and closes file descriptors. Closing an open file description affects every
+//! part that has state for it, and may close other descriptions. So the parts never drop a
+//! reference themselves, and leave that to `Kernel::release`.
 
 use alloc::vec::Vec;
 
@@ -27,7 +28,8 @@ impl Kernel {
         self.descriptions.hold(self.scheduler.call(), table, descriptor)
     }
 
-    /// Hands a reference over to the lowest free descriptor from `least` on.
+    /// Stores a description under the lowest free descriptor from `least` on. It consumes the
+    /// caller's reference, even if it fails.
     pub fn install(&mut self, id: DescriptionId, least: u32, flags: u64) -> Outcome {
         let process = self.processes.current_mut();
         let [limit, _] = process.settings.limits(RLIMIT_NOFILE);
@@ -39,6 +41,7 @@ impl Kernel {
     pub fn install_pair(&mut self, ids: [DescriptionId; 2], flags: u64, to: u64) -> Outcome {
         match ids.map(|id| self.install(id, 0, flags)) {
             [Ok(one), Ok(other)] => done(user::write(to, [one as u32, other as u32])),
+            // The table is full. If the first end got a descriptor, that is closed again.
             [one, _] => self.close(one?).and(Err(EMFILE.into())),
         }
     }
@@ -49,6 +52,7 @@ impl Kernel {
     }
 
     pub fn open(&mut self, at: At, flags: u64, mode: u64) -> Outcome {
+        // Only the retry of a blocked `open` of a FIFO already holds a description.
         if let Some(id) = self.scheduler.call().held {
             return self.open_fifo(id, flags);
         }
@@ -64,7 +68,8 @@ impl Kernel {
         self.install(id, 0, flags)
     }
 
-    /// Goes on with the `open` of a FIFO, whose new end the call holds. It waits for the other end.
+    /// Continues the `open` of a FIFO, which waits until the other end is open. The call holds the
+    /// new end meanwhile.
     fn open_fifo(&mut self, id: DescriptionId, flags: u64) -> Outcome {
         let Object::Pipe(inode) = self.descriptions[id].object else {
             unreachable!("it is a FIFO")
@@ -188,7 +193,7 @@ impl Kernel {
         }
     }
 
-    /// A connection that fails closes its socket.
+    /// Serves `connect`. A failure replaces the socket by a new one, so the old one must be closed.
     pub fn connect(&mut self, descriptor: u64, address: u64, length: u64) -> Outcome {
         match self.socket_calls().connect(descriptor, address, length)? {
             Connection::Made => Ok(0),

@@ -1,7 +1,8 @@
-//! The system call table. Each call follows its Linux manual page. Each section of the table passes
-//! the calls that it lacks on to the next, and `decline` has those that are not implemented.
+//! The system call table. Each call follows its Linux manual page. The table is split into several
+//! `dispatch` functions, each of which passes unknown calls on to the next. `decline` comes last,
+//! and lists the calls that are not implemented.
 //!
-//! Most calls go straight to a part. The other modules here have those that coordinate several.
+//! Most calls go straight to one part. The submodules implement the calls that need several parts.
 
 mod children;
 mod control;
@@ -27,7 +28,8 @@ use crate::parts::timers::{TIMER_ABSTIME, TimerId};
 use crate::parts::{futexes, memory, system};
 
 impl Kernel {
-    /// Tries a call of the current thread. The first section has time, signals and memory.
+    /// Attempts a system call of the current thread. This function itself serves time, signals and
+    /// memory. `a` to `f` are the call's raw arguments, in order.
     pub fn dispatch(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         let [a, b, c, d, ..] = arguments;
         let clock = self.scheduler.clock();
@@ -84,6 +86,7 @@ impl Kernel {
     fn dispatch_transfer(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         const RWF_NOWAIT: u32 = 8;
         let [a, b, c, d, e, f] = arguments;
+        // For `preadv2` and `pwritev2`, an offset of -1 means the file's current offset.
         let offset = Some(d).filter(|offset| *offset != u64::MAX);
         match number {
             READ => self.read(a, Buffers::One(b, c), None),
@@ -133,7 +136,7 @@ impl Kernel {
         }
     }
 
-    /// The other calls that make or take descriptors.
+    /// The remaining calls that create descriptors or operate on them.
     fn dispatch_descriptor(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         const MFD_CLOEXEC: u64 = 1;
         let [a, b, c, d, ..] = arguments;
@@ -186,6 +189,7 @@ impl Kernel {
         }
     }
 
+    /// The calls that take a path.
     fn dispatch_path(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         let [a, b, c, d, e, _] = arguments;
         // The three ways in which the first arguments name a file.
@@ -241,6 +245,7 @@ impl Kernel {
         }
     }
 
+    /// The calls on processes and threads, and those that describe the machine.
     fn dispatch_process(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         let [a, b, c, d, e, _] = arguments;
         let process = self.processes.current_mut();
@@ -285,15 +290,16 @@ impl Kernel {
             PRLIMIT64 => self.processes.prlimit(a, b, c, d),
             GETPRIORITY => Ok((20 - process.settings.nice) as u64),
             SETPRIORITY => done(process.settings.nice = (c as i32).clamp(-20, 19)),
-            // Computing takes no time.
+            // The 18 words of `struct rusage` are zero, because computing takes no time.
             GETRUSAGE => done(user::write(b, [0_u64; 18])),
             TIMES => system::times(self.scheduler.clock(), a),
             SCHED_GETAFFINITY => system::sched_getaffinity(self.cores.count(), b, c),
             SCHED_RR_GET_INTERVAL => done(user::write(b, [0_u64; 2])),
             SCHED_GETPARAM => done(user::write(b, 0_u32)),
-            // No further groups, the default policies, and the default execution domain.
+            // A process has no supplementary groups, and the default policies and personality.
             GETGROUPS | SCHED_GETSCHEDULER | IOPRIO_GET => Ok(0),
             PERSONALITY if a as u32 == u32::MAX => Ok(0),
+            // Only SCHED_FIFO (1) and SCHED_RR (2) have priorities, from 1 to 99.
             SCHED_GET_PRIORITY_MIN => Ok(matches!(a as u32, 1 | 2).into()),
             SCHED_GET_PRIORITY_MAX => Ok(if matches!(a as u32, 1 | 2) { 99 } else { 0 }),
             GETCPU => {
@@ -312,7 +318,7 @@ impl Kernel {
             FADVISE64 | READAHEAD | SYNC_FILE_RANGE | MLOCK | MLOCK2 | MUNLOCK | MLOCKALL
             | MUNLOCKALL | SCHED_SETAFFINITY | SCHED_SETPARAM | SCHED_SETSCHEDULER | IOPRIO_SET
             | INOTIFY_RM_WATCH => Ok(0),
-            // A heap that cannot grow: `malloc` maps memory instead.
+            // The program break never moves, so `malloc` falls back to `mmap`.
             BRK => Ok(0),
             // Old kernels and containers lack these, so runtimes and libraries have a fallback.
             CLONE3
@@ -337,7 +343,7 @@ impl Kernel {
             | STATMOUNT
             | LISTMOUNT
             | SETXATTRAT..=REMOVEXATTRAT => Err(ENOSYS.into()),
-            // So do some file systems.
+            // Some real file systems lack `splice` and extended attributes too.
             SPLICE if self.spaces.current().is_go() => Err(EINVAL.into()),
             SPLICE => refuse("serve the system call `splice`", EINVAL),
             SETXATTR..=FREMOVEXATTR => Err(EOPNOTSUPP.into()),

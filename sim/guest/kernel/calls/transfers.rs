@@ -1,5 +1,5 @@
-//! Reads and writes, which go to the part that has the description, and messages, which may bring
-//! descriptors.
+//! Routes reads and writes to the part that implements the description, and receives socket
+//! messages, which may carry descriptors.
 
 use crate::Kernel;
 use crate::abi::*;
@@ -40,6 +40,7 @@ impl Kernel {
             }
             &mut Object::Signals { set, .. } => self.signal_calls().read_signalfd(set, to),
             Object::Epoll => Err(EINVAL.into()),
+            // The remaining kinds return records of at least 8 bytes.
             _ if to.length() < 8 => Err(EINVAL.into()),
             Object::Counter(counter) => counter.read(to),
             Object::Timer => self.timers.read_timerfd(id, to),
@@ -79,7 +80,9 @@ impl Kernel {
         }
     }
 
-    /// Reads into a temporary mapping, and writes from there.
+    /// Serves `sendfile` by reading into a temporary mapping, and writing from there. Either step
+    /// may block, so the call keeps the mapping across retries. `offset_at` is the address of the
+    /// offset, or 0 to use the file's own.
     pub fn sendfile(&mut self, to: u64, from: u64, offset_at: u64, count: u64) -> Outcome {
         const BYTES_MAX: u64 = 64 << 10;
         let source = self.find(from)?;
@@ -109,7 +112,8 @@ impl Kernel {
         self.munmap(buffer, BYTES_MAX).and(outcome)
     }
 
-    /// Returns how many bytes have come, and what came with them. The caller owns its rights.
+    /// Receives from a socket. Returns the number of bytes and their metadata. The caller must
+    /// install or release the descriptions in `Message::rights`.
     fn receive(&mut self, id: DescriptionId, to: Buffers, flags: u64) -> Outcome<(u64, Message)> {
         let mut message = Message::default();
         let attempt = self.socket_calls().receive(id, to, flags, &mut message);
@@ -136,7 +140,8 @@ impl Kernel {
         Ok(count)
     }
 
-    /// `recvmmsg` and `sendmmsg`, which may move fewer messages than they are given: here only one.
+    /// Serves `recvmmsg` and `sendmmsg`. They may transfer fewer messages than requested, and here
+    /// they transfer only the first.
     pub fn transfer_first_message(
         &mut self,
         number: u64,

@@ -1,4 +1,5 @@
-//! The calls that have something to do before or after a wait.
+//! The blocking calls that need extra work before or after the wait, such as reporting the time
+//! left.
 
 use crate::Kernel;
 use crate::abi::EINTR;
@@ -8,12 +9,14 @@ use crate::parts::clock::SECOND;
 use crate::parts::readiness::count_or_wait;
 
 impl Kernel {
-    /// Uses the mask at this address, if any, until the current call returns.
+    /// Applies the signal mask at this address, unless it is null, until the current call returns.
     pub fn with_mask(&mut self, mask: u64) -> &mut Kernel {
         self.scheduler.current().signals.mask_during_call(mask);
         self
     }
 
+    /// Sleeps for `span` nanoseconds, or forever. If a signal interrupts the sleep, the time left
+    /// is written to the address `remainder`.
     pub fn sleep(&mut self, span: Option<u64>, remainder: u64) -> Outcome {
         let wait = Wait::interruptible(Channel::Sleep, span).timing_out_with(Ok(0));
         let outcome = self.settle(Err(wait.into()));
@@ -29,7 +32,8 @@ impl Kernel {
         self.poll_calls().epoll_wait(epoll, to, room as u32, timeout)
     }
 
-    /// The second field of the timeout counts in `unit` nanoseconds.
+    /// Serves `select` and `pselect6`. `unit` is the length in nanoseconds of the timeout's second
+    /// field: 1,000 for a `timeval`, and 1 for a `timespec`.
     pub fn select(
         &mut self,
         [limit, input, output, urgent, timeout, _]: [u64; 6],
@@ -41,6 +45,8 @@ impl Kernel {
         let span =
             span.map(|[seconds, part]| seconds.saturating_mul(SECOND).saturating_add(part * unit));
         let outcome = self.settle(count_or_wait(selection.count(), Channel::Poll, span));
+        // Linux updates the timeout with the time left. It stays as it is if descriptors were ready
+        // at once.
         if !matches!(outcome, Err(Stop::Blocked))
             && (selection.count() == 0 || self.scheduler.call().is_woken)
         {

@@ -1,8 +1,9 @@
 //! Runs each address space in a real process of its own.
 //!
-//! These processes share the kernel's heap, which holds all its state, and their real file
-//! descriptors. Only the one that holds the baton runs. The others wait here, and refer to none of
-//! that state. All are children of the world, which ends them.
+//! These processes share their real file descriptors and the kernel's heap, which holds all of the
+//! kernel's state. Only one process runs at a time, and it is said to hold the **baton**. The
+//! others wait in this module, and hold no references into that state. All of them are children of
+//! the simulator, which ends them.
 
 use core::arch::asm;
 use core::sync::atomic::Ordering::{Acquire, Release};
@@ -11,7 +12,8 @@ use super::host;
 use super::runtime::{header, share_heap};
 use crate::abi::{EAGAIN, ESRCH, SIGCHLD, SIGUSR1, sys};
 
-/// The signal that wakes the new holder, as a set. It is always blocked.
+/// A signal set with the signal that wakes the new holder of the baton. That signal is always
+/// blocked, and is received with `sigtimedwait`.
 pub const WAKE_UP: u64 = 1 << (SIGUSR1 - 1);
 
 /// Whether there has ever been more than one real process.
@@ -59,7 +61,8 @@ pub(super) fn wait() {
     }
 }
 
-/// A process that has died has no memory to read, even before it is reaped.
+/// Whether a real process has died. `process_vm_readv` fails even before the process is reaped,
+/// whereas `kill` would still succeed.
 fn has_died(process: u64) -> bool {
     let mut byte = 0_u8;
     let to = [&raw mut byte as u64, 1];

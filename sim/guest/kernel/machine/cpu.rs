@@ -17,7 +17,7 @@ pub const ARCH_SET_FS: u64 = 0x1002;
 /// here or in `cpuid` changes what seeds mean, and so needs a new `Cpu::name`.
 const FEATURES_ECX: u32 = 0x0298_2203;
 const FEATURES_EDX: u32 = 0x0780_a111;
-/// Applications also see this bit of `edx`. It selects no code, but HotSpot insists on it.
+/// Applications also see this bit of `edx`. It selects no code path, but HotSpot requires it.
 const CLFLUSH: u32 = 1 << 19;
 
 #[derive(Default)]
@@ -31,7 +31,8 @@ pub struct Cpu {
 static THREAD_POINTER: AtomicU64 = AtomicU64::new(0);
 
 impl Cpu {
-    /// Asks the host. This must come before `entry::trap`.
+    /// Reads the features of the real CPU. It must be called before `entry::trap` makes `CPUID`
+    /// fault.
     pub fn detect() -> Cpu {
         let features = __cpuid_count(1, 0).ecx & FEATURES_ECX;
         Cpu { features, has_wrfsbase: has_wrfsbase() }
@@ -65,11 +66,12 @@ impl Cpu {
 fn has_wrfsbase() -> bool {
     let mut vector = [0; 1024];
     let length = host::File::open("/proc/self/auxv").map_or(0, |it| it.read_at(0, &mut vector));
+    // Each entry is a key and a value of 8 bytes. AT_HWCAP2 is 26, and HWCAP2_FSGSBASE is 2.
     vector[..length].as_chunks::<16>().0.iter().any(|pair| pair[0] == 26 && pair[8] & 2 != 0)
 }
 
-/// The fixed processor's answer: `eax`, `ebx`, `ecx` and `edx`. It says that it is AMD's, because
-/// glibc reads the features only of vendors that it knows, and AMD's caches take only two leaves.
+/// The emulated result of `CPUID`: `eax`, `ebx`, `ecx` and `edx`. The vendor is AMD, because glibc
+/// reads features only for vendors that it knows, and AMD describes its caches in only two leaves.
 pub fn cpuid(leaf: u32, features: u32, has_clflush: bool) -> [u32; 4] {
     let [b, d, c] = [*b"Auth", *b"enti", *b"cAMD"].map(u32::from_le_bytes);
     match leaf {

@@ -24,7 +24,8 @@ use crate::names::prctl::*;
 use crate::parts::world::{give_up, give_up_spinning};
 use crate::protocol::{CPUID, RDTSC, SYSCALL};
 
-/// A thread that computes for this many seconds without entering the kernel is taken to spin.
+/// A thread that computes for this many seconds without entering the kernel is reported as
+/// spinning.
 const SPIN_SECONDS: u64 = 5;
 
 const STACK_BYTES: usize = 256 << 10;
@@ -33,7 +34,7 @@ const STACK_BYTES: usize = 256 << 10;
 pub enum Next {
     /// The thread with these registers.
     Thread(*mut Frame),
-    /// The kernel again, in the real process with this ID.
+    /// The kernel continues, in the real process with this ID.
     Space(u64),
 }
 
@@ -62,17 +63,22 @@ pub const CLOCK: u32 = 101;
 pub const HOOK: u32 = 102;
 pub const COUNTED: u32 = 103;
 
+/// The variables through which the entry code, the signal handler and the kernel communicate.
 #[repr(C)]
 pub struct Gate {
+    /// The address at which the thread resumes.
     pub rip: AtomicU64,
+    /// `CALL`, `CLOCK`, `HOOK`, `COUNTED`, or the number of a signal.
     pub cause: AtomicU64,
+    /// Holds the thread's stack pointer while `rsp` points into its frame.
     rsp: AtomicU64,
     /// The end of the running thread's frame.
     frame: AtomicU64,
     /// The `si_code` and the `si_addr` of the last signal.
     fault_code: AtomicU64,
     fault_address: AtomicU64,
-    /// Each entry of a counted function takes one off.
+    /// Each entry of a counted function decrements this, and enters the kernel if it becomes
+    /// negative.
     pub calls_left: AtomicI64,
 }
 
@@ -103,8 +109,9 @@ const _: () = assert!(
 );
 const _: () = assert!(offset_of!(Frame, xmm) == 16 && offset_of!(Frame, general) == 272);
 
-// The three Rust functions return the frame of the thread that is to run. The upper halves of
-// vector registers are not saved: no compiler keeps values there across a call.
+// `on_start`, `on_fork` and `on_entry` return the frame of the thread that is to run, which the
+// code at label 2 restores. The upper halves of vector registers are not saved, because no compiler
+// keeps values there across a call. System call 15 is `rt_sigreturn`.
 global_asm!(
     ".globl _start, forked, enter, return_from_signal",
     "_start: mov rdi, [rsp]; lea rsp, [rip + {stack} + {size}]; call {on_start}; jmp 2f",
@@ -158,8 +165,8 @@ extern "C" fn on_fork() -> *mut Frame {
 
 /// Runs the kernel until a thread of this address space can go on.
 fn resume(first: impl FnOnce(&mut Kernel) -> Next) -> *mut Frame {
-    // SAFETY: `on_start` has made it. Each reference ends before the program or another process
-    // runs, so no other is alive.
+    // SAFETY: `on_start` has initialized `STATE`. Each reference ends before the program or another
+    // process runs, so no other reference exists.
     let kernel = || unsafe { &mut *STATE.load(Relaxed) };
     let mut next = first(kernel());
     loop {
@@ -187,9 +194,11 @@ extern "C" fn on_entry() -> *mut Frame {
     resume(|kernel| kernel.entered(cause))
 }
 
-/// The host's handler of all signals. It only changes where the interrupted code goes on.
+/// The real handler of all signals. It only redirects the interrupted code, or gives up. `context`
+/// is the beginning of a `ucontext_t`.
 extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
-    // `siginfo_t` begins with `si_signo` and `si_errno`, then `si_code` and padding, then `si_addr`.
+    // `siginfo_t` begins with `si_signo` and `si_errno`, then `si_code` and padding, then
+    // `si_addr`.
     let [_, code, address] = *info;
     // The registers follow `uc_flags`, `uc_link` and `uc_stack`.
     let registers = &mut context[5..];
@@ -199,10 +208,12 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
             give_up_spinning(backtrace(registers).collect());
         }
     } else if at == user::load_or_zero as *const () as u64 {
-        // Past its one load, which is three bytes long.
+        // `load_or_zero` has faulted. Skip its load instruction, which is three bytes long.
         registers[register::RIP] = at + 3;
         registers[register::RAX] = 0;
     } else if KERNEL.contains(&at) {
+        // The kernel itself has faulted, on a pointer from the program. `GATE.frame` points just
+        // past the caller's 18 general registers.
         let frame = GATE.frame.load(Relaxed);
         let caller: [u64; 18] = if frame == 0 { [0; 18] } else { user::read(frame - 18 * 8) };
         let name = sys::name(caller[register::RAX]);
@@ -222,7 +233,8 @@ const fn bpf(code: u64, if_true: u64, if_false: u64, constant: u64) -> u64 {
     code | if_true << 16 | if_false << 24 | constant << 32
 }
 
-/// Allows a system call if its instruction is the kernel's, and raises `SIGSYS` otherwise.
+/// A seccomp filter that allows a system call if its instruction pointer is in the guest kernel,
+/// and raises `SIGSYS` otherwise.
 static FILTER: [u64; 7] = {
     let load = 0x20;
     let equal = 0x15;
@@ -278,7 +290,7 @@ unsafe fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
     }
 }
 
-/// Has Linux send a signal for each second of CPU time. A fork does not inherit that.
+/// Makes Linux send `SIGVTALRM` for each second of CPU time. A fork does not inherit the timer.
 pub fn watch_for_spinning() {
     const ITIMER_VIRTUAL: u64 = 1;
     let every_second = [1_u64, 0, 1, 0];
@@ -293,8 +305,8 @@ fn end_with_parent() {
     unsafe { must("tie a guest to its parent", sys::PRCTL, [PR_SET_PDEATHSIG.into(), SIGKILL]) }
 }
 
-/// Makes all traps and faults of other code enter the kernel, and the process end with the thread
-/// that has started it. Gives up if the host forbids any of this.
+/// Installs the signal handler through which traps and faults enter the kernel, and makes the
+/// process die with the thread that started it. Gives up if the host forbids any of this.
 pub fn take_control() {
     end_with_parent();
     host::raise_file_limit();

@@ -4,7 +4,8 @@ use super::user;
 
 const STACK_DEPTH: usize = 24;
 
-/// A thread's registers: the general ones in the order of Linux's `sigcontext`.
+/// A thread's registers. The assembly in `entry` depends on this layout. `general` has the order of
+/// Linux's `sigcontext`.
 #[derive(Clone, Default)]
 #[repr(C, align(16))]
 pub struct Frame {
@@ -35,9 +36,11 @@ pub mod register {
     pub const FLAGS: usize = 17;
 }
 
-/// The code addresses of a thread's frames, the innermost first, by the chain of frame pointers.
-/// Go always keeps one. In other programs it may lead anywhere, but to the same place in each run.
+/// The code addresses on a thread's stack, innermost first, found by following frame pointers. Go
+/// always keeps frame pointers. In other programs the result may be garbage, but it is the same in
+/// each run.
 pub fn backtrace(registers: &[u64]) -> impl Iterator<Item = u64> + use<> {
+    // Stacks lie above 4 GiB, and user space ends at 2^47.
     let is_plausible = |frame: &u64| frame.is_multiple_of(8) && (1 << 32..1 << 47).contains(frame);
     let first = Some(registers[register::RBP]).filter(is_plausible);
     let frames = core::iter::successors(first, move |frame| {

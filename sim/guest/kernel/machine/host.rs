@@ -48,8 +48,8 @@ pub fn raise_file_limit() {
     };
 }
 
-/// Copies the process. Returns the copy's ID, and 0 in the copy. The copy has the same parent,
-/// which can so wait for it.
+/// Forks the process. Returns the copy's ID, and 0 in the copy. The copy is a sibling rather than a
+/// child, so that the simulator can wait for it.
 pub fn fork() -> Result<u64, Errno> {
     const CLONE_PARENT: u64 = 0x8000;
     // SAFETY: the process has one thread, and the copy goes on in memory of its own.
@@ -109,7 +109,7 @@ impl File {
         content
     }
 
-    /// The first offset from this one on that is in no hole.
+    /// The first offset at or after this one that is not in a hole, or `None` if only holes follow.
     pub fn next_data(&self, offset: u64) -> Option<u64> {
         const SEEK_DATA: u64 = 3;
         // SAFETY: it touches no memory.
@@ -139,7 +139,8 @@ impl Drop for File {
     }
 }
 
-/// Reads what is there, or waits. Returns 0 at the end, and for an error.
+/// Reads the available bytes, and blocks if there are none. Returns 0 at the end of the file, and
+/// on an error.
 pub fn read(descriptor: u64, buffer: &mut [u8]) -> usize {
     loop {
         // SAFETY: it writes within the buffer.
@@ -152,7 +153,7 @@ pub fn read(descriptor: u64, buffer: &mut [u8]) -> usize {
     }
 }
 
-/// Writes, or ends the process: then its world is gone.
+/// Writes all bytes. An error means that the simulator is gone, so the process then exits.
 pub fn write_all(descriptor: u64, mut bytes: &[u8]) {
     while !bytes.is_empty() {
         // SAFETY: it only reads the bytes.
@@ -164,7 +165,7 @@ pub fn write_all(descriptor: u64, mut bytes: &[u8]) {
     }
 }
 
-/// Whether a range of addresses may be the program's.
+/// Whether the program may use a range of addresses: it must avoid the kernel's code and heap.
 fn is_for_program(start: u64, length: u64) -> bool {
     let end = start.saturating_add(length);
     end <= KERNEL.start || start >= KERNEL.end && end <= HEAP.start

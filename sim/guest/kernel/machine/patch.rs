@@ -20,8 +20,9 @@ const ENTRY_BYTES: u64 = 28;
 pub struct Patches {
     /// Where the next stub goes. The first page is the vDSO's.
     next: u64,
-    /// The ends of the `syscall` instructions that were looked at.
+    /// The end addresses of the `syscall` instructions that were examined, whether patched or not.
     seen: BTreeSet<u64>,
+    /// The addresses of the Go functions that `function` has patched.
     hooked: BTreeSet<u64>,
 }
 
@@ -72,7 +73,7 @@ impl Patches {
         self.emit(&jump(opcode, self.next, to));
     }
 
-    /// Code that enters the kernel with all registers intact, and goes on at `resume`.
+    /// Emits code that enters the kernel with all registers intact, and continues at `resume`.
     fn emit_entry(&mut self, cause: u32, resume: u64) {
         let operands = |to: *mut u64, value: u32| [to as u32, value].map(u32::to_le_bytes).concat();
         // mov qword [rip], resume; mov dword [cause], cause; jmp enter
@@ -91,8 +92,10 @@ impl Patches {
         function
     }
 
-    /// Patches the system call with this number that has trapped before `end`, if it has a shape
-    /// of Go or glibc. Returns where the thread goes on.
+    /// Patches a `syscall` instruction that has just trapped, and ends at the address `end`. A jump
+    /// needs five bytes and `syscall` has only two, so a neighbouring instruction is moved into the
+    /// stub. That works for the sequences that Go and glibc emit, and other sites keep trapping.
+    /// Returns the address at which the thread resumes.
     pub fn system_call(&mut self, end: u64, number: u64) -> u64 {
         // Unwinders recognize a return from a signal by its bytes.
         if end >= STUBS.start || number == sys::RT_SIGRETURN || !self.seen.insert(end) {
@@ -103,7 +106,7 @@ impl Patches {
         let load = match before {
             // mov rax, number
             [0x48, 0xc7, 0xc0, ..] if loads_number => &before[..],
-            // mov eax, number; with this prefix it would be r8d
+            // mov eax, number. After the prefix 0x41, the same bytes would load r8d.
             [_, prefix, 0xb8, ..] if loads_number && prefix != 0x41 => &before[2..],
             _ => &[],
         };
@@ -125,11 +128,11 @@ impl Patches {
         }
     }
 
-    /// Makes a Go function enter the kernel after the check of its stack, and `hooked_function`
-    /// then tell which it was. Before the check, a stall would repeat itself: Go preempts a
-    /// goroutine there, and then begins the function again.
+    /// Makes a Go function enter the kernel right after its stack check. `hooked_function` then
+    /// identifies the function. A hook before the check would stall repeatedly, because Go preempts
+    /// a goroutine at the check, and then restarts the function.
     ///
-    /// Returns false for a function without that check, which calls no other.
+    /// Returns false for a leaf function, which has no stack check.
     pub fn function(&mut self, at: u64) -> bool {
         if self.hooked.contains(&at) {
             return true;
@@ -143,6 +146,8 @@ impl Patches {
         };
         let site = if STUBS.contains(&site) { site } else { at };
         self.after_stack_check(site, |patches, end| {
+            // The function's address is stored just before the resume address, for
+            // `hooked_function`.
             patches.emit_entry(HOOK, patches.next + ENTRY_BYTES + 4);
             patches.emit(&(at as u32).to_le_bytes());
             patches.emit_jump(&[0xe9], end);
@@ -160,8 +165,9 @@ impl Patches {
         });
     }
 
-    /// Moves the check of a Go function's stack into a stub. `emit` adds what follows the check,
-    /// and is told where the function goes on. Returns false if the function has no such check.
+    /// Moves the stack check of a Go function into a stub. `emit` appends the code that follows the
+    /// check, and gets the address at which the function continues. Returns false if the function
+    /// has no stack check.
     fn after_stack_check(&mut self, at: u64, emit: impl FnOnce(&mut Patches, u64)) -> bool {
         let code: [u8; 27] = user::read(at);
         // Before Go 1.17, the goroutine is first loaded: mov rcx, fs:[-8]
@@ -196,7 +202,8 @@ impl Patches {
     }
 }
 
-/// The function whose hook has entered the kernel, and goes on at `resume`.
+/// The address of the function whose hook has entered the kernel, given the thread's resume
+/// address.
 pub fn hooked_function(resume: u64) -> u64 {
     user::read::<u32>(resume - 4).into()
 }

@@ -19,16 +19,20 @@ const STEP_BYTES: u64 = 16 << 20;
 /// The size of a heap that real processes share. It cannot grow.
 const SHARED_BYTES: u64 = 4 << 30;
 
-/// Blocks whose sizes are powers of two. Those that are freed wait in a list for their size.
+/// An allocator of blocks whose sizes are powers of two. It has one free list for each size.
 struct Heap;
 
 #[global_allocator]
 static ALLOCATOR: Heap = Heap;
 
-/// The heap's first page, so that processes share it along with the heap.
+/// The allocator's state. It lives in the heap's first page, so that processes share it along with
+/// the heap.
 pub struct Header {
+    /// The first free block of each size, indexed by the size's logarithm, or 0.
     free: [AtomicU64; 64],
+    /// The address at which the never-used part of the heap begins.
     used: AtomicU64,
+    /// The address at which the mapped part of the heap ends.
     mapped: AtomicU64,
     /// The ID of the real process that may run. It is 0 until the heap is shared.
     pub baton: AtomicU64,
@@ -117,8 +121,9 @@ fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     )
 }
 
-// In assembly, because the compiler turns such loops into calls of these very functions. The last
-// two symbols are named by the precompiled `core` and `alloc`, and never reached.
+// These are in assembly, because the compiler would turn Rust loops into calls of these very
+// functions. The precompiled `core` and `alloc` refer to the last two symbols, which are never
+// reached.
 global_asm!(
     ".globl memcpy, memmove, memset, memcmp, bcmp, strlen, rust_eh_personality, _Unwind_Resume",
     "memmove: mov rax, rdi; sub rax, rsi; cmp rax, rdx; jae memcpy",

@@ -1,7 +1,8 @@
 //! Breakpoints in a server's code. Each removes itself when it is hit, so none needs a single step.
 //!
-//! Those for coverage are set once, and a hit is no event of the run. Those for stalls are set
-//! again after a rest. One for a stall may lie on top of one for coverage, but never below it.
+//! A coverage breakpoint is set only once, and hitting it does not affect the run. A stall
+//! breakpoint is set again after a pause, called its rest. If an address has both, the stall
+//! breakpoint was set later, and is hit first.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,9 +13,10 @@ const INT3: u8 = 0xcc;
 
 #[derive(Default)]
 pub struct Breakpoints {
-    /// Ascending addresses, each with the byte that was there. There are tens of thousands.
+    /// The coverage breakpoints in ascending order, each with the original byte. There are tens of
+    /// thousands.
     coverage: Vec<(u64, u8)>,
-    /// The sites of stalls that are set, with the bytes that were there.
+    /// The stall breakpoints that are currently set, each with the original byte.
     stalls: BTreeMap<u64, u8>,
     /// The stall breakpoints that are disabled for a while, by the time at which they are set
     /// again.
@@ -29,6 +31,7 @@ pub enum Hit {
     Stall,
 }
 
+/// Writes a breakpoint instruction. Returns the address, and the byte that was there.
 fn set(address: u64) -> (u64, u8) {
     let original = user::read(address);
     user::write(address, INT3);
@@ -52,7 +55,7 @@ impl Breakpoints {
         self.counts.clear();
     }
 
-    /// Gives the program its own code back.
+    /// Removes all breakpoints, and so restores the program's original code.
     pub fn remove_all(&mut self) {
         self.stall_at(&[]);
         for (address, original) in self.coverage.drain(..) {
@@ -81,7 +84,7 @@ impl Breakpoints {
         self.resting.insert((now.saturating_add(rest), address));
     }
 
-    /// Sets the sites again whose rest is over.
+    /// Sets the stall breakpoints again whose rest is over.
     pub fn wake(&mut self, now: u64) {
         while let Some(&(until, address)) = self.resting.first()
             && until <= now

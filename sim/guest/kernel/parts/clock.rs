@@ -7,7 +7,8 @@ use crate::protocol::{Clocks, NEVER, QUANTUM_NS};
 
 pub const SECOND: u64 = 1_000_000_000;
 
-/// How long a host has been up when a run begins. Some programs take a reading of 0 for none.
+/// A host's uptime at the start of a run. It is not 0, because some programs treat a reading of 0
+/// as missing.
 const UPTIME_NS: u64 = 1_000 * SECOND;
 
 pub const CLOCK_REALTIME: u64 = 0;
@@ -23,7 +24,8 @@ pub struct Clock {
     /// When the turn ends.
     horizon: u64,
     turn: Clocks,
-    /// The last monotonic reading of earlier turns. A clock may have been slowed meanwhile.
+    /// The last monotonic reading of the previous turn. It keeps the clock from going backwards if
+    /// a fault has slowed the clock since.
     floor: u64,
 }
 
@@ -60,6 +62,7 @@ impl Clock {
         self.horizon = self.horizon.min(self.now + 20_000);
     }
 
+    /// How far a clock has advanced in this turn, if it advances by `span` in a whole quantum.
     fn passed(&self, span: u64) -> u64 {
         (self.now - self.turn.now) * span / QUANTUM_NS
     }
@@ -72,8 +75,8 @@ impl Clock {
         self.turn.wall + self.passed(self.turn.wall_span) as i64
     }
 
-    /// When the monotonic clock reaches a reading that it has not reached; `NEVER` if that is not
-    /// within this turn.
+    /// The virtual time at which the monotonic clock reaches a future reading, or `NEVER` if that
+    /// is after this turn.
     pub fn when(&self, reading: u64) -> u64 {
         match reading - self.turn.monotonic {
             ahead if ahead > self.turn.monotonic_span => NEVER,
@@ -81,7 +84,8 @@ impl Clock {
         }
     }
 
-    /// Clocks of processor time run like the monotonic one.
+    /// The reading of the clock with this ID, in nanoseconds. CPU-time clocks read like the
+    /// monotonic clock.
     pub fn reading(&self, clock: u64) -> u64 {
         match u64::from(clock as u32) {
             CLOCK_REALTIME | CLOCK_REALTIME_COARSE | CLOCK_REALTIME_ALARM | CLOCK_TAI => {

@@ -1,9 +1,9 @@
 //! Makes computing take virtual time, for runs that are measured.
 //!
 //! A thread's work is estimated from the Go functions that it enters, its system calls, and the
-//! bytes that those move. Whenever the thread enters the kernel, it queues for a core with the work
-//! that it has done since, and goes on when the core has served that. So the estimate is the same
-//! on every machine.
+//! bytes that those calls transfer, so the estimate is the same on every machine. Whenever a thread
+//! enters the kernel, it queues for a core with the work that it has done since its last entry, and
+//! continues when the core has finished that work.
 
 use alloc::vec::Vec;
 use core::sync::atomic::Ordering::Relaxed;
@@ -21,7 +21,7 @@ const CALLS_MAX: i64 = 400;
 #[derive(Default)]
 pub struct Cores {
     costs: Processor,
-    /// When each is free. There are none unless computing takes time.
+    /// The virtual time at which each core becomes free. It is empty unless computing takes time.
     free_at: Vec<u64>,
     computed: u64,
 }

@@ -40,7 +40,8 @@ pub enum Object {
         process: usize,
         set: u64,
     },
-    /// An inotify instance, with the inodes that it watches. They never change.
+    /// An inotify instance, with the inodes that it watches. Only read-only files can be watched,
+    /// so it never has events.
     Watches(Vec<u64>),
     Epoll,
 }
@@ -50,7 +51,7 @@ pub struct Node {
     pub status: Status,
     /// A directory's entries, as they were when it was last read from its start.
     pub entries: Vec<Entry>,
-    /// The index of the next one.
+    /// The index of the next entry to be read.
     pub position: u64,
 }
 
@@ -97,7 +98,8 @@ pub struct Description {
     pub object: Object,
     /// The status flags of `open`.
     flags: u64,
-    /// The descriptors, calls and messages that refer to it.
+    /// The number of descriptors, pending calls, mappings and messages that refer to the
+    /// description.
     references: u32,
 }
 
@@ -139,7 +141,8 @@ impl Descriptions {
         self.0[id].references += 1;
     }
 
-    /// Returns whether that was the last one. The caller must then end the description.
+    /// Drops a reference, and returns whether it was the last. The caller must then close the
+    /// description.
     #[must_use]
     pub fn drop_reference(&mut self, id: DescriptionId) -> bool {
         self.0[id].references -= 1;
@@ -150,7 +153,8 @@ impl Descriptions {
         self.0.remove(id).object
     }
 
-    /// Looks a descriptor up for a call that may wait. It keeps the description until it returns.
+    /// Looks up a descriptor for a call that may block. The call holds a reference to the
+    /// description until it returns, and its retries get the same description.
     pub fn hold(
         &mut self,
         call: &mut Pending,
@@ -221,7 +225,7 @@ pub struct Descriptor {
     pub closes_on_exec: bool,
 }
 
-/// The descriptors of one process. As in Linux, only the lower half of a number counts.
+/// The descriptor table of one process. As in Linux, only the low 32 bits of a descriptor count.
 #[derive(Clone, Default)]
 pub struct Descriptors(Slots<Descriptor>);
 
@@ -248,7 +252,7 @@ impl Descriptors {
         Ok(free as u64)
     }
 
-    /// The caller gets the descriptor's reference.
+    /// Removes a descriptor. The caller takes over its reference to the description.
     pub fn remove(&mut self, descriptor: u64) -> DescriptionId {
         self.0.remove(descriptor as u32 as usize).id
     }

@@ -17,8 +17,8 @@ const WAKE_BITSET: u64 = 10;
 const PRIVATE: u64 = 128;
 const REALTIME: u64 = 256;
 
-/// Bit sets are taken to be full, and requeued threads are woken instead. At worst that wakes a
-/// thread needlessly, which futex(2) allows.
+/// Serves `futex`. Bit sets are ignored, and requeued threads are woken instead. At worst that
+/// causes a spurious wake-up, which futex(2) allows.
 pub fn futex(
     scheduler: &mut Scheduler,
     spaces: &Spaces,
@@ -27,6 +27,7 @@ pub fn futex(
     let is_realtime = operation & REALTIME != 0;
     let channel = channel_of(spaces, address, operation);
     let value = value as u32;
+    // The low seven bits are the command, and the others are flags.
     let timeout = match operation & 127 {
         WAKE => return Ok(scheduler.wake(channel, value.into())),
         WAKE_BITSET if last as u32 == u32::MAX => return Ok(scheduler.wake(channel, value.into())),
@@ -57,6 +58,9 @@ pub fn clear_at_exit(scheduler: &mut Scheduler, spaces: &Spaces) {
     scheduler.wake(channel_of(spaces, address, WAKE), 1);
 }
 
+/// Identifies a futex by its inode and offset if it is in a shared mapping, and otherwise by its
+/// address space and address. The index of the space is inverted, so that it cannot equal an inode
+/// number.
 fn channel_of(spaces: &Spaces, address: u64, operation: u64) -> Channel {
     let is_private = operation & PRIVATE != 0;
     let shared = if is_private { None } else { spaces.current().memory().shared_place(address) };

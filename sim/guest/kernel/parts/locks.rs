@@ -16,8 +16,9 @@ pub const F_UNLCK: u16 = 2;
 pub enum Owner {
     /// A `flock` lock, which never conflicts with the other kinds.
     Flock(DescriptionId),
+    /// An open file description lock (`F_OFD_SETLK`).
     Description(DescriptionId),
-    /// By its ID.
+    /// A POSIX record lock, which belongs to the process with this ID.
     Process(u32),
 }
 
@@ -70,7 +71,8 @@ impl Locks {
         self.0.iter().find(|held| wanted.is_blocked_by(held))
     }
 
-    /// Writes that lock as a `struct flock`, as F_GETLK does.
+    /// Writes the first conflicting lock as a `struct flock`, or F_UNLCK if there is none, as
+    /// F_GETLK does.
     pub fn write_conflict(&self, wanted: &Lock, to: u64) {
         let Some(Lock { owner, range, kind, .. }) = self.conflict(wanted) else {
             return user::write(to, F_UNLCK);

@@ -30,18 +30,19 @@ struct Region {
     end: u64,
     protection: u64,
     is_shared: bool,
-    /// The number of the inode that it shows, which it keeps in use.
+    /// The number of the mapped inode. The clone of the `Rc` keeps the inode in use.
     inode: Option<Rc<u64>>,
-    /// The offset of its first page there.
+    /// The offset of the region's first page in that inode.
     offset: u64,
 }
 
 #[derive(Clone)]
 pub struct Memory {
-    /// The addresses that were not handed out yet. None is used twice.
+    /// The addresses that are still unused, for libraries and for other mappings. An address is
+    /// never reused.
     libraries: Range<u64>,
     mappings: Range<u64>,
-    /// By their first addresses.
+    /// The mapped regions, by their start addresses.
     regions: BTreeMap<u64, Region>,
 }
 
@@ -52,13 +53,14 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Returns where it starts.
+    /// Maps the first thread's stack, and returns its lowest address.
     pub fn map_stack(&mut self) -> u64 {
         let mapped = self.map([0, STACK_BYTES, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0], None);
         mapped.expect("there is room for a stack")
     }
 
-    /// Takes the arguments of `mmap`, with a descriptor of the host.
+    /// Maps memory. The arguments are those of `mmap`, but the descriptor is one of the real
+    /// process.
     pub fn map(&mut self, arguments: [u64; 6], inode: Option<Rc<u64>>) -> Result<u64, Errno> {
         let [_, length, protection, flags, _, offset] = arguments;
         let start = self.place(arguments)?;
@@ -80,7 +82,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Returns the inodes of the shared mappings among these pages.
+    /// Changes the protection of pages. Returns the inodes of the shared mappings among them.
     pub fn protect(&mut self, start: u64, length: u64, protection: u64) -> Result<Vec<u64>, Errno> {
         host::change_memory(sys::MPROTECT, [start, length, protection])?;
         let mut shared = Vec::new();
@@ -110,6 +112,7 @@ impl Memory {
     /// Removes a range of pages from the regions, and returns what was there.
     fn take(&mut self, start: u64, length: u64) -> Vec<(u64, Region)> {
         let end = (start + length).next_multiple_of(PAGE);
+        // First split the regions that cross either end of the range.
         for at in [start, end] {
             if let Some((first, region)) = self.regions.range_mut(..at).next_back()
                 && region.end > at
@@ -188,8 +191,8 @@ impl Memory {
     /// A hash of the words that are not zero in the program's writable memory, with their
     /// addresses. Code is left out, because patches change it.
     pub fn hash(&self, is_emulated: bool) -> u64 {
-        // Allocators reserve gigabytes. Anonymous pages that are neither present nor swapped are
-        // zero. An emulator's page map is that of its own addresses.
+        // Allocators reserve gigabytes, so the page map is used to skip anonymous pages that were
+        // never touched. Under an emulator, the page map describes other addresses, and is useless.
         let pagemap = host::File::open("/proc/self/pagemap").ok().filter(|_| !is_emulated);
         let pages = |(&start, region): (&u64, &Region)| {
             let end = region.end;
@@ -198,6 +201,7 @@ impl Memory {
             if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
                 pagemap.read_at(start / PAGE * 8, &mut entries);
             }
+            // The top two bits of an 8-byte entry mean "present" and "swapped".
             let is_touched =
                 move |page: &u64| entries[((page - start) / PAGE * 8) as usize + 7] >> 6 != 0;
             (start..end).step_by(PAGE as usize).filter(is_touched)
@@ -210,6 +214,7 @@ impl Memory {
         })
     }
 
+    /// Chooses the address of a new mapping, and has the real kernel map it there.
     fn place(
         &mut self,
         [hint, length, protection, flags, file, offset]: [u64; 6],
@@ -225,7 +230,7 @@ impl Memory {
         if is_free && let Ok(address) = at(hint / PAGE * PAGE, MAP_FIXED_NOREPLACE) {
             return Ok(address);
         }
-        // Only the dynamic linker still passes the first flag.
+        // MAP_DENYWRITE identifies a library, because only the dynamic linker still passes it.
         let free = if flags & (MAP_DENYWRITE | MAP_32BIT) != 0 {
             &mut self.libraries
         } else {
@@ -239,7 +244,7 @@ impl Memory {
         Ok(address)
     }
 
-    /// Makes the shared mappings of a file show another page cache.
+    /// Maps another page cache in place of the shared mappings of an inode.
     pub fn map_again(&self, inode: u64, cache: &host::File) {
         let shows_file = |region: &Region| region.inode.as_deref() == Some(&inode);
         for (start, region) in self.regions.iter().filter(|(_, region)| shows_file(region)) {
@@ -255,10 +260,12 @@ pub fn madvise(start: u64, length: u64, advice: u64) -> Outcome {
     let advice = match u64::from(advice as u32) {
         // What `MADV_FREE` leaves in a page would depend on the host's memory pressure.
         MADV_DONTNEED | MADV_FREE => MADV_DONTNEED,
-        // The second copies the pages of a private mapping, so that they miss later writes.
+        // These are passed on, because MADV_POPULATE_WRITE has a visible effect: it copies the
+        // pages of a private mapping, which then miss later writes to the file.
         advice @ (MADV_POPULATE_READ | MADV_POPULATE_WRITE) => advice,
-        // Patterns of access, merging, huge pages, dumps and reclaim cannot be seen. A child
-        // that keeps pages in spite of MADV_DONTFORK does not touch them.
+        // Advice on access patterns, forks, merging, huge pages, core dumps and reclaim has no
+        // effect that a program can see. A child keeps pages in spite of MADV_DONTFORK, but does
+        // not touch them.
         0..=3 | 10..=17 | 20 | 21 | 25 => return Ok(0),
         // Older kernels lack the others, such as MADV_WIPEONFORK.
         _ => return Err(EINVAL.into()),

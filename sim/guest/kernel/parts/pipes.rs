@@ -40,7 +40,7 @@ impl Pipes {
         self.0.get_mut(&inode).expect("it has an open end")
     }
 
-    /// Adds an end to the pipe with this inode, which it makes if need be.
+    /// Adds an end to the pipe with this inode, and creates the pipe if necessary.
     pub fn add_end(
         &mut self,
         descriptions: &mut Descriptions,
@@ -73,7 +73,8 @@ impl Pipes {
 }
 
 impl Pipe {
-    /// Succeeds if the `open` of a FIFO, which has added an end with these flags, can return.
+    /// Decides whether the `open` of a FIFO can return, after it has added an end with these flags.
+    /// EAGAIN means that it must wait for the other end.
     pub fn meet_other_end(
         &self,
         pollers: &mut Pollers,
@@ -125,7 +126,8 @@ impl Pipe {
         Ok(count)
     }
 
-    /// Goes on from the progress of the current call, and adds to that.
+    /// Writes as much as fits. It continues at `Pending::progress`, and fails with EAGAIN until all
+    /// bytes are written.
     pub fn write(
         &mut self,
         pollers: &mut Pollers,
@@ -153,7 +155,7 @@ impl Pipe {
         self.capacity as u64
     }
 
-    /// Returns the new capacity.
+    /// Serves F_SETPIPE_SZ, and returns the new capacity.
     pub fn resize(
         &mut self,
         pollers: &mut Pollers,

@@ -40,9 +40,9 @@ struct Interest {
 
 #[derive(Default)]
 pub struct Pollers {
-    /// By the description that is watched.
+    /// The interests in each description, indexed by the watched description.
     interests: Slots<Vec<Interest>>,
-    /// By epoll instance: the targets that may be ready.
+    /// The targets that may be ready, indexed by epoll instance.
     queues: Slots<VecDeque<Target>>,
 }
 
@@ -59,7 +59,8 @@ impl Pollers {
         self.position(epoll, target).is_some()
     }
 
-    /// The caller must then report the target as changed.
+    /// Adds a target to an epoll instance. The caller must then call `changed`, in case the target
+    /// is ready already.
     pub fn watch(
         &mut self,
         epoll: DescriptionId,
@@ -80,7 +81,8 @@ impl Pollers {
         }
     }
 
-    /// Wakes those who wait for a description, which now has these events.
+    /// Wakes the threads and epoll instances that wait for a description. `ready` has its current
+    /// events.
     pub fn changed(&mut self, scheduler: &mut Scheduler, id: DescriptionId, ready: u64) {
         scheduler.wake(Channel::Description(id), u64::MAX);
         scheduler.wake(Channel::Poll, u64::MAX);
@@ -117,8 +119,8 @@ impl Pollers {
         self.queues[epoll][0].id
     }
 
-    /// Takes that description, which has these events, and returns what is to be reported of it. If
-    /// that is level-triggered, it goes to the back of the queue.
+    /// Pops the first target of an instance's queue, given its current events, and returns the
+    /// event to report. A level-triggered target that is still ready goes to the back of the queue.
     pub fn take_first(&mut self, epoll: DescriptionId, ready: u64) -> Option<Event> {
         let target = self.queues[epoll].pop_front()?;
         let index = self.position(epoll, target).expect("it is queued");
@@ -137,7 +139,8 @@ impl Pollers {
         Some(Event { events, data: interest.data })
     }
 
-    /// Removes a description from all epoll instances, and all from it if it is one.
+    /// Removes a description from all epoll instances. If it is an epoll instance itself, its
+    /// interests are removed too.
     pub fn forget(&mut self, id: DescriptionId) {
         if self.interests.get(id).is_some() {
             for interest in self.interests.remove(id) {

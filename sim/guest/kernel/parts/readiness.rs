@@ -43,6 +43,8 @@ impl PollCalls<'_> {
             return Err(EINVAL.into());
         }
         match self.descriptions[id].object {
+            // An application's output behaves like a pipe. Files and other devices cannot be
+            // watched.
             Object::Device(Device::Output(_)) if !self.is_minimal => {}
             Object::Device(_) | Object::File | Object::Node(_) => return Err(EPERM.into()),
             _ => {}
@@ -91,6 +93,7 @@ impl PollCalls<'_> {
 
     pub fn poll(&self, array: u64, length: u64, timeout: Option<u64>) -> Outcome {
         let mut count = 0;
+        // A `struct pollfd` has 8 bytes: the descriptor, `events` and `revents`.
         for entry in (0..length).map(|index| array + 8 * index) {
             let descriptor = user::read::<u32>(entry);
             let wanted = user::read::<u16>(entry + 4);
@@ -170,7 +173,7 @@ impl Selection {
     }
 }
 
-/// The outcome of a call that has found `count` descriptors ready.
+/// Returns the number of ready descriptors, or waits if there are none. A timeout then returns 0.
 pub fn count_or_wait(count: u64, channel: Channel, timeout: Option<u64>) -> Outcome {
     if count > 0 {
         Ok(count)

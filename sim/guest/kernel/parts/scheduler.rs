@@ -32,8 +32,8 @@ const WAKE_UP_SPREAD_NS: u64 = 28_000;
 /// Linux's default timer slack.
 const SLACK_NS: u64 = 50_000;
 
-/// A timeout that no turn covers is late by this much at most, as under a kernel that ticks at
-/// 1000 Hz. Go waits for each timer in up to four steps, which so share one turn.
+/// A timeout that expires between turns may be late by this much, as under a kernel that ticks at
+/// 1000 Hz. Go waits for each timer in up to four steps, which then fit into one turn.
 const TICK_NS: u64 = 1_000_000;
 
 /// A call that has not returned yet.
@@ -47,16 +47,18 @@ pub struct Pending {
     deadline: Option<u64>,
     /// Whether the channel has woken the thread.
     pub is_woken: bool,
+    /// The world's reply, which the next retry takes.
     pub reply: Option<Box<Reply>>,
-    /// How far it has come: mostly the bytes that it has moved.
+    /// The state that the call keeps across retries. For most calls, it is the number of bytes
+    /// transferred so far.
     pub progress: u64,
     /// The description that it works on, which stays open even if its descriptor is closed.
     pub held: Option<DescriptionId>,
-    /// Of `sendfile`: the address of its buffer.
+    /// The address of the temporary buffer of `sendfile`, or 0.
     pub staging_buffer: u64,
-    /// How many bytes it has read into that.
+    /// How many bytes `sendfile` has read into `staging_buffer`.
     pub staged_bytes: u64,
-    /// Where symbolic links have led its path.
+    /// The path in `/dev` or `/proc` to which the world has resolved the call's path.
     pub path: Option<String>,
 }
 
@@ -84,7 +86,7 @@ pub struct Thread {
     /// Boxed, because `machine::entry` keeps the address.
     pub frame: Box<Frame>,
     pub thread_pointer: u64,
-    /// The futex that is cleared when it exits.
+    /// The address of the futex that is cleared when the thread exits, or 0.
     pub exit_futex: u64,
     pub signals: ThreadSignals,
     pub call: Option<Pending>,
@@ -111,6 +113,7 @@ impl Thread {
             ARCH_SET_FS => done(self.thread_pointer = address),
             // ARCH_GET_FS
             0x1003 => done(user::write(address, self.thread_pointer)),
+            // ARCH_SET_GS and ARCH_GET_GS
             0x1001 | 0x1004 => refuse("use the register `gs`", EINVAL),
             // The others are for features that the processor lacks.
             _ => Err(EINVAL.into()),
@@ -144,7 +147,7 @@ pub struct Scheduler {
     threads: Vec<Thread>,
     /// The index of the thread that runs.
     current: usize,
-    /// The entries that are left to it; at 0, another is chosen.
+    /// How many more kernel entries the current thread may make. At 0, a thread is chosen again.
     slice: u64,
     spawned: u32,
 }
@@ -223,7 +226,7 @@ impl Scheduler {
         thread.call.take()?.held
     }
 
-    /// Afterwards there is no current thread.
+    /// Removes a thread. Afterwards there is no current thread.
     pub fn remove(&mut self, index: usize) {
         self.threads.remove(index);
         self.preempt();
@@ -240,7 +243,7 @@ impl Scheduler {
         self.slice == 0
     }
 
-    /// Has the scheduler choose again before any thread goes on.
+    /// Makes the scheduler choose again before any thread continues.
     pub fn preempt(&mut self) {
         self.slice = 0;
     }
@@ -266,7 +269,8 @@ impl Scheduler {
         Some(thread)
     }
 
-    /// Lets time pass until a thread can run or a timer expires, unless that takes another turn.
+    /// Advances time until a thread can run or a timer expires. If that is after this turn, it
+    /// returns when the next turn is needed instead.
     pub fn idle(&mut self, timer_deadline: u64) -> Option<NextTurn> {
         let waiting = || self.threads.iter().filter(|thread| !thread.is_stopped);
         let ready = waiting().map(|thread| thread.ready).fold(NEVER, u64::min);
@@ -311,13 +315,14 @@ impl Scheduler {
     }
 
     pub fn sched_yield(&mut self) -> Outcome {
+        // The first attempt delays the thread, and uses `is_woken` to make the retry return.
         if core::mem::replace(&mut self.call().is_woken, true) {
             return Ok(0);
         }
         self.retry_after(5_000)
     }
 
-    /// Lets the current thread wait on a channel, whatever happens.
+    /// Blocks the current thread on a channel, without a timeout and without checking for signals.
     pub fn block<T>(&mut self, channel: Channel) -> Outcome<T> {
         self.delay(NEVER);
         self.current().channel = channel;
@@ -358,7 +363,7 @@ impl Scheduler {
         count
     }
 
-    /// Wakes the first thread that is meant, and in a wait that signals interrupt.
+    /// Wakes the first matching thread that is in a wait which signals can interrupt.
     pub fn interrupt(&mut self, is_wanted: impl Fn(&Thread) -> bool) {
         let sleeper = self.threads.iter().position(|thread| {
             is_wanted(thread)

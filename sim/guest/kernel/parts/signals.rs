@@ -15,8 +15,8 @@ const SIG_IGN: u64 = 1;
 const SS_DISABLE: u64 = 2;
 pub const UNBLOCKABLE: u64 = bit(SIGKILL) | bit(SIGSTOP);
 
-/// Offsets in what a handler finds on its stack, after its return address: a `ucontext_t`, a
-/// `siginfo_t`, and the registers in the layout of `FXSAVE`.
+/// The offsets of fields in a signal frame, counted from after the return address. The frame has a
+/// `ucontext_t`, a `siginfo_t`, and the registers in the layout of `FXSAVE`.
 const REGISTERS: u64 = 40;
 const FPSTATE_POINTER: u64 = 224;
 /// Reserved words, which hold the address and the number of a call that is to be restarted.
@@ -45,6 +45,7 @@ pub struct Signal {
 }
 
 impl Signal {
+    /// A signal that the kernel sends, with the code SI_KERNEL.
     pub const fn of_kernel(number: u64) -> Signal {
         Signal { number, code: 0x80, fields: [0; 2] }
     }
@@ -91,7 +92,7 @@ impl Queue {
 
 #[derive(Clone)]
 pub struct ProcessSignals {
-    /// By number.
+    /// The disposition of each signal, indexed by its number.
     dispositions: [Disposition; 65],
     /// The pending signals that any thread may take.
     pub pending: Queue,
@@ -112,7 +113,8 @@ impl ProcessSignals {
         self.dispositions[number as usize] = disposition;
     }
 
-    /// The disposition of a signal whose handler is about to run, perhaps for the only time.
+    /// Returns the disposition of a signal whose handler is about to run, and resets it if it has
+    /// SA_RESETHAND.
     pub fn use_handler(&mut self, number: u64) -> Disposition {
         let disposition @ [_, flags, ..] = self.disposition(number);
         if flags & SA_RESETHAND != 0 {
@@ -121,6 +123,7 @@ impl ProcessSignals {
         disposition
     }
 
+    /// Resets handled signals to their default, as `execve` does. Ignored signals stay ignored.
     pub fn reset_handlers(&mut self) {
         self.dispositions = self
             .dispositions
@@ -183,6 +186,7 @@ impl ThreadSignals {
         self.mask & bit(number) != 0
     }
 
+    /// Whether the thread has unblocked a signal in the set, or waits for one in `sigtimedwait`.
     pub fn accepts_any_of(&self, set: u64) -> bool {
         (!self.mask | self.awaited) & set != 0
     }
@@ -202,7 +206,8 @@ impl ThreadSignals {
         true
     }
 
-    /// As `stack_t`, for a thread with this stack pointer.
+    /// The alternate stack as a `stack_t`. Its flags are SS_ONSTACK (1) if the stack pointer is in
+    /// it.
     fn stack(&self, pointer: u64) -> [u64; 3] {
         let Some((start, size)) = self.stack else { return [0, SS_DISABLE, 0] };
         [start, (start..start + size).contains(&pointer).into(), size]
@@ -262,7 +267,7 @@ impl ThreadSignals {
         registers[RAX] = 0;
         registers[RSP] = context - 8;
         registers[RIP] = handler;
-        // The direction flag.
+        // The ABI requires that the direction flag is clear at a function's entry.
         registers[FLAGS] &= !0x400;
         true
     }
@@ -275,6 +280,7 @@ impl ThreadSignals {
         frame.control = [MXCSR, FPSTATE].map(|at| user::read::<u16>(context + at).into());
         self.mask = user::read::<u64>(context + MASK) & !UNBLOCKABLE;
         let [at, number]: [u64; 2] = user::read(context + RESTART);
+        // The call is not restarted if the handler has changed the instruction pointer.
         (at == frame.general[RIP]).then_some(number)
     }
 }

@@ -13,7 +13,8 @@ use crate::machine::user;
 use crate::protocol::{self, Call};
 use crate::random::{Purpose, Stream, mix};
 
-/// A call site is this many return addresses. Go's own wrappers of a call take up to five.
+/// A call site is identified by this many return addresses. Go's own wrappers of a system call take
+/// up to five of them.
 const SITE_DEPTH: usize = 8;
 
 #[derive(Default)]
@@ -27,12 +28,16 @@ impl Stalls {
         self.random = Stream::new(seed, Purpose::Stalls);
     }
 
+    /// Replaces the settings, and patches the chosen functions and instructions. Gives up if
+    /// functions were chosen and none can be patched.
     pub fn replace(
         &mut self,
         mut stalls: protocol::Stalls,
         patches: &mut Patches,
         breakpoints: &mut Breakpoints,
     ) {
+        // Addresses in a stack are return addresses, which are looked up by the byte before them.
+        // So this module adds 1 to the address of an instruction.
         let first = stalls.functions.first().map(|function| function + 1);
         stalls.functions.retain(|function| patches.function(*function));
         stalls.functions.sort_unstable();
@@ -49,7 +54,7 @@ impl Stalls {
         if self.settings.sites_one_in == 0 || !self.draw_stall() {
             return;
         }
-        // Not the innermost address, which depends on whether the call is patched.
+        // The innermost address is left out, because it depends on whether the call is patched.
         let registers = scheduler.current().frame.general;
         let site = backtrace(&registers).skip(1).take(SITE_DEPTH).fold(self.settings.salt, mix);
         if site.is_multiple_of(self.settings.sites_one_in.into()) {
@@ -86,11 +91,12 @@ impl Stalls {
         breakpoints.rest(registers[RIP], scheduler.now(), span);
     }
 
+    /// Decides at random whether this visit to a chosen place stalls.
     fn draw_stall(&mut self) -> bool {
         self.random.below(self.settings.one_in.into()) == 0
     }
 
-    /// Returns the length of the stall.
+    /// Delays the current thread for a random time, tells the world, and returns that time.
     fn stall(&mut self, scheduler: &mut Scheduler, world: &mut World, stack: Vec<u64>) -> u64 {
         let span = self.random.below(self.settings.longest).max(self.settings.shortest);
         let thread = scheduler.current().id;

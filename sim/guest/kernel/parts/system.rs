@@ -10,6 +10,7 @@ pub const MEMORY_BYTES: u64 = 8 << 30;
 pub const RELEASE: &str = "6.1.0";
 
 pub fn uname(hostname: &str, to: u64) -> Outcome {
+    // `struct utsname` has six fields of 65 bytes.
     let fields = ["Linux", hostname, RELEASE, "#1", "x86_64", ""];
     user::bytes(to, 6 * 65).fill(0);
     for (index, field) in (0..).zip(fields) {
@@ -24,7 +25,7 @@ pub fn sysinfo(clock: &Clock, to: u64) -> Outcome {
     done(user::write(to, [uptime, 0, 0, 0, MEMORY_BYTES, MEMORY_BYTES, 0, 0, 0, 0, 1, 0, 0, 1]))
 }
 
-/// No process has used any processor time.
+/// Serves `times`. All CPU times are zero, and the result is the uptime in ticks of 10 ms.
 pub fn times(clock: &Clock, to: u64) -> Outcome {
     user::write_optional(to, [0_u64; 4]);
     Ok(clock.reading(CLOCK_MONOTONIC) / (SECOND / 100))
@@ -47,7 +48,8 @@ pub fn capget(header: u64, to: u64) -> Outcome {
     done(user::write_optional(to, [0_u32; 6]))
 }
 
-/// Executes an instruction if it is `RDTSC`, `RDTSCP` or `CPUID`. Returns whether it is.
+/// Emulates an instruction if it is `RDTSC`, `RDTSCP` or `CPUID`, and returns whether it is.
+/// `instruction` holds the bytes at the instruction pointer, of which the first may be patched.
 pub fn emulate(
     instruction: u64,
     registers: &mut [u64; 18],

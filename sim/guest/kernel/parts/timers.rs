@@ -90,13 +90,14 @@ impl Timers {
         self.0.iter().map(|timer| timer.deadline).fold(NEVER, u64::min)
     }
 
-    /// Lets the oldest timer expire that is due.
+    /// Expires one timer that is due. If several are due, it is the one that was created first.
     pub fn expire_next(&mut self, clock: &Clock) -> Option<Expiry> {
         let due = self.0.iter_mut().find(|timer| timer.deadline <= clock.monotonic())?;
         Some(due.expire(clock.monotonic()))
     }
 
-    /// Reads and writes an `itimerspec`, or an `itimerval`. Either pointer may be null.
+    /// Sets a timer from the address `new`, and writes its previous setting to `old`. Either may be
+    /// null. Interval timers use `itimerval`, and the others `itimerspec`.
     pub fn exchange(
         &mut self,
         clock: &Clock,
@@ -114,6 +115,8 @@ impl Timers {
         let nanos =
             |[seconds, part]: [u64; 2]| seconds.saturating_mul(SECOND).saturating_add(part * unit);
         let mut given = given.map(|times| times.map(nanos));
+        // An absolute time becomes a relative one of at least 1 ns, because 0 would disarm the
+        // timer.
         if let Some([_, time @ (1..)]) = given.as_mut().filter(|_| flags & TIMER_ABSTIME != 0) {
             *time = time.saturating_sub(clock.reading(self.0[index].clock_id)).max(1);
         }
@@ -138,12 +141,14 @@ impl Timers {
         let index = self.find(id)?;
         let [_, left] =
             self.0[index].swap(clock.monotonic(), Some([0, u64::from(seconds) * SECOND]));
+        // Linux rounds to the nearest second, but never reports 0 for an alarm that was pending.
         Ok(((left + SECOND / 2) / SECOND).max(left.min(1)))
     }
 
     pub fn timer_create(&mut self, process: usize, clock_id: u64, event: u64, to: u64) -> Outcome {
         let id = |number| TimerId::Posix(process, number);
         let free = (0..u32::MAX).find(|number| self.find(id(*number)).is_err()).ok_or(EAGAIN)?;
+        // These are the fields of a `struct sigevent`, or their defaults.
         let (value, [number, how, thread]) = match event {
             0 => (free.into(), [SIGALRM as u32, 0, 0]),
             _ => (user::read(event), user::read(event + 8)),
@@ -192,7 +197,8 @@ impl Timers {
     }
 
     fn add(&mut self, id: TimerId, clock_id: u64, signal: Option<(Signal, Option<u32>)>) {
-        // Computing takes no time, so a timer of CPU time never expires.
+        // Computing takes no time, so a timer on a CPU-time clock (2, 3 or a negative ID) sends no
+        // signal.
         let signal = signal.filter(|_| !matches!(clock_id as i32, ..0 | 2 | 3));
         self.0.push(Timer { id, clock_id, signal, deadline: NEVER, interval: 0, expirations: 0 });
     }
@@ -201,6 +207,8 @@ impl Timers {
         Ok(self.0.iter().position(|timer| timer.id == id).ok_or(EINVAL)?)
     }
 
+    /// Returns the ID of an interval timer, which is created on first use. Only ITIMER_REAL (0)
+    /// sends a signal, because the other two count CPU time.
     fn interval_timer(&mut self, process: usize, which: u32) -> TimerId {
         let id = TimerId::Interval(process, which);
         if which < 3 && self.find(id).is_err() {

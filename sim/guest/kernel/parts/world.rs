@@ -19,7 +19,7 @@ pub struct World {
     /// The calls of this turn.
     outbox: Batch,
     inbox: Vec<u8>,
-    /// A hash of all entries so far.
+    /// A hash of the results and times of all system calls so far, which goes into the run's trace.
     hash: u64,
 }
 
@@ -38,7 +38,8 @@ impl World {
         }
     }
 
-    /// Makes a call for the current thread, which waits. When it tries again, returns the answer.
+    /// Sends the world a request, and blocks the current thread. When the system call is retried
+    /// after the reply has come, this returns the reply.
     pub fn ask(
         &mut self,
         scheduler: &mut Scheduler,
@@ -59,7 +60,8 @@ impl World {
         }
     }
 
-    /// Has the world perform an operation, while the current thread waits.
+    /// Like `ask`, for a file operation. It also ends the turn soon, so that the reply is not
+    /// delayed.
     pub fn on_disk(
         &mut self,
         scheduler: &mut Scheduler,
@@ -123,7 +125,7 @@ pub fn give_up_spinning(stack: Vec<u64>) -> ! {
 
 fn end_with(call: &Call) -> ! {
     send_alone(call);
-    // A last question must not earn the world a SIGPIPE.
+    // Wait for the world's next batch, so that writing it does not raise SIGPIPE in the simulator.
     protocol::receive(&mut Vec::new(), |to| host::read(0, to));
     host::exit(1)
 }

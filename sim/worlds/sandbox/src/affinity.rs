@@ -4,7 +4,7 @@
 #[cfg(target_os = "linux")]
 pub use self::linux::{Pinned, share_with};
 
-/// Elsewhere there are no guests.
+/// A stub for other systems, on which no guests run.
 #[cfg(not(target_os = "linux"))]
 #[derive(Debug)]
 pub struct Pinned;
@@ -27,10 +27,12 @@ mod linux {
 
     use crate::lock;
 
-    /// The processors of this process's worlds, each once for each world.
+    /// The processor of each pinned world in this process. A processor occurs once for each of its
+    /// worlds.
     static TAKEN: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
-    /// Moves a process to the processors of the current thread. A fork has those of its origin.
+    /// Gives a process the affinity of the current thread. A fork of a checkpoint would otherwise
+    /// keep the affinity of the thread that made the checkpoint.
     pub fn share_with(process: rustix::process::Pid) {
         // If this fails, the run is only slower.
         let _ = sched_getaffinity(None).and_then(|own| sched_setaffinity(Some(process), &own));
@@ -44,8 +46,9 @@ mod linux {
     }
 
     impl Pinned {
-        /// Takes a processor with the fewest worlds; of those the current one, which Linux has
-        /// chosen with other processes in mind. `None` if that is not allowed.
+        /// Pins the current thread to a processor with the fewest worlds. Among those it prefers
+        /// the current one, because Linux chose it knowing the load of other processes. Returns
+        /// `None` if pinning fails.
         pub fn current_thread() -> Option<Pinned> {
             let allowed = sched_getaffinity(None).ok()?;
             let current = sched_getcpu();
@@ -68,7 +71,8 @@ mod linux {
             let mut taken = lock(&TAKEN);
             let own = taken.iter().position(|it| *it == self.processor).expect("it was taken");
             taken.swap_remove(own);
-            // This fails only if none of them is allowed any more, and then Linux has chosen.
+            // This fails only if none of these processors is allowed any more. Linux has then moved
+            // the thread already.
             let _ = sched_setaffinity(None, &self.allowed);
         }
     }

@@ -19,14 +19,14 @@ use crate::lock;
 /// A guest that catches up leaves a checkpoint after this many turns. A checkpoint is estimated to
 /// cost as much CPU time as a hundred turns of a busy etcd.
 const INTERVAL: usize = 1_000;
-/// It leaves one where it has caught up if that took this many turns: other runs often differ at
-/// the same place.
+/// A guest also leaves a checkpoint at the end of catching up, if it has made at least this many
+/// turns since the last one. Other runs often diverge at the same turn.
 const LAST_INTERVAL: usize = 100;
-/// The most checkpoints that are kept. One of etcd holds about 15 MB of its own.
+/// The most checkpoints that are kept. A checkpoint of etcd has about 15 MB of private memory.
 const CHECKPOINTS_MAX: usize = 64;
 /// The most bytes of answers in each of two generations.
 const GENERATION_BYTES: usize = 64 << 20;
-/// What an answer takes beyond its own bytes.
+/// The estimated memory that a stored answer needs besides its own bytes.
 const OVERHEAD_BYTES: usize = 64;
 
 /// A hash of all batches that a guest has received, which identifies its state.
@@ -37,12 +37,12 @@ type State = u64;
 #[derive(Debug, Default)]
 pub struct Checkpoints {
     answers: Mutex<Answers>,
-    /// The one that was used last is at the end.
+    /// The checkpoints, with the most recently used one at the end.
     processes: Mutex<Vec<(State, Child)>>,
 }
 
-/// The answer with which a guest has reached each state. Those that are not used for a whole
-/// generation are forgotten.
+/// The answer that a guest gave in each state. When `young` is full, it replaces `old`, so answers
+/// that were unused for a whole generation are forgotten.
 #[derive(Debug, Default)]
 struct Answers {
     young: BTreeMap<State, Arc<[u8]>>,
@@ -77,7 +77,8 @@ impl Checkpoints {
         lock(&self.processes).len()
     }
 
-    /// Forks the latest checkpoint among these turns. Also returns how many of them it has had.
+    /// Forks the checkpoint of the latest of these turns that has one. Also returns how many of the
+    /// turns that process has already made.
     fn fork(&self, turns: &[Turn]) -> Option<(Child, usize)> {
         let mut processes = lock(&self.processes);
         let indices = BTreeMap::from_iter(processes.iter().map(|(state, _)| *state).zip(0..));
@@ -109,13 +110,13 @@ struct Turn {
 /// A guest as its world sees it. Dropping it ends its process.
 #[derive(Debug)]
 pub struct Guest {
-    /// The events that it has not been told yet.
+    /// The events for the next exchange.
     events: Batch,
-    /// `None` while all its answers were known.
+    /// The real process. It is `None` as long as all answers have come from earlier runs.
     process: Option<Child>,
     checkpoints: Option<Arc<Checkpoints>>,
     state: State,
-    /// The turns that it has had without a process.
+    /// The turns that were answered from earlier runs. A new process must catch up on them.
     skipped: Vec<Turn>,
 }
 
@@ -130,8 +131,8 @@ impl Guest {
         self.events.push(event);
     }
 
-    /// Sends the events with a last one, and returns the calls with which the guest answers. If it
-    /// cannot go on, the answer is that it is unsupported.
+    /// Sends the posted events followed by `last`, and returns the guest's calls with their times.
+    /// A failure of the real process is returned as `Call::Unsupported`.
     pub fn exchange(&mut self, last: &Event) -> Vec<(u64, Call)> {
         self.post(last);
         let mut events = std::mem::take(&mut self.events);
@@ -174,7 +175,8 @@ impl Guest {
     }
 }
 
-/// A process that has had these turns. Where guests cannot fork, it repeats them all.
+/// Returns a process that has made these turns. It starts from the latest checkpoint, or from the
+/// beginning if there is none, and checks that each answer is the recorded one.
 fn catch_up(checkpoints: &Checkpoints, turns: &[Turn]) -> Result<Child, Unavailable> {
     let (mut process, mut saved) = match checkpoints.fork(turns) {
         Some(forked) => forked,

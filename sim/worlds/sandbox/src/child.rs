@@ -74,7 +74,8 @@ fn spawn(arguments: &[&str]) -> Result<std::process::Child, Unavailable> {
     let line = Vec::from_iter(std::env::var_os(EMULATOR).into_iter().chain([path]));
     let mut command = Command::new(&line[0]);
     command.args(&line[1..]);
-    // In a group of its own, it does not get the terminal's SIGINT, so a run can be finished.
+    // In its own process group, the guest does not get the terminal's SIGINT, so detsim can finish
+    // the run after Ctrl-C.
     command.arg0("detsim-guest").args(arguments).env_clear().process_group(0);
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     spawned.map_err(|error| Unavailable(format!("start its guest kernel ({error})")))
@@ -85,7 +86,8 @@ pub fn calls(mut batch: &[u8]) -> impl Iterator<Item = (u64, Call)> {
     std::iter::from_fn(move || Some((u64::take(&mut batch)?, Call::take(&mut batch)?)))
 }
 
-/// Tries whether guests can run here, once for each process.
+/// Checks whether guests can run on this machine, and returns the CPU that they see. The result is
+/// cached.
 ///
 /// # Errors
 ///
@@ -116,11 +118,11 @@ pub struct Child {
     input: PipeWriter,
     output: PipeReader,
     buffer: Vec<u8>,
-    /// How it has ended, once it has been reaped.
+    /// The exit status, once the process has been reaped.
     status: Option<ExitStatus>,
     /// The processes of its other address spaces.
     others: Vec<Pid>,
-    /// The processor time of those that have ended.
+    /// The CPU time of the processes that were removed from `others`.
     spent: Duration,
 }
 
@@ -162,6 +164,7 @@ impl Child {
         Ok(&self.buffer[HEAD..][..length])
     }
 
+    /// Handles a request that the guest makes in the middle of a turn. Only `Inspect` has a result.
     fn serve(&mut self, request: Aside) -> Vec<u64> {
         match request {
             Aside::Inspect { code } => return crate::instructions::in_generated(&code),
@@ -177,7 +180,8 @@ impl Child {
     }
 
     fn round_trip(&mut self, batch: &[u8]) -> Result<&[u8], Unavailable> {
-        // A guest that has given up has still said why.
+        // A write error is ignored, because a guest that has given up may have left its reason in
+        // the pipe.
         if self.status.is_none() {
             let _ = self.input.write_all(batch);
         }
@@ -221,6 +225,8 @@ impl Child {
     }
 }
 
+/// The CPU time of a process, which is the first field of its `schedstat`, or zero if that is
+/// unreadable.
 fn cpu_time(id: Pid) -> Duration {
     let counters = std::fs::read_to_string(format!("/proc/{}/schedstat", id.as_raw_pid()));
     Duration::from_nanos(

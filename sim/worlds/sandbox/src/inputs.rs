@@ -1,5 +1,6 @@
-//! What guests learn of the real machine's files. Besides its servers, that is all that a run
-//! depends on. So a bundle can carry it, and stand for the machine elsewhere.
+//! The **inputs** of a run: the files of the real machine that guests look at. Apart from the
+//! servers, a run depends on no other files, so a bundle that carries the inputs replays on another
+//! machine.
 //!
 //! An input is named by its path, which may be relative to the current directory. A name that
 //! begins with `$` is a link to a program, such as `$PATH/jq`.
@@ -43,6 +44,8 @@ pub struct Input {
 /// Finds inputs, and remembers which were found. The default finds them on this machine.
 #[derive(Debug, Default)]
 pub struct Inputs {
+    /// The inputs of a bundle, and the directory with their contents. If this is set, the machine's
+    /// own files are not used.
     only: Option<(BTreeMap<String, Input>, PathBuf)>,
     used: Mutex<BTreeMap<String, Input>>,
 }
@@ -53,7 +56,7 @@ impl Inputs {
         Inputs { only: Some((inputs, directory)), ..Inputs::default() }
     }
 
-    /// Finds the same inputs, and has not found any yet.
+    /// A copy that finds the same inputs, and has an empty list of used ones.
     #[must_use]
     pub fn unused(&self) -> Inputs {
         Inputs { only: self.only.clone(), ..Inputs::default() }
@@ -64,6 +67,7 @@ impl Inputs {
         lock(&self.used).clone()
     }
 
+    /// Looks an input up in the bundle, or without one by `on_machine`, and records it as used.
     fn find(&self, name: &str, on_machine: impl FnOnce() -> Option<Input>) -> Option<Input> {
         if let Some(known) = lock(&self.used).get(name) {
             return Some(known.clone());
@@ -78,7 +82,8 @@ impl Inputs {
         self.find(name, || describe(&real(name)))
     }
 
-    /// A link to the program that a command stands for: to `given`, or else to that in `PATH`.
+    /// A symbolic link to the program for a command: `given` if there is one, and otherwise the
+    /// program in `PATH`.
     pub(crate) fn command(&self, name: &str, given: Option<&PathBuf>) -> Option<Input> {
         let in_path = || app::locate(&Program { name: name.to_owned(), ..Program::default() }).ok();
         self.find(&format!("${}/{name}", if given.is_some() { "TOOLS" } else { "PATH" }), || {
@@ -123,13 +128,15 @@ impl Inputs {
     }
 }
 
-/// Sums up the contents with these checksums, wherever they were: `12 sha256=9f86d081884c7d65`.
+/// Summarizes a set of checksums as their number and a combined hash: `12 sha256=9f86d081884c7d65`.
 pub(crate) fn summary(sums: &BTreeSet<String>) -> String {
     let joined = String::from_iter(sums.iter().map(String::as_str));
     let all = sha256(joined.as_bytes()).expect("reading from memory cannot fail");
     format!("{} sha256={all:.16}", sums.len())
 }
 
+/// The path of an input on this machine, which is below `DETSIM_SYSROOT` for system directories if
+/// that is set.
 fn real(name: &str) -> PathBuf {
     match std::env::var_os(SYSROOT) {
         Some(root) if IN_SYSROOT.iter().any(|it| Path::new(name).starts_with(it)) => {
@@ -139,7 +146,8 @@ fn real(name: &str) -> PathBuf {
     }
 }
 
-/// Leaves out what differs between two installations of the same files.
+/// Describes a file, without the attributes that differ between two installations of the same
+/// software.
 fn describe(path: &Path) -> Option<Input> {
     let found = path.symlink_metadata().ok()?;
     let mode = u64::from(found.mode());

@@ -1,6 +1,6 @@
-//! Finds `CPUID`, `RDTSC` and `SYSCALL` in ELF files, so that a guest can patch those that its
-//! machine cannot trap. Most of AMD's processors cannot trap the first, gVisor cannot trap the
-//! second, and qemu-user cannot trap any.
+//! Finds `CPUID`, `RDTSC` and `SYSCALL` in ELF files, so that a guest can patch the ones that its
+//! machine cannot trap. Most AMD processors cannot trap `CPUID`, gVisor cannot trap `RDTSC`, and
+//! qemu-user cannot trap any of them.
 //!
 //! The same bytes also occur in operands and in data. So the code is decoded from the entry of each
 //! function. The entries come from unwind tables, symbols or Go's function table.
@@ -30,7 +30,7 @@ const OVERHANG_BYTES: usize = 64;
 /// that only another goroutine ends, as client-go does while an event broadcaster shuts down.
 const POLLS: [&str; 2] = ["runtime.selectgo", "runtime.chanrecv"];
 
-/// Where an instruction is.
+/// The location of an instruction: its linked address, and its offset in the file.
 struct Site {
     address: u64,
     offset: u64,
@@ -43,7 +43,7 @@ pub struct Image {
     pub sites: Vec<u64>,
     /// The path that it names as its dynamic linker.
     pub linker: Option<String>,
-    /// It lists none of its functions, so its instructions cannot be found.
+    /// Whether the file lists no functions, so that the instructions to patch cannot be found.
     pub is_opaque: bool,
     pub is_go: bool,
     /// The addresses of its `POLLS`.
@@ -97,6 +97,7 @@ pub fn in_library_file(path: &Path, patched: u32) -> Vec<u64> {
 /// The offsets of `CPUID` in code that a program has generated. Its functions are taken to begin as
 /// HotSpot's do: with `push rbp`, which is aligned or follows a `ret`.
 pub fn in_generated(code: &[u8]) -> Vec<u64> {
+    // 0x55 is `push rbp`, and 0xc3 is `ret`.
     let entries = memchr::memchr_iter(0x55, code).filter(|at| at % 16 == 0 || code[at - 1] == 0xc3);
     let all = entries.flat_map(|entry| reached(&code[entry..], 0).map(move |at| entry as u64 + at));
     all.filter(|at| code[*at as usize..].starts_with(b"\x0f\xa2")).collect()
@@ -110,7 +111,8 @@ pub fn in_library(bytes: &[u8], patched: u32) -> Vec<u64> {
     cached(&KNOWN, (digest(bytes), patched), find)
 }
 
-/// Returns `None` if something is to be patched, and the file lists no function.
+/// Finds the instructions of the set `patched`: the byte patterns that the control flow of some
+/// function reaches. Returns `None` if the set is not empty and the file lists no functions.
 fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
     if patched == 0 {
         return Some(Vec::new());
@@ -131,6 +133,7 @@ fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
             let to = within(function.end)?.min(code.len());
             let length = to.checked_sub(from).filter(|it| *it > 0)?;
             let extent = from..code.len().min(to + OVERHANG_BYTES);
+            // Decoding is slow, so functions without any of the byte patterns are skipped.
             candidates.range(extent.clone()).next()?;
             Some(reached(&code[extent], length as u64).map(move |at| from + at as usize))
         };
@@ -193,8 +196,9 @@ fn reached(code: &[u8], length: u64) -> impl Iterator<Item = u64> + use<> {
             }
         }
     }
-    // The cases of a `switch` are reached through a table. They count if the function is nothing
-    // but valid instructions, in step with those that were reached.
+    // The cases of a `switch` are reached through a jump table, which is not followed. So the
+    // function is also decoded linearly. That result is used if all its instructions are valid, and
+    // their boundaries agree with those that were reached.
     if has_switch {
         let all: BTreeMap<u64, Instruction> =
             from(0).take_while(|it| it.ip() < length).map(|it| (it.ip(), it)).collect();

@@ -7,18 +7,22 @@ use std::ops::Range;
 use memchr::memmem;
 use object::{Object, ObjectSection};
 
-/// The table. All numbers but `text` are offsets in it.
+/// The table, with the offsets of its parts.
 #[derive(Default)]
 pub struct Table<'a> {
     bytes: &'a [u8],
-    /// The width of an address in bytes, and what addresses count from.
+    /// The width of an address in bytes.
     width: u64,
+    /// The base that is added to the addresses of functions.
     text: u64,
+    /// The offset of the function names.
     names: u64,
+    /// The offset of the index, which has the address and the record of each function.
     index: u64,
+    /// The base that is added to the offsets of records.
     records: u64,
-    /// The compilation units, the names of files, and the tables of values by address. They are
-    /// read only from Go 1.16 on.
+    /// The offsets of the compilation units, of the file names, and of the tables of values by
+    /// address. They are read only from Go 1.16 on.
     lines: Option<[u64; 3]>,
 }
 
@@ -30,7 +34,8 @@ pub struct Function<'a> {
     fields: u64,
 }
 
-/// Values, each with the address before which it holds.
+/// A value for each range of addresses, as pairs of the range's end and the value, in ascending
+/// order.
 pub type Spans<T> = Vec<(u64, T)>;
 
 /// The value at an address.
@@ -41,6 +46,7 @@ pub fn at<T: Copy>(spans: &Spans<T>, address: u64) -> Option<T> {
 impl<'a> Table<'a> {
     /// `None` if the file is no Go program.
     pub fn of(file: &object::File<'a>) -> Option<Table<'a>> {
+        /// How the table of Go 1.20 and later begins on x86-64.
         const HEADER: [u8; 8] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
         /// Where `text` is in the runtime's `moduledata`, which begins with the table's address.
         const TEXT_OFFSET: usize = 22 * 8;
@@ -59,6 +65,8 @@ impl<'a> Table<'a> {
             .map_or(file.section_by_name(".text")?.address(), u64::from_le_bytes);
         let oldest = Table { bytes, width: 8, index: 16, ..Table::default() };
         let word = |index: u64| oldest.number(8 * index, 8);
+        // The magic numbers are those of Go 1.2, 1.16, 1.18 and 1.20. `first` is the index of the
+        // header word at which the offsets begin.
         let (width, text, first) = match oldest.number(0, 4)? {
             0xffff_fffb => return Some(oldest),
             0xffff_fffa => (8, 0, 3),
@@ -97,6 +105,8 @@ impl<'a> Table<'a> {
     /// The source files of a function's code. Inlined code has the file that it came from.
     pub fn files(&self, function: &Function<'_>) -> Option<Spans<&'a str>> {
         let [units, files, _] = self.lines?;
+        // In a function's record, `pcfile` is at offset 16 of `fields`, `pcln` at 20, and
+        // `cuOffset` at 28.
         let unit = self.number(function.fields + 28, 4)?;
         let name =
             |file: u32| self.string(files + self.number(units + 4 * (unit + u64::from(file)), 4)?);
@@ -109,7 +119,9 @@ impl<'a> Table<'a> {
         self.values(function, 20)
     }
 
-    /// Decodes pairs of varints: the change of the value in zigzag form, and that of the address.
+    /// Decodes the table of values to which a field of a function's record points. It consists of
+    /// pairs of varints: the change of the value in zigzag form, and the change of the address. The
+    /// value starts at -1.
     fn values(&self, function: &Function<'_>, field: u64) -> Option<Spans<u32>> {
         let offset = self.number(function.fields + field, 4).filter(|it| *it != 0)?;
         let mut rest = self.bytes.get((self.lines?[2] + offset) as usize..)?;

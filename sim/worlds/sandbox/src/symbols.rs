@@ -15,19 +15,20 @@ use crate::pclntab::Table;
 /// A program's functions.
 #[derive(Debug, Default)]
 pub struct Symbols {
-    /// Each one's address in a guest's memory, and its full name, in the order of addresses.
+    /// The address in a guest's memory and the full name of each function, in the order of
+    /// addresses.
     pub functions: Vec<(u64, String)>,
     /// The addresses of etcd's initialized variables of 64 bits, by their `short` names. A stripped
     /// binary has none.
     pub variables: BTreeMap<String, u64>,
-    /// What is added to the addresses in its file.
+    /// The load bias, which is added to the addresses in the file.
     pub bias: u64,
     /// Where its code ends.
     end: u64,
 }
 
 impl Symbols {
-    /// Those of a program, which are read once. There are none if it cannot be read.
+    /// The symbols of a program, which is read only once. They are empty if it cannot be read.
     pub fn of(program: &Path) -> Arc<Symbols> {
         static KNOWN: Mutex<LiteMap<PathBuf, Arc<Symbols>>> = Mutex::new(LiteMap::new());
         let read = || Symbols::read(&std::fs::read(program).ok()?);
@@ -46,7 +47,7 @@ impl Symbols {
             *address += bias;
         }
         functions.sort_unstable();
-        // This section has no pointers.
+        // Go puts initialized variables without pointers into this section.
         let numbers = file.section_by_name(".noptrdata").map(|it| it.index());
         let variables = file.symbols().filter(|it| it.size() == 8 && it.section_index() == numbers);
         let variables = variables.filter_map(|symbol| {
@@ -62,7 +63,8 @@ impl Symbols {
         stack.iter().filter_map(|address| self.name(*address))
     }
 
-    /// The function that has the byte before an address.
+    /// The function of a return address, which is the one that contains the byte before that
+    /// address.
     pub fn name(&self, address: u64) -> Option<&str> {
         let after = self.functions.partition_point(|(start, _)| *start < address);
         (address < self.end).then_some(&*self.functions[after.checked_sub(1)?].1)

@@ -27,6 +27,8 @@ impl FileCalls<'_> {
         let inode = self.files.inode(inode);
         // An application may share its disk with a server, which makes files longer.
         let length = if self.program.is_minimal { inode.status.length } else { u64::MAX };
+        // The page cache serves the read if the file is local, or if the disk may lack stores
+        // through a mapping.
         let count = match (&inode.page_cache, to.length().min(length.saturating_sub(offset))) {
             (_, 0) => 0,
             (Some(cache), _) if inode.is_local || inode.stores.is_some() => to
@@ -51,6 +53,7 @@ impl FileCalls<'_> {
         let syncs = flags & O_DSYNC != 0;
         let write =
             || FileOperation::Write { handle, offset, bytes: from.gather(0, usize::MAX), syncs };
+        // A local file has the handle 0, and is not on the disk.
         let end = match (handle, offset) {
             _ if count == 0 => return Ok(0),
             (0, AT_END) => self.files.inode(inode).status.length + count,
@@ -74,6 +77,7 @@ impl FileCalls<'_> {
             _ => return Ok(0),
         };
         let new = match whence {
+            // SEEK_SET, SEEK_CUR and SEEK_END.
             0..=2 => {
                 [0, offset, length][whence as usize].checked_add_signed(distance).ok_or(EINVAL)?
             }
@@ -122,7 +126,7 @@ impl FileCalls<'_> {
     }
 
     pub fn truncate(&mut self, id: DescriptionId, length: u64) -> Outcome {
-        // Some SDKs empty their output first, and give it up if they cannot.
+        // Some assertion SDKs truncate `/dev/claims` first, and stop using it if that fails.
         if let Object::Device(Device::Output(3)) = self.descriptions[id].object {
             return Ok(0);
         }
@@ -186,7 +190,8 @@ impl FileCalls<'_> {
         self.files.known_status(self.descriptions, id, self.program.user).length
     }
 
-    /// The given offset, or else that of the file, which no other thread gets until the call ends.
+    /// Returns the given offset, or else the file's own. In that case it locks the file's offset
+    /// until the call ends, and blocks if another thread has locked it.
     fn lock_offset(&mut self, id: DescriptionId, given: Option<u64>) -> Outcome {
         let thread = self.scheduler.current().id;
         let file = &mut self.files.open[id];

@@ -14,11 +14,13 @@ use crate::random::mix;
 
 #[derive(Default)]
 pub(super) struct Inode {
-    /// Each open file holds a clone.
+    /// The inode number. Each open file holds a clone, so the reference count tells whether the
+    /// inode is in use.
     pub number: Rc<u64>,
     /// The inode number again, in a separate `Rc` of which each mapping holds a clone.
     pub mapped: Rc<u64>,
-    /// The descriptions that stay open, with their locks, as long as it is mapped.
+    /// The descriptions through which the file was mapped. They stay open, and keep their locks,
+    /// until the last mapping is gone.
     pub mappers: BTreeSet<DescriptionId>,
     pub status: Status,
     pub is_local: bool,
@@ -28,9 +30,10 @@ pub(super) struct Inode {
     pub loading: Option<(host::File, u64)>,
     /// Unless there are stores, the page cache has only zeros from this offset on.
     pub written: u64,
-    /// If programs store through mappings: the hash of each page as the disk has it, by its offset.
-    /// That of zeros is 0, and left out.
+    /// Set if the file has had a writable shared mapping: the hash of each page as the disk has it,
+    /// by offset. A page of zeros has the hash 0, and is left out.
     pub stores: Option<BTreeMap<u64, u64>>,
+    /// The offsets of the instructions that must be patched when the file is mapped as code.
     pub sites: Vec<u64>,
 }
 
@@ -69,7 +72,8 @@ impl Inode {
         self.loading.as_ref().map_or(0, |(_, length)| *length)
     }
 
-    /// Adds the next part. The last one completes the page cache.
+    /// Appends the next part of the file. A part shorter than `LOADED_MAX` is the last, and
+    /// completes the page cache.
     pub fn load(&mut self, loaded: Reply) {
         let (cache, offset) = self.loading.take().unwrap_or_else(|| (host::File::anonymous(), 0));
         cache.write_at(offset, &loaded.bytes);
@@ -86,7 +90,7 @@ impl Inode {
     /// Begins to look for what programs store through mappings.
     pub fn track_stores(&mut self) {
         self.stores = Some(BTreeMap::new());
-        // The disk has these already.
+        // This only records the current hashes. The disk already has these pages.
         self.take_changed_pages();
     }
 
@@ -96,7 +100,8 @@ impl Inode {
         }
     }
 
-    /// Makes these pages count as changed, because the disk no longer has what their hashes say.
+    /// Marks the pages in a range of offsets as changed, by giving them the arbitrary hash 1. Their
+    /// old hashes no longer describe the disk.
     fn forget_hashes(&mut self, start: u64, end: u64) {
         if let Some(hashes) = &mut self.stores {
             hashes.extend((start / PAGE..end.div_ceil(PAGE)).map(|page| (page * PAGE, 1)));
@@ -105,9 +110,8 @@ impl Inode {
 
     /// The pages that have changed since the last call.
     fn take_changed_pages(&mut self) -> Vec<Call> {
-        let (Some(stores), Some(cache)) = (&mut self.stores, &self.page_cache) else {
-            return Vec::new();
-        };
+        let Some(stores) = &mut self.stores else { return Vec::new() };
+        let Some(cache) = &self.page_cache else { return Vec::new() };
         let mut changed = Vec::new();
         // Holes are skipped: no program has stored anything there.
         let pages = core::iter::successors(cache.next_data(0), |page| cache.next_data(page + PAGE));

@@ -29,27 +29,28 @@ use crate::protocol::{Reply, Status};
 use crate::slots::Slots;
 
 pub struct OpenFile {
-    /// The world's name for it; 0 for a local file.
+    /// The world's handle for the file, or 0 for a local file.
     pub handle: u32,
     inode: Rc<u64>,
     path: String,
     pub offset: u64,
-    /// The thread that is about to move the offset.
+    /// The ID of the thread whose pending call has locked `offset`.
     offset_locker: Option<u32>,
 }
 
 #[derive(Default)]
 pub struct Files {
-    /// By their descriptions.
+    /// The open files, indexed by `DescriptionId`.
     open: Slots<OpenFile>,
     /// The inodes that are open or mapped.
     inodes: BTreeMap<u64, Inode>,
-    /// How many inodes were made here.
+    /// How many inode numbers `new_number` has given out.
     made: u64,
 }
 
 impl Files {
-    /// A number for an inode that the world does not know.
+    /// A number for an inode that exists only in the guest. Such numbers begin at 2^40, above those
+    /// of the simulated disk.
     pub fn new_number(&mut self) -> u64 {
         self.made += 1;
         1 << 40 | self.made
@@ -92,7 +93,7 @@ impl Files {
         self.inode(status.inode).page_cache = Some(host::File::holding(content));
     }
 
-    /// Returns the file's handle.
+    /// Removes an open file, and returns its handle.
     pub fn close(&mut self, id: DescriptionId) -> u32 {
         self.open.remove(id).handle
     }
@@ -102,7 +103,7 @@ impl Files {
         Ok(self.open.get(id).ok_or(EINVAL)?)
     }
 
-    /// The world's name for a description, if that is a regular file on the disk.
+    /// The world's handle for a description, if that is a regular file on the disk.
     pub fn handle(&self, id: DescriptionId) -> Option<u32> {
         self.open.get(id).map(|file| file.handle).filter(|handle| *handle != 0)
     }
@@ -184,7 +185,7 @@ impl Files {
         }
     }
 
-    /// The descriptions whose mappings are all gone. The caller gets their references.
+    /// Takes the descriptions of the files that are no longer mapped. The caller must release them.
     pub fn take_former_mappers(&mut self) -> Vec<DescriptionId> {
         let unmapped =
             self.inodes.values_mut().filter(|inode| Rc::strong_count(&inode.mapped) == 1);

@@ -49,6 +49,9 @@ impl Files {
     }
 }
 
+/// The status of a file that exists only in the guest. The bits of `inode` from 40 on keep the
+/// kinds apart: 1 for `Files::new_number`, 2 for sockets and anonymous inodes, 3 for devices, and 4
+/// for the other paths in `/dev` and `/proc`.
 pub fn of_own(user: u32, inode: u64, mode: u64) -> Status {
     Status { inode, mode, links: 1, owner: user, group: user, ..Status::default() }
 }

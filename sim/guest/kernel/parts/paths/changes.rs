@@ -76,6 +76,7 @@ impl PathCalls<'_> {
         done(self.files.resize(status.expect("the world has found it").inode, length))
     }
 
+    /// Changes the mode, the owner or the times of a file.
     pub fn change(&mut self, at: At, change: Change, flags: u64) -> Outcome {
         let (path, special) = self.locate(at, flags)?;
         let follows = flags & AT_SYMLINK_NOFOLLOW == 0;
@@ -90,14 +91,16 @@ impl PathCalls<'_> {
                 // Nothing reads the attributes of a pipe or a socket.
                 _ => return Ok(0),
             },
+            // The times of files in `/dev` and `/proc` are ignored, and their other attributes are
+            // fixed.
             Some(_) if change.modified.is_some() => return Ok(0),
             Some(_) => return Err(EPERM.into()),
         };
         self.on_disk(|| operation).and(Ok(0))
     }
 
-    /// `utimensat` and its older kin. The second field of each time counts in `unit` nanoseconds;
-    /// if that is 0, there is no such field.
+    /// Serves `utimensat`, `utimes` and `utime`. `unit` is the length in nanoseconds of each time's
+    /// second field, or 0 if a time has only seconds.
     pub fn set_times(&mut self, at: At, times: u64, unit: u64, flags: u64) -> Outcome {
         const UTIME_NOW: u64 = (1 << 30) - 1;
         const UTIME_OMIT: u64 = UTIME_NOW - 1;
@@ -115,6 +118,7 @@ impl PathCalls<'_> {
                     .saturating_add((part % SECOND * unit) as i64),
             ),
         });
+        // With a null path, the call means the descriptor itself.
         let flags = if at.1 == 0 { AT_EMPTY_PATH } else { flags };
         self.change(at, Change { accessed, modified, ..Change::default() }, flags)
     }
@@ -124,6 +128,7 @@ pub fn new_mode(mode: u64) -> Change {
     Change { permissions: Some(mode & 0o7777), ..Change::default() }
 }
 
+/// The change that `chown` asks for. An ID of -1 is left as it is.
 pub fn new_owner(user: u64, group: u64) -> Change {
     let [owner, group] = [user, group].map(|id| Some(id as u32).filter(|id| *id != u32::MAX));
     Change { owner, group, ..Change::default() }

@@ -1,5 +1,5 @@
-//! System calls that take paths, or tell and change what `stat` shows. The world resolves all paths
-//! but those in `/dev` and `/proc` (`special`).
+//! The system calls that take paths, or that read or change a file's attributes. The world resolves
+//! all paths except those in `/dev` and `/proc`, which `special` serves.
 
 pub mod changes;
 pub mod reading;
@@ -36,7 +36,8 @@ pub struct PathCalls<'a> {
 }
 
 impl PathCalls<'_> {
-    /// Has the world find what `execve` is to run. Returns its answer, and the program's name.
+    /// Asks the world for the program that `execve` is to run. Returns the reply, and the program's
+    /// name.
     pub fn find_executable(
         &mut self,
         at @ (directory, name): At,
@@ -69,6 +70,7 @@ impl PathCalls<'_> {
     fn locate(&mut self, (directory, name): At, flags: u64) -> Outcome<(String, Option<Special>)> {
         let name =
             if name == 0 && flags & AT_EMPTY_PATH != 0 { String::new() } else { text(name)? };
+        // On a retry, the world may have followed symbolic links into `/dev` or `/proc`.
         let path = match self.scheduler.call().path.clone() {
             Some(path) => path,
             None if name.is_empty() && flags & AT_EMPTY_PATH == 0 => return Err(ENOENT.into()),
@@ -112,7 +114,9 @@ impl PathCalls<'_> {
         let known = self.status_of_special(&path, &special);
         let operation = match special {
             Special::Link(target) => return Ok((known, path, target)),
-            // A server is alone with its files, and does not look at their times.
+            // For an application, the status of an open file on the disk (an inode below 2^40) is
+            // fetched again. A server does not need that: it is alone with its files, and ignores
+            // their times.
             Special::Open(id) if !self.program.is_minimal && known.inode < 1 << 40 => {
                 match &self.descriptions[id].object {
                     Object::File => {
@@ -129,7 +133,8 @@ impl PathCalls<'_> {
         match operation.map(|operation| self.on_disk(|| operation).map(answer)) {
             Some(Ok((status, _, target))) => Ok((status, path, target)),
             Some(Err(Stop::Blocked)) => Err(Stop::Blocked),
-            // An open directory may have been removed.
+            // The known status is used if there was nothing to ask, or if an open directory was
+            // removed.
             _ => Ok((known, path, String::new())),
         }
     }

@@ -28,7 +28,7 @@ pub enum Opened {
 impl PathCalls<'_> {
     pub fn open(&mut self, at: At, flags: u64, mode: u64) -> Outcome<Opened> {
         if flags & O_TMPFILE != 0 {
-            // Many file systems lack it.
+            // Many real file systems lack O_TMPFILE too, so programs have a fallback.
             return Err(EOPNOTSUPP.into());
         }
         let (path, special) =
@@ -53,7 +53,8 @@ impl PathCalls<'_> {
         }
     }
 
-    /// Returns `None` for an open file that the world is to open again.
+    /// Opens a file of `/dev` or `/proc`. Returns `None` if the path is a link in `/proc/self/fd`
+    /// to a file that the world must open again.
     fn open_special(
         &mut self,
         path: &str,
@@ -146,7 +147,7 @@ impl PathCalls<'_> {
     }
 
     pub fn getdents(&mut self, id: DescriptionId, to: u64, room: u64) -> Outcome {
-        // `struct linux_dirent64` up to its name.
+        // The size of `struct linux_dirent64` without its name.
         const HEAD: u64 = 19;
         if let Node { path, position: 0, .. } = self.node(id)? {
             let path = path.clone();
@@ -169,6 +170,7 @@ impl PathCalls<'_> {
             }
             *position += 1;
             user::bytes(to + used, size).fill(0);
+            // `d_ino`, `d_off`, and one word with `d_reclen` and `d_type`.
             user::write(to + used, [*inode, *position, size | (mode & S_IFMT) << 4]);
             user::write_bytes(to + used + HEAD, size, name.as_bytes());
             used += size;
@@ -176,7 +178,8 @@ impl PathCalls<'_> {
         Ok(used)
     }
 
-    /// Only files that never change can be watched.
+    /// Serves `inotify_add_watch`, and returns the watch descriptor. Only read-only files can be
+    /// watched, because no events are ever generated.
     pub fn add_watch(&mut self, descriptor: u64, name: u64) -> Outcome {
         let (status, path, _) = self.look_up((AT_FDCWD, name), 0)?;
         let id = self.processes.current().descriptors.find(descriptor)?;
@@ -198,6 +201,8 @@ fn write_status(to: u64, status: Status) -> Outcome {
         [nanos.div_euclid(SECOND as i64) as u64, nanos.rem_euclid(SECOND as i64) as u64]
     };
     let mode_and_owner = status.mode | u64::from(status.owner) << 32;
+    // The device is 1. After the group come `st_rdev`, the size, the block size and the number of
+    // blocks, and then the times of access, modification and change.
     user::write(to, [1, status.inode, status.links.into(), mode_and_owner, status.group.into()]);
     user::write(to + 40, [0, status.length, 4096, status.length.div_ceil(512)]);
     done(user::write(to + 72, [status.accessed, status.modified, status.modified].map(time)))
@@ -206,7 +211,10 @@ fn write_status(to: u64, status: Status) -> Outcome {
 /// Writes a `struct statfs`: an ext4 file system of 100 GiB, which always looks half empty.
 pub fn write_file_system(to: u64) -> Outcome {
     let blocks: u64 = 25 << 20;
+    // The magic number, the block size, the total, free and available blocks, and the total and
+    // free inodes.
     let counts = [0xef53, 4096, blocks, blocks / 2, blocks / 2, blocks / 4, blocks / 8];
     user::write(to, counts);
+    // `f_fsid`, `f_namelen`, `f_frsize`, `f_flags` and padding.
     done(user::write(to + 56, [1_u64, 255, 4096, 0x20, 0, 0, 0, 0]))
 }

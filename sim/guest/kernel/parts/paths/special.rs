@@ -21,8 +21,8 @@ use crate::random::Entropy;
 const RESIDENT_KB: u64 = 64 << 10;
 const RESIDENT_PAGES: u64 = RESIDENT_KB / 4;
 
-/// The last parts of paths that runtimes look for as a matter of routine, and that some real
-/// machines lack too.
+/// Names in `/dev` and `/proc` that runtimes routinely look for, and that some real machines lack
+/// too. Their absence is not reported as a refusal.
 const OPTIONAL: &[&str] = &[
     "attr",
     "cgroups",
@@ -39,7 +39,9 @@ const OPTIONAL: &[&str] = &[
     "version_signature",
 ];
 
+/// The entries of `/proc`, besides the process IDs.
 const OF_MACHINE: &str = "cpuinfo filesystems loadavg meminfo mounts self stat sys uptime version";
+/// The entries of `/proc/PID`.
 const OF_PROCESS: &str = "auxv cgroup cmdline comm cwd environ exe fd limits maps mountinfo mounts \
                           root stat statm status task";
 
@@ -67,13 +69,14 @@ fn directory(names: &str) -> Special {
     Special::Directory(names.split(' ').map(String::from).collect())
 }
 
+/// A file in which each string ends with a zero byte.
 fn terminated(strings: &[Vec<u8>]) -> Special {
     Special::Text(strings.iter().flat_map(|string| string.iter().copied().chain([0])).collect())
 }
 
 impl PathCalls<'_> {
-    /// Follows a path as long as it is in `/dev` or `/proc`. Returns where it leads, and what is
-    /// there unless that is the world's business.
+    /// Resolves a path as long as it stays in `/dev` or `/proc`. Returns the path that it leads to,
+    /// and the file there, or `None` if the world must resolve the rest.
     pub(super) fn find_special(
         &mut self,
         path: String,
@@ -92,7 +95,8 @@ impl PathCalls<'_> {
             let joined = |parts: &[&str]| format!("/{}", parts.join("/"));
             let next = match (self.special(here), rest) {
                 (None, _) => {
-                    // A process or a descriptor that does not exist.
+                    // A missing process, descriptor or optional file is normal. Any other missing
+                    // file is a gap in the sandbox, and is reported as a refusal.
                     let is_routine = here[depth - 1].parse::<u32>().is_ok()
                         || parts.iter().any(|part| OPTIONAL.contains(part));
                     return if is_routine {
@@ -200,6 +204,7 @@ impl PathCalls<'_> {
         })
     }
 
+    /// The content of the file `/proc/NAME`.
     fn of_machine(&self, name: &str) -> Option<String> {
         let clock = self.scheduler.clock();
         let uptime = clock.reading(CLOCK_MONOTONIC) / SECOND;
@@ -229,6 +234,7 @@ impl PathCalls<'_> {
         })
     }
 
+    /// The file at a path below `/proc/PID`, for the process with this index.
     fn of_process(&self, index: usize, parts: &[&str]) -> Option<Special> {
         let process = &self.processes[index];
         let threads = Vec::from_iter(self.scheduler.threads_of(index));

@@ -1,7 +1,8 @@
 //! Sends and delivers signals, as signal(7) describes them. A handler runs when a thread returns
 //! from a system call or a clock read, or faults.
 //!
-//! A signal may end the first process. Then nothing more may happen, so `Exit` returns as an error.
+//! A signal may end the first process, and with it the guest. Nothing may happen after that, so
+//! `Exit` is returned as an error.
 
 use super::{Change, INIT, Processes};
 use crate::abi::*;
@@ -37,6 +38,7 @@ impl SignalCalls<'_> {
         if new != 0 {
             signals.set_disposition(signal, user::read(new));
             if signals.ignores(signal) {
+                // Ignoring a signal discards its pending instances.
                 while self.take_signal(bit(signal)).is_some() {}
             }
         }
@@ -52,7 +54,7 @@ impl SignalCalls<'_> {
             // SIG_BLOCK, SIG_UNBLOCK and SIG_SETMASK.
             let masks = [before | set, before & !set, set];
             signals.set_mask(*masks.get(how as u32 as usize).ok_or(EINVAL)?);
-            // Another thread must take what this one was to take.
+            // If this thread has just blocked a pending signal, another thread must handle it.
             let process = self.processes.current;
             let pending = self.processes[process].signals.pending.as_set();
             let blocked = signals.mask() & !before & pending;
@@ -91,7 +93,8 @@ impl SignalCalls<'_> {
 
 /// Sending signals.
 impl SignalCalls<'_> {
-    /// The signal that a call sends, with the `siginfo_t` at `info` if that is not null.
+    /// The signal that a call sends, with the `siginfo_t` at `info` if that is not null. It is
+    /// `None` for the number 0, which only tests whether the target exists.
     fn outgoing(&self, number: u64, code: i32, info: u64) -> Outcome<Option<Signal>> {
         let (code, fields) = match info {
             0 => (code, [self.processes.current().as_sender(), 0]),
@@ -119,8 +122,8 @@ impl SignalCalls<'_> {
         let thread = self.scheduler.find(id as u32).ok_or(ESRCH)?;
         let process = self.scheduler.threads()[thread].process;
         match self.outgoing(number, SI_TKILL, info)? {
-            // Go's request to preempt a goroutine is of no use where handlers run here. Goroutines
-            // also yield at their next function call.
+            // Go sends SIGURG to preempt a goroutine. Handlers run only at kernel entries, where
+            // that is useless, and the goroutine yields at its next function call anyway.
             Some(Signal { number: SIGURG, .. }) if self.is_go => {}
             Some(signal) => self.raise(process, Some(thread), signal)?,
             None => {}
@@ -201,7 +204,8 @@ impl SignalCalls<'_> {
         Err(Stop::ThreadEnded)
     }
 
-    /// Has a process end before any thread goes on.
+    /// Marks a process as dying, so that it ends before any thread runs again. If it is the first
+    /// process, the guest exits.
     fn end_process(&mut self, process: usize, end: Change) -> Result<(), Exit> {
         match (process, end) {
             (0, Change::Exited(code)) => return Err(Exit { code: code as i32, signal: 0 }),
@@ -214,7 +218,8 @@ impl SignalCalls<'_> {
         Ok(())
     }
 
-    /// Tells the relatives of a dying process, which has given up its threads and descriptors.
+    /// Turns a dying process into a zombie, hands its children to init, and notifies its parent.
+    /// Its threads and descriptors must be gone already.
     pub fn make_zombie(&mut self, index: usize) -> Result<(), Exit> {
         let process = &mut self.processes[index];
         process.release_parent(self.scheduler);
@@ -270,13 +275,15 @@ impl SignalCalls<'_> {
         self.scheduler.block_until(wait.channel, deadline)
     }
 
-    /// Takes a pending signal in a set: one of the thread, or else one of its process.
+    /// Removes a pending signal that is in the set. The thread's own signals come before those of
+    /// its process.
     fn take_signal(&mut self, set: u64) -> Option<Signal> {
         let own = self.scheduler.current().signals.pending.take(set);
         own.or_else(|| self.processes.current_mut().signals.pending.take(set))
     }
 
-    /// The next signal whose handler is to run. Those without a handler take effect on the way.
+    /// The number of the next signal whose handler is to run. Pending signals without a handler
+    /// that come before it get their default action.
     pub fn next_signal(&mut self) -> Result<Option<u64>, Exit> {
         loop {
             let own = &self.scheduler.current().signals;
@@ -294,7 +301,8 @@ impl SignalCalls<'_> {
         }
     }
 
-    /// Runs handlers at the end of a call. `restart` is its number, if it can be restarted.
+    /// Sets up the handlers of pending signals at the end of a call. `restart` is the call's
+    /// number, if the call can be restarted.
     pub fn deliver(&mut self, mut restart: Option<u64>) -> Result<(), Exit> {
         self.scheduler.current().signals.awaited = 0;
         loop {

@@ -20,9 +20,9 @@ use crate::outcome::{Channel, Outcome, Wait, refuse, unsupported};
 use crate::protocol::Program;
 use crate::slots::Slots;
 
-/// The parent of that process and of orphans, which reaps them at once.
+/// The ID of the imaginary parent of the first process and of orphans. It reaps them at once.
 const INIT: u32 = 1;
-/// Each address space is a real process, so a fork bomb must end.
+/// The limit on processes. Each address space is a real process, so a fork bomb must be stopped.
 const PROCESSES_MAX: usize = 1_000;
 
 pub const CLONE_VFORK: u64 = 0x4000;
@@ -55,7 +55,7 @@ impl Change {
         }
     }
 
-    /// As the status of `wait`.
+    /// The change, encoded as the status of `wait`.
     const fn status(self) -> u64 {
         match self {
             Change::Exited(code) => code << 8,
@@ -138,7 +138,7 @@ impl Process {
         }
     }
 
-    /// Takes what `execve` was given: a path, and the addresses of `argv` and `envp`.
+    /// Updates the process for `execve`, given the path, and the addresses of `argv` and `envp`.
     pub fn begin_exec(&mut self, path: &str, [arguments, environment]: [u64; 2]) {
         self.arguments = strings(arguments);
         self.environment = strings(environment);
@@ -147,7 +147,7 @@ impl Process {
         self.signals.reset_handlers();
     }
 
-    /// Lets a parent go on that waits in `vfork`.
+    /// Wakes the parent if it waits in `vfork`.
     pub fn release_parent(&mut self, scheduler: &mut Scheduler) {
         if core::mem::take(&mut self.holds_parent) {
             scheduler.wake(Channel::Vfork, u64::MAX);
@@ -156,6 +156,7 @@ impl Process {
 
     /// The `SIGCHLD` for a change.
     fn signal(&self, change: Change) -> Signal {
+        // The codes are CLD_EXITED, CLD_KILLED, CLD_STOPPED and CLD_CONTINUED.
         let (code, status) = match change {
             Change::Exited(code) => (1, code),
             Change::Killed(signal) => (2, signal),
@@ -174,7 +175,7 @@ impl Process {
 #[derive(Default)]
 pub struct Processes {
     all: Slots<Process>,
-    /// The index of that of the current thread.
+    /// The index of the current thread's process.
     current: usize,
     /// Some process is about to end.
     has_dying: bool,
@@ -228,7 +229,7 @@ impl Processes {
         })
     }
 
-    /// How many live in an address space.
+    /// The number of live processes in an address space.
     pub fn count_in(&self, space: usize) -> usize {
         self.all.iter().filter(|(_, process)| process.space == space && !process.is_zombie).count()
     }
@@ -266,6 +267,7 @@ impl Processes {
 
     /// Succeeds if `clone` can make a process with these flags.
     pub fn admit_child(&self, flags: u64) -> Outcome<()> {
+        // The low byte of the flags is the signal that the parent gets when the child ends.
         if flags & CLONE_NAMESPACES != 0 {
             return refuse("create a namespace", EPERM);
         } else if flags & CLONE_SHARING != 0 || flags & 0xff != SIGCHLD {
@@ -317,7 +319,8 @@ impl Processes {
         }
     }
 
-    /// Takes a child's change, as its signal and as the status of `wait`.
+    /// Waits for a child to change its state. Returns the change as a `SIGCHLD` and as the status
+    /// of `wait`, or `None` if WNOHANG is set and no child has changed.
     fn await_child(&mut self, selector: i32, options: u64) -> Outcome<Option<(Signal, u64)>> {
         let mut children = self.select(selector);
         children.retain(|index| self.all[*index].parent == self.current().id);
@@ -349,6 +352,7 @@ impl Processes {
         let Some((signal, status)) = found else { return Ok(0) };
         user::write_optional(to, status as u32);
         user::write_optional(usage, [0_u64; 18]);
+        // This is `si_pid`, the child's ID.
         Ok(signal.fields[0] & 0xffff_ffff)
     }
 
@@ -404,6 +408,7 @@ impl IndexMut<usize> for Processes {
     }
 }
 
+/// Reads a null-terminated array of strings, such as `argv`. A null address means an empty array.
 fn strings(array: u64) -> Vec<Vec<u8>> {
     let pointers = (array..).step_by(8).take_while(|_| array != 0).map(user::read::<u64>);
     pointers

@@ -15,19 +15,20 @@ const RLIMIT_FSIZE: usize = 1;
 pub const RLIMIT_STACK: usize = 3;
 pub const RLIMIT_NOFILE: usize = 7;
 
-/// Settings of `prctl` that nothing here depends on: the operations that set and get each, and its
-/// default. They are DUMPABLE, KEEPCAPS, TIMERSLACK, NO_NEW_PRIVS and THP_DISABLE.
+/// The settings of `prctl` that are stored but have no effect. Each row has the operation that sets
+/// one, the operation that gets it, and its default. They are DUMPABLE, KEEPCAPS, TIMERSLACK,
+/// NO_NEW_PRIVS and THP_DISABLE.
 const REMEMBERED: [(u32, u32, u64); 5] =
     [(4, 3, 1), (8, 7, 0), (29, 30, 50_000), (38, 39, 0), (41, 42, 0)];
 
 #[derive(Clone)]
 pub struct Settings {
     pub umask: u64,
-    /// The soft and the hard limit of each resource. Only that of descriptors is enforced.
+    /// The soft and the hard limit of each resource. Only RLIMIT_NOFILE is enforced.
     limits: [[u64; 2]; 16],
     pub(super) parent_death_signal: u64,
     pub nice: i32,
-    /// By the operation that sets each.
+    /// The values of the `REMEMBERED` settings, by the operation that sets each.
     remembered: BTreeMap<u32, u64>,
 }
 
@@ -81,7 +82,7 @@ impl Process {
                 user::write_array(value, &auxiliary[..auxiliary.len().min(room as usize / 8)]);
                 Ok(8 * auxiliary.len() as u64)
             }
-            // Many kernels are built without the last two.
+            // Many real kernels are built without PR_SET_VMA and PR_SET_PTRACER.
             PR_CAPBSET_READ | PR_SET_VMA | PR_SET_PTRACER => Err(EINVAL.into()),
             _ => match REMEMBERED.iter().find(|(set, get, _)| [*set, *get].contains(&operation)) {
                 Some((set, ..)) if *set == operation => {
@@ -94,7 +95,8 @@ impl Process {
         }
     }
 
-    /// `setuid`, `setgid` and their kin. An ID can only be set to itself.
+    /// Serves `setuid`, `setgid` and their variants. They succeed only if no ID changes, and -1
+    /// leaves an ID as it is.
     pub fn set_credentials(&self, ids: &[u64]) -> Outcome {
         let changes_nothing = ids.iter().all(|id| [self.user, u32::MAX].contains(&(*id as u32)));
         if changes_nothing { Ok(0) } else { privileged() }

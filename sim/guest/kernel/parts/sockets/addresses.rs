@@ -1,5 +1,5 @@
-//! Reads and writes `sockaddr`. A host has no IPv6 address but `::1`, so the address of an IPv6
-//! socket fits into those of IPv4.
+//! Reads and writes `sockaddr`. A host's only IPv6 address is `::1`, so IPv6 sockets store IPv4
+//! addresses too, with `LOOPBACK_6` standing for `::1`.
 
 use alloc::vec::Vec;
 
@@ -40,6 +40,7 @@ impl Name {
             (AF_INET | AF_INET6, AF_INET) => with_port(u32::from_be(user::read(from + 4))),
             (AF_INET6, AF_INET6) => match u128::from_be_bytes(user::read(from + 8)) {
                 1 => with_port(LOOPBACK_6),
+                // The unspecified address `::`, or an IPv4-mapped address.
                 ip if ip == 0 || ip >> 32 == 0xffff => with_port(ip as u32),
                 _ => Err(ENETUNREACH),
             },
@@ -77,7 +78,8 @@ impl Name {
         }
     }
 
-    /// Writes it unless `to` is null. `length` points to the room there, and gets its length.
+    /// Writes the address as a `sockaddr`, unless `to` is null. `length` points to the size of that
+    /// buffer, and receives the length of the address.
     pub fn write(&self, family: u16, to: u64, length: u64) {
         if to != 0 {
             let bytes = self.encode(family);

@@ -1,4 +1,4 @@
-//! Gives sockets their names, and finds them by those.
+//! Binds sockets to addresses, and finds Unix sockets by their names.
 
 use alloc::format;
 use alloc::string::String;
@@ -17,6 +17,7 @@ impl SocketCalls<'_> {
         }
         let name = match Name::read(self.socket(id).family, address, length) {
             Err(ENETUNREACH) => return Err(EADDRNOTAVAIL.into()),
+            // An empty name asks for autobind, which assigns an abstract name (unix(7)).
             Ok(Name::Unix(name)) if name.is_empty() => Name::Unix(format!("\0{id:05x}").into()),
             name => name?,
         };
@@ -24,6 +25,7 @@ impl SocketCalls<'_> {
             if !(address.ip == 0 || self.is_own(address.ip) || self.program.is_minimal) {
                 return Err(EADDRNOTAVAIL.into());
             } else if address.port != 0 && self.socket(id).kind == SOCK_STREAM {
+                // Another guest on this host may use the port, which only the world knows.
                 self.scheduler.clock_mut().hurry();
                 self.world.ask(self.scheduler, |thread| Call::Bind { thread, address })?;
             }
@@ -44,6 +46,7 @@ impl SocketCalls<'_> {
         Ok(0)
     }
 
+    /// Binds an internet socket to an address, and chooses an ephemeral port if the port is 0.
     fn bind_to(&mut self, id: DescriptionId, mut address: Address) -> Outcome {
         if address.port == 0 {
             address.port = self.sockets.free_port();
@@ -72,6 +75,7 @@ impl SocketCalls<'_> {
         }
     }
 
+    /// Fails with EADDRINUSE if the socket's address conflicts with that of another socket.
     pub(super) fn require_free(&self, id: DescriptionId) -> Outcome {
         let own = self.socket(id);
         let shares = |other: &Socket| {
@@ -87,7 +91,8 @@ impl SocketCalls<'_> {
         }
     }
 
-    /// Lets other hosts reach a socket. They have only IPv4.
+    /// Registers a socket with the world, so that other hosts can reach it. They use only IPv4, so
+    /// an IPv6-only socket is left out.
     pub(super) fn announce(&mut self, id: DescriptionId) {
         let Socket { local: Name::Ip(address), kind, ref options, .. } = *self.socket(id) else {
             return;
@@ -112,6 +117,7 @@ impl SocketCalls<'_> {
     pub(super) fn find_named(&mut self, id: DescriptionId, name: &Name) -> Outcome<DescriptionId> {
         let kind = self.socket(id).kind;
         let found = match self.path_of(name) {
+            // The host has no syslog daemon.
             Some(path) if path.starts_with("/dev/log") => return Err(ENOENT.into()),
             Some(path) => {
                 let stat = || FileOperation::Stat { path, follows: true };

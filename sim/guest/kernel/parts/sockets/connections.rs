@@ -55,6 +55,8 @@ impl SocketCalls<'_> {
         id
     }
 
+    /// Queues a connection that has come through the world from the IP address `from`. It is closed
+    /// if the listener was closed meanwhile.
     pub fn on_accepted(&mut self, listener: u32, socket: u32, from: u32) {
         let Some(listener) = self.sockets.known.get(&listener).copied() else {
             return self.tell(&Call::Close { socket });
@@ -67,7 +69,7 @@ impl SocketCalls<'_> {
         self.tell_timeouts(id);
     }
 
-    /// The caller owns the reference to the connection.
+    /// Takes the next connection from a listener's backlog. The caller owns the reference to it.
     pub fn accept(
         &mut self,
         descriptor: u64,
@@ -99,6 +101,8 @@ impl SocketCalls<'_> {
         if socket.kind == SOCK_DGRAM {
             return Ok(Connection::Made);
         }
+        // The same cases serve the first attempt, the retries of a blocking call, and later calls
+        // on a non-blocking socket.
         match socket.error.take() {
             Some(errno) => {
                 let failed = core::mem::replace(socket, socket.fresh_copy());
@@ -120,8 +124,12 @@ impl SocketCalls<'_> {
         }
     }
 
+    /// Begins to connect a socket. A peer in this guest is connected at once, and any other through
+    /// the world.
     fn dial(&mut self, id: DescriptionId, name: Name) -> Outcome {
         let has_datagrams = self.socket(id).kind == SOCK_DGRAM;
+        // First look for the peer among this guest's sockets. A server's TCP always goes through
+        // the world.
         let target = match name {
             Name::Unix(_) => Some(self.find_named(id, &name)?),
             Name::Ip(_) if self.program.is_minimal && !has_datagrams => None,

@@ -26,6 +26,7 @@ fn words<const N: usize>(words: [u32; N]) -> Vec<u8> {
     words.map(u32::to_le_bytes).concat()
 }
 
+/// An `rtattr`: the length, the type, and the value padded to four bytes.
 fn attribute(kind: u32, value: &[u8]) -> Vec<u8> {
     let mut bytes = [&words([(4 + value.len() as u32) | kind << 16]), value].concat();
     bytes.resize(bytes.len().next_multiple_of(4), 0);
@@ -105,12 +106,15 @@ fn interfaces(ip: u32) -> [Interface; 2] {
     ]
 }
 
+/// The response to an rtnetlink request for links, addresses or routes.
 pub(super) fn answer_netlink(host_ip: u32, request: &[u8]) -> Outcome<Vec<u8>> {
     const RTM_GETLINK: u8 = 18;
     const RTM_GETADDR: u8 = 22;
     const RTM_GETROUTE: u8 = 26;
     const NLMSG_DONE: u32 = 3;
     const NLM_F_MULTI: u32 = 2;
+    // The 16 bytes of `nlmsghdr` have the type at 4, the flags at 6 and the sequence number at 8.
+    // The address family follows.
     let kind = *request.get(4).ok_or(EINVAL)?;
     let family = *request.get(16).ok_or(EINVAL)?;
     let is_dump = request[7] & 3 != 0;
@@ -128,6 +132,7 @@ pub(super) fn answer_netlink(host_ip: u32, request: &[u8]) -> Outcome<Vec<u8>> {
         }
         _ => return refuse("look up or change routes with netlink", EOPNOTSUPP),
     };
+    // Each RTM_NEW* type is two less than the RTM_GET* type that it answers.
     let messages = bodies
         .into_iter()
         .map(|body| (u32::from(kind) - 2, body))
@@ -144,6 +149,7 @@ pub(super) fn answer_netlink(host_ip: u32, request: &[u8]) -> Outcome<Vec<u8>> {
     Ok(messages.flat_map(with_head).collect())
 }
 
+/// Serves the SIOCGIF* requests. An `ifreq` is a name of 16 bytes, and a value of 24.
 pub fn ioctl(host_ip: u32, request: u32, at: u64) -> Outcome {
     use names::ioctl::*;
     const IFREQ_BYTES: u64 = 40;

@@ -1,7 +1,7 @@
 //! Sockets: TCP, UDP, Unix sockets, and as much of netlink as lists the interfaces. This module
 //! opens and closes them, and passes the world's events on to them.
 //!
-//! What crosses hosts goes through the simulator's network. What stays among the processes of an
+//! Traffic between hosts goes through the simulator's network. Traffic among the processes of one
 //! application is handled here.
 
 mod addresses;
@@ -38,18 +38,18 @@ const SOCK_SEQPACKET: u32 = 5;
 const MSG_OOB: u64 = 1;
 const SCM_RIGHTS: u32 = 1;
 
-/// How much a socket takes from another of this guest, or in datagrams.
+/// The size of a socket's receive buffer, for datagrams and for streams within this guest.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Each message takes this much of that buffer besides its bytes, so empty ones cannot pile up.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Default)]
 pub struct Sockets {
-    /// By their descriptions.
+    /// All sockets, indexed by `DescriptionId`.
     all: Slots<Socket>,
     /// The sockets that the world knows, by the world's number for them.
     known: BTreeMap<u32, DescriptionId>,
-    /// How many numbers were given out here.
+    /// How many numbers `new_number` has given out.
     made: u32,
 }
 
@@ -67,7 +67,7 @@ pub struct SocketCalls<'a> {
 /// The remains of a closed socket. The caller releases the references before `unregister`.
 #[must_use]
 pub struct Closed {
-    /// Of its unread messages and its backlog.
+    /// The references to descriptions that its unread messages and its backlog have held.
     pub references: Vec<DescriptionId>,
     number: Option<u32>,
 }
@@ -88,7 +88,7 @@ pub struct Message {
 enum Peer {
     #[default]
     None,
-    /// Another socket of this guest, while that is open.
+    /// Another socket of this guest, or `None` once that socket is closed.
     Local(Option<DescriptionId>),
     /// A connection through the world, by its number.
     Remote(u32),
@@ -107,17 +107,18 @@ struct Socket {
     remote: Name,
     /// Whether the socket owns its local name. An accepted socket does not.
     is_bound: bool,
-    /// The inode of that name, if it is a path.
+    /// The inode of the socket's file, if its local name is a path.
     inode: Option<u64>,
     /// The ID of the process that has made it.
     creator: u32,
     options: Options,
-    /// The bytes that have arrived, also those of `messages`.
+    /// The unread bytes, including those that `messages` describes.
     input: VecDeque<u8>,
     /// The datagrams in `input`, or the parts of a stream that came with descriptors.
     messages: VecDeque<Message>,
-    /// How many bytes were read, and how many of them the world has heard of.
+    /// How many bytes the program has read.
     read: u64,
+    /// How many of the read bytes were reported to the world with `Call::Consume`.
     consumed: u64,
     is_connected: bool,
     /// A `connect` has yet to report its result.
@@ -139,6 +140,7 @@ impl Socket {
         Socket { family, kind, creator, options: self.options.clone(), ..Socket::default() }
     }
 
+    /// Records that nothing more arrives. `errno` is the reason, or 0 if the peer has finished.
     fn end(&mut self, errno: i32) {
         self.is_ended = true;
         if errno != 0 {
@@ -152,7 +154,7 @@ impl Socket {
         matches!(self.peer, Peer::Listener(_))
     }
 
-    /// Whether it gets what is sent to an address of this host.
+    /// Whether the socket receives what is sent to this address of its host.
     fn covers(&self, to: Address) -> bool {
         let Name::Ip(own) = self.local else { return false };
         let has_version =
@@ -160,7 +162,7 @@ impl Socket {
         self.is_bound && own.port == to.port && (own.ip == to.ip || own.ip == 0 && has_version)
     }
 
-    /// Whether both would get what is sent to some address.
+    /// Whether some address reaches both sockets, so that their bindings conflict.
     fn overlaps(&self, other: &Socket) -> bool {
         let (Name::Ip(one), Name::Ip(two)) = (&self.local, &other.local) else { return false };
         let samples = [one.ip, two.ip, LOOPBACK, LOOPBACK_6].into_iter().filter(|ip| *ip != 0);
@@ -181,7 +183,7 @@ impl Socket {
         !self.input.is_empty() || !self.messages.is_empty()
     }
 
-    /// Each message also takes room for itself, so that empty ones cannot pile up.
+    /// The free space in the receive buffer.
     fn room(&self) -> usize {
         BUFFER_BYTES.saturating_sub(self.input.len() + MESSAGE_OVERHEAD_BYTES * self.messages.len())
     }
@@ -209,6 +211,7 @@ impl Sockets {
         self.all[id].unread()
     }
 
+    /// A new socket number. The guest uses even numbers, and the world uses odd ones.
     fn new_number(&mut self) -> u32 {
         self.made += 1;
         2 * self.made
@@ -265,13 +268,14 @@ impl SocketCalls<'_> {
         let family = family as u16;
         let kind = flags as u32 & 0xf;
         let kind = match (family, kind, protocol as u32) {
+            // Protocol 6 is TCP, 17 is UDP, and 0 is the default.
             (AF_INET | AF_INET6, SOCK_STREAM, 0 | 6) | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | 17) => {
                 kind
             }
             (AF_UNIX, SOCK_STREAM | SOCK_DGRAM | SOCK_SEQPACKET, 0) => kind,
             (AF_NETLINK, SOCK_RAW | SOCK_DGRAM, 0) => SOCK_DGRAM,
             (AF_INET | AF_INET6, SOCK_RAW, _) => return privileged(),
-            // Go tries Multipath TCP for every listener.
+            // Go tries Multipath TCP (262) for every listener, and falls back to TCP.
             (_, _, 262) => return Err(EPROTONOSUPPORT.into()),
             (_, _, protocol) => {
                 let what = format!(
@@ -295,8 +299,10 @@ impl SocketCalls<'_> {
         self.disconnect(id, socket)
     }
 
-    /// Tells the peers in this guest that the socket which a description had is gone.
+    /// Notifies the peers in this guest that the socket `closed`, which had the description `id`,
+    /// is gone.
     fn disconnect(&mut self, id: DescriptionId, closed: Socket) -> Closed {
+        // As on Linux, closing a socket with unread data resets the connection.
         let resets = !closed.input.is_empty() || closed.options.resets_at_close();
         let is_peer = |other: &Socket| matches!(other.peer, Peer::Local(Some(peer)) if peer == id);
         for other in self.sockets.all.select(is_peer) {
@@ -324,7 +330,7 @@ impl SocketCalls<'_> {
     }
 }
 
-/// The world's events. It names a socket by its number.
+/// The handlers of the world's events, which identify a socket by its number.
 impl SocketCalls<'_> {
     pub fn on_writable(&mut self, number: u32) {
         self.apply(number, |socket| {

@@ -1,4 +1,5 @@
-//! Socket options. Each has an effect, is only remembered, or is refused by its name.
+//! Socket options. An option either has an effect, is only stored, or is refused with a message
+//! that names it.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -33,7 +34,8 @@ const fn settable(key: Key) -> Option<(u64, u128)> {
         (SOL_TCP, TCP_KEEPINTVL) => (4, 75),
         (SOL_TCP, TCP_KEEPCNT) => (4, 9),
         (SOL_TCP, TCP_USER_TIMEOUT) => (4, 0),
-        // The rest is only remembered. Buffers tune themselves, and segments leave at once.
+        // The remaining options are only stored. Buffer sizes need no tuning, and segments are sent
+        // at once.
         (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) => (4, 256 << 10),
         (SOL_SOCKET, SO_RCVLOWAT) | (SOL_TCP, TCP_QUICKACK) => (4, 1),
         (SOL_TCP, TCP_MAXSEG) => (4, 1_460),
@@ -52,7 +54,7 @@ const fn settable(key: Key) -> Option<(u64, u128)> {
     })
 }
 
-/// The bytes of the options that were set.
+/// The options that were set, each with its bytes as a little-endian number.
 #[derive(Clone, Default)]
 pub struct Options(BTreeMap<Key, u128>);
 
@@ -79,6 +81,7 @@ impl Options {
 
     /// Whether `SO_LINGER` is on with a timeout of zero.
     pub fn resets_at_close(&self) -> bool {
+        // `l_onoff` is the low 32 bits, and `l_linger` is the next 32.
         (1..1 << 32).contains(&self.get((SOL_SOCKET, SO_LINGER)))
     }
 
@@ -90,7 +93,7 @@ impl Options {
         self.timeout(SO_SNDTIMEO)
     }
 
-    /// In nanoseconds.
+    /// The `timeval` of a timeout option in nanoseconds, or `None` if it is zero.
     fn timeout(&self, option: u32) -> Option<u64> {
         let time = Some(self.get((SOL_SOCKET, option))).filter(|time| *time != 0)?;
         Some(
@@ -100,7 +103,7 @@ impl Options {
 }
 
 impl SocketCalls<'_> {
-    /// Tells the world when to probe a connection, and when to give it up.
+    /// Sends the world a connection's keep-alive settings and its user timeout.
     pub(super) fn tell_timeouts(&mut self, id: DescriptionId) {
         let super::Socket { peer: Peer::Remote(socket), ref options, .. } = *self.socket(id) else {
             return;
@@ -112,7 +115,7 @@ impl SocketCalls<'_> {
         self.tell(&Call::Timeouts { socket, idle, interval, count, user });
     }
 
-    /// The size of an option that a socket can have.
+    /// The size of an option's value in bytes. Fails if this socket does not support the option.
     fn option_size(&self, id: DescriptionId, key: Key) -> Outcome {
         let option = match (self.socket(id).family, key, settable(key)) {
             (AF_UNIX, (SOL_IP | SOL_TCP | SOL_IPV6, _), _) => return Err(EOPNOTSUPP.into()),
@@ -139,6 +142,7 @@ impl SocketCalls<'_> {
     pub fn setsockopt(&mut self, descriptor: u64, key: Key, from: u64, length: u32) -> Outcome {
         let id = self.hold_socket(descriptor)?;
         let size = self.option_size(id, key)?;
+        // Linux accepts a single byte for the options of SOL_IP.
         if u64::from(length) < size && key.0 != SOL_IP {
             return Err(EINVAL.into());
         }
@@ -167,11 +171,13 @@ impl SocketCalls<'_> {
             (SOL_SOCKET, SO_ACCEPTCONN) => (4, socket.is_listener().into()),
             (SOL_SOCKET, SO_PROTOCOL) if ![AF_INET, AF_INET6].contains(&socket.family) => (4, 0),
             (SOL_SOCKET, SO_PROTOCOL) => (4, if socket.kind == SOCK_STREAM { 6 } else { 17 }),
-            // The structure has grown over time. This much has the state, and no statistics.
+            // `tcp_info` has grown over time, so programs accept a short one. It has only the
+            // state: TCP_LISTEN (10), TCP_ESTABLISHED (1) or TCP_CLOSE (7).
             (SOL_TCP, TCP_INFO) if socket.is_listener() => (4, 10),
             (SOL_TCP, TCP_INFO) => (4, if socket.is_connected { 1 } else { 7 }),
             (SOL_SOCKET, SO_PEERCRED) => {
                 let peer = if let Peer::Local(Some(other)) = socket.peer { other } else { id };
+                // A `struct ucred`: the IDs of the process, the user and the group.
                 (12, u128::from(self.socket(peer).creator) | user << 32 | user << 64)
             }
             _ => (self.option_size(id, key)?, self.socket(id).options.get(key)),

@@ -20,7 +20,7 @@ const MSG_ERRQUEUE: u64 = 0x2000;
 pub const MSG_WAITFORONE: u64 = 0x1_0000;
 const MSG_CMSG_CLOEXEC: u64 = 0x4000_0000;
 
-/// The world hears of reads in such portions; a window is several times as large.
+/// Reads are reported to the world in steps of this size. A TCP window is several times as large.
 const CONSUME_BYTES: u64 = 16 << 10;
 
 /// The `struct msghdr` of `recvmsg`.
@@ -43,7 +43,8 @@ impl ReceiveHeader {
         ReceiveHeader { address, name, buffers, control, control_room, flags }
     }
 
-    /// Takes the descriptions out of a message for whose descriptors there is no room.
+    /// Removes the descriptions from a message that do not fit into the control buffer, and returns
+    /// them. The buffer has a header of 16 bytes, and 4 bytes for each descriptor.
     pub fn truncate_rights(&mut self, message: &mut Message) -> Vec<DescriptionId> {
         let fitting = self.control_room.saturating_sub(16) as usize / 4;
         if message.rights.len() <= fitting {
@@ -60,7 +61,8 @@ impl ReceiveHeader {
 }
 
 impl SocketCalls<'_> {
-    /// Receives into buffers. `report` gets what came with the bytes, and owns its descriptors.
+    /// Receives into the buffers, and returns the number of bytes. Their metadata goes into
+    /// `report`, and the caller then owns its `rights`.
     pub fn receive(
         &mut self,
         id: DescriptionId,
@@ -69,11 +71,12 @@ impl SocketCalls<'_> {
         report: &mut Message,
     ) -> Outcome {
         if flags & (MSG_OOB | MSG_ERRQUEUE) != 0 {
-            // There is never any.
+            // There is never any urgent data, and the error queue is always empty.
             return Err(if flags & MSG_OOB != 0 { EINVAL } else { EAGAIN }.into());
         }
         let is_stream = self.socket(id).kind == SOCK_STREAM;
         let wants_all = is_stream && flags & (MSG_WAITALL | MSG_PEEK) == MSG_WAITALL;
+        // With MSG_WAITALL, a retry continues where the last attempt stopped.
         let mut moved = if wants_all { self.scheduler.call().progress } else { 0 };
         while self.socket(id).has_input() {
             let socket = self.socket_mut(id);
@@ -112,7 +115,7 @@ impl SocketCalls<'_> {
         or_progress(outcome, moved)
     }
 
-    /// Drops bytes that were read, and lets their sender go on.
+    /// Removes bytes that were read from the buffer, and wakes the senders that wait for room.
     fn consume(&mut self, id: DescriptionId, count: usize) {
         let socket = self.socket_mut(id);
         let was_full = socket.room() <= super::MESSAGE_OVERHEAD_BYTES;
@@ -140,7 +143,7 @@ impl SocketCalls<'_> {
         }
     }
 
-    /// Reports a message, whose rights have become these descriptors.
+    /// Fills in the `msghdr` for a received message, whose rights were installed as `descriptors`.
     pub fn write_header(
         &self,
         id: DescriptionId,
@@ -155,6 +158,7 @@ impl SocketCalls<'_> {
         let (kind, words) = match message.destination {
             Some(ip) if room >= 28 && self.socket(id).options.wants_packet_info() => (
                 [SOL_IP, IP_PKTINFO],
+                // An `in_pktinfo`: the index of the interface, and the local address twice.
                 alloc::vec![if ip >> 24 == 127 { 1 } else { 2 }, ip.to_be(), ip.to_be()],
             ),
             _ => ([SOL_SOCKET, SCM_RIGHTS], descriptors),
@@ -164,6 +168,7 @@ impl SocketCalls<'_> {
             // A `cmsghdr` is a length of 64 bits, a level and a type. The data follows.
             user::write_array(control, &[&[used as u32, 0][..], &kind, &words].concat());
         }
+        // `msg_controllen` is at offset 40, and `msg_flags` at 48.
         user::write(address + 40, room.min(used.next_multiple_of(8)));
         let flags = if is_truncated { flags | MSG_TRUNC } else { flags };
         user::write(address + 48, flags as u32);

@@ -26,6 +26,7 @@ const PIECE_NS: u64 = 50_000;
 const UDP_BYTES_MAX: u64 = 65_507;
 
 impl SocketCalls<'_> {
+    /// An empty message for the destination in the `sockaddr` at `name`, if one is given.
     fn addressed(&self, id: DescriptionId, name: u64, length: u64) -> Outcome<Message> {
         let is_given = name != 0 && length as u32 != 0;
         let name =
@@ -44,6 +45,8 @@ impl SocketCalls<'_> {
         let end = control + size;
         let descriptors = &self.processes.current().descriptors;
         let mut message = self.addressed(id, name, length)?;
+        // A `cmsghdr` has 16 bytes. Control messages travel with the first piece, so later pieces
+        // skip them.
         while control + 16 <= end && self.scheduler.call().progress == 0 {
             let length = Some(user::read(control))
                 .filter(|length| (16..=end - control).contains(length))
@@ -54,7 +57,7 @@ impl SocketCalls<'_> {
                         message.rights.push(descriptors.find(user::read::<u32>(at).into())?);
                     }
                 }
-                // There is one source address for each destination.
+                // The requested source address is ignored, because each destination has only one.
                 [SOL_IP, IP_PKTINFO] => {}
                 [level, kind] => {
                     return refuse(
@@ -94,6 +97,8 @@ impl SocketCalls<'_> {
         }
     }
 
+    /// Sends the next piece of a stream, from `Pending::progress` on. The call is retried until all
+    /// is sent.
     fn send_stream(
         &mut self,
         id: DescriptionId,
@@ -120,7 +125,8 @@ impl SocketCalls<'_> {
                 );
                 room
             }
-            // TCP learns only from the reset of this segment that its peer is gone.
+            // The peer is closed. As in TCP, this write still succeeds, and only the next one
+            // fails.
             Peer::Local(None) => {
                 self.socket_mut(id).is_shut = true;
                 self.changed(id);
@@ -133,7 +139,8 @@ impl SocketCalls<'_> {
         } else if !self.descriptions[id].may_block(flags)
             && (self.is_go || self.sockets.readiness(id) & POLLOUT == 0)
         {
-            // Others take a short write for a full buffer, and would wait for an edge in vain.
+            // Go gets a short write after each piece. Other programs get one only if the buffer is
+            // full, because they then wait for an edge-triggered event.
             return Ok(sent);
         }
         self.scheduler.call().progress = sent;
@@ -173,6 +180,7 @@ impl SocketCalls<'_> {
     }
 
     fn send_udp(&mut self, id: DescriptionId, content: Buffers, to: Address) -> Outcome {
+        // Multicast and broadcast addresses begin at 224.0.0.0, whose top four bits are 0xe.
         if content.length() > UDP_BYTES_MAX {
             return Err(EMSGSIZE.into());
         } else if to.ip >> 28 >= 0xe {
@@ -189,7 +197,8 @@ impl SocketCalls<'_> {
         Ok(content.length())
     }
 
-    /// Returns whether a socket was there to take a UDP datagram, or to drop it for lack of room.
+    /// Delivers a UDP datagram to a socket of this guest, or drops it if the socket is full.
+    /// Returns whether there was such a socket.
     pub fn deliver_datagram(&mut self, from: Address, to: Address, bytes: Vec<u8>) -> bool {
         let name = Name::Ip(from);
         let is_receiver = |socket: &Socket| {

@@ -1,5 +1,6 @@
-//! HotSpot generates the code that executes `CPUID`. If the machine cannot trap that, the first
-//! mappings for such code are for a while either writable or executable, but not both.
+//! Patches `CPUID` in code that HotSpot generates at run time, on machines that cannot trap that
+//! instruction. For a while, the first mappings for generated code are either writable or
+//! executable, but not both. So the code faults before it runs, and can be inspected.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -38,11 +39,13 @@ impl GeneratedCode {
         }
     }
 
-    /// Mends a page fault of the instruction `at`. Returns false unless the watch has caused it.
+    /// Handles a page fault of the instruction at `at`, by switching the mapping between writable
+    /// and executable. Returns false if the address is in no watched mapping.
     pub fn resolve_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
         let watched = self.watched.iter().find(|range| range.contains(&address)).cloned();
         let Some(watched @ Range { start, end }) = watched else { return false };
         protect(&watched, PROT_RW);
+        // The program is about to execute the mapping, rather than write to it.
         if watched.contains(&at) {
             let code = user::bytes(start, INSPECTED_BYTES.min(end - start)).to_vec();
             for offset in world.aside(Aside::Inspect { code }) {

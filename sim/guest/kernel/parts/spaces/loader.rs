@@ -16,6 +16,7 @@ use crate::parts::world::give_up;
 use crate::protocol::{Executable, Program};
 use crate::random::Stream;
 
+/// The size of an ELF program header.
 const HEADER_BYTES: u64 = 56;
 const PT_LOAD: u64 = 1;
 const PT_DYNAMIC: u64 = 2;
@@ -41,22 +42,27 @@ fn map(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Result<Ima
         file.read_at(offset, &mut bytes[..length]);
         u64::from_le_bytes(bytes)
     };
+    // The magic number is `\x7fELF`. The class must be ELFCLASS64 (2), and the machine EM_X86_64
+    // (62).
     if field(0, 4) != 0x464c_457f {
         return Err("it is not an ELF executable".into());
     } else if (field(4, 1), field(18, 2)) != (2, 62) {
         return Err(format!("it is built for ELF machine {}, and not for x86-64", field(18, 2)));
     }
+    // These fields are `e_type` (3 is ET_DYN), `e_phoff`, `e_entry` and `e_phnum`.
     let bias = if field(16, 2) == 3 { base } else { 0 };
     let table = field(32, 8);
     let entry = bias + field(24, 8);
     let header_count = field(56, 2);
     let mut image = Image { bias, entry, header_count, ..Image::default() };
     for header in (0..header_count).map(|index| table + index * HEADER_BYTES) {
+        // These are `p_offset`, `p_vaddr`, `p_filesz` and `p_memsz`.
         let [offset, address, stored, size] = [8, 16, 32, 40].map(|at| field(header + at, 8));
         if field(header, 4) == PT_INTERP {
             image.is_dynamic = true;
         } else if field(header, 4) == PT_LOAD {
             let at = bias.saturating_add(address);
+            // A program must end below the dynamic linker, which itself gets 16 MiB.
             if at.saturating_add(size) > base.max(INTERPRETER - 0x100_0000) + 0x100_0000 {
                 return Err("it is too large, or linked above 1 GB".into());
             }
@@ -71,6 +77,8 @@ fn map(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Result<Ima
     Ok(image)
 }
 
+/// Maps `stored` bytes of the file from `offset` at the address `at`, followed by zeros up to
+/// `size`. The pages stay writable, so that they can be patched.
 fn map_segment(
     memory: &mut Memory,
     file: &host::File,
@@ -86,7 +94,8 @@ fn map_segment(
         .ok()?;
     memory.note(start, slack + size, protection);
     if stored > 0 {
-        // A truncated file would fault much later.
+        // Check that the last byte exists, because a truncated file would otherwise fault much
+        // later.
         (file.read_at(offset + stored - 1, &mut [0]) == 1).then_some(())?;
         let arguments =
             [start, slack + stored, protection, flags, file.0, offset.checked_sub(slack)?];
@@ -98,7 +107,8 @@ fn map_segment(
     Some(())
 }
 
-/// Writes the least ELF image that Go and glibc take for a vDSO, with one function.
+/// Writes the smallest ELF image that Go and glibc accept as a vDSO. Its only function is
+/// `clock_gettime`.
 fn write_vdso(clock_gettime: u64) {
     const NAMES: &[u8] = b"\0__vdso_clock_gettime\0";
     // The offsets of its sections.
@@ -149,6 +159,7 @@ impl Space {
         }
         self.is_go = executable.is_go;
         process.executable = path;
+        // A prefix, such as a script's interpreter, replaces `argv[0]`.
         let replaced = process.arguments.len().min(prefix.len()).min(1);
         process.arguments.splice(..replaced, prefix.into_iter().map(String::into_bytes));
         let mut frame = Frame { control: DEFAULT_CONTROL, ..Frame::default() };
@@ -156,10 +167,12 @@ impl Space {
         let linker_base = linker.map_or(0, |image| image.bias);
         frame.general[register::RSP] =
             self.build_stack(&program, linker_base, process, guest, entropy);
+        // Only the interrupt flag and the reserved bit 1 are set.
         frame.general[register::FLAGS] = 0x202;
         frame
     }
 
+    /// Builds the first stack, with the arguments, the environment and the auxiliary vector.
     /// Returns the stack pointer.
     fn build_stack(
         &mut self,
@@ -186,7 +199,8 @@ impl Space {
         let user = u64::from(process.user());
         let mut random = [0; 16];
         entropy.fill(&mut random);
-        // By their numbers in `<elf.h>`.
+        // The keys are AT_PHDR, AT_PHENT, AT_PHNUM, AT_PAGESZ, AT_BASE, AT_ENTRY, the four user and
+        // group IDs, AT_CLKTCK, AT_RANDOM, AT_SYSINFO_EHDR and AT_NULL.
         let auxiliary = [
             [3, program.headers],
             [4, HEADER_BYTES],
@@ -203,7 +217,8 @@ impl Space {
             [33, STUBS.start],
             [0, 0],
         ];
-        // AT_SECURE and AT_EXECFN. They would move a server's stack, and so change saved plans.
+        // Only applications get AT_SECURE and AT_EXECFN. Adding them for servers would move their
+        // stacks, and so change the runs of saved plans.
         let more: &[_] = if guest.is_minimal { &[] } else { &[[23, 0], [31, words[1]]] };
         self.auxiliary = [more, &auxiliary].concat().concat();
         words.extend(&self.auxiliary);

@@ -1,5 +1,5 @@
-//! Address spaces. Each is a real process (`machine::baton`). A child of `vfork` uses that of its
-//! parent until it calls `execve`.
+//! Address spaces. Each is a real process (see `machine::baton`). A child of `vfork` shares its
+//! parent's address space until it calls `execve`.
 
 mod generated;
 mod loader;
@@ -27,9 +27,9 @@ const MADV_HUGEPAGE: u64 = 14;
 #[derive(Default)]
 pub struct Spaces {
     all: Slots<Space>,
-    /// The index of that of the real process that runs.
+    /// The index of the address space whose real process is running.
     current: usize,
-    /// One of them may have lost its last process.
+    /// Whether a process has ended since `free_unused`, so that its address space may be unused.
     may_have_unused: bool,
 }
 
@@ -46,7 +46,7 @@ pub struct Space {
 }
 
 impl Spaces {
-    /// Returns its index.
+    /// Adds the address space of the first process, and returns its index.
     pub fn add_first(&mut self) -> usize {
         self.all.add(Space::default())
     }
@@ -67,7 +67,8 @@ impl Spaces {
         self.current
     }
 
-    /// Returns the ID of the real process to which the caller must pass the baton.
+    /// Makes an address space the current one. Returns the ID of its real process, to which the
+    /// caller must pass the baton.
     pub fn switch_to(&mut self, index: usize) -> u64 {
         self.current = index;
         self.current().host
@@ -92,7 +93,8 @@ impl Spaces {
         self.may_have_unused
     }
 
-    /// Ends the address spaces that have no process. The world knows the guest by the first.
+    /// Ends the address spaces that no process uses. The first always stays, because the world
+    /// identifies the guest by its real process.
     pub fn free_unused(&mut self, world: &mut World, is_used: impl Fn(usize) -> bool) {
         self.may_have_unused = false;
         for index in self.all.select(|_| true).into_iter().skip(1) {
@@ -121,7 +123,7 @@ impl Space {
         self.is_go
     }
 
-    /// Mends a page fault of the instruction `at`. Returns false unless this kernel has caused it.
+    /// See `GeneratedCode::resolve_fault`.
     pub fn resolve_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
         self.generated.resolve_fault(world, at, address)
     }
@@ -143,7 +145,8 @@ impl Space {
         Ok(())
     }
 
-    /// `patched` has the instructions that the host does not trap.
+    /// Maps anonymous memory. `patched` is the set of instructions that must be patched, as in
+    /// `Program::patched`.
     pub fn map_anonymous(
         &mut self,
         files: &mut Files,
@@ -158,7 +161,8 @@ impl Space {
         if protection == PROT_RWX && flags & MAP_FIXED != 0 && patched & CPUID != 0 {
             self.generated.watch(address..address + length);
         }
-        // Go's heap grows in such steps. Huge pages save a tenth of the time.
+        // Go grows its heap by fixed mappings of this size. Huge pages for them save a tenth of the
+        // real time.
         if protection != 0
             && (2 * HUGE_PAGE..=32 * HUGE_PAGE).contains(&length)
             && flags & MAP_FIXED != 0
@@ -184,7 +188,7 @@ impl Space {
     }
 
     pub fn mprotect(&mut self, files: &Files, start: u64, length: u64, protection: u64) -> Outcome {
-        // The first stack has its whole size from the start.
+        // This flag is ignored, because the first stack is mapped at its full size.
         const PROT_GROWSDOWN: u64 = 0x100_0000;
         let protection = protection & !PROT_GROWSDOWN;
         self.generated.unwatch(start, length);
@@ -195,7 +199,8 @@ impl Space {
         Ok(0)
     }
 
-    /// Returns the mapping's address, unless nothing has changed. One that grows always moves.
+    /// Serves `mremap`. Returns the mapping's new address, or `None` if nothing has changed. A
+    /// mapping that grows always moves.
     pub fn mremap(
         &mut self,
         [from, length, new_length, flags, to, _]: [u64; 6],
@@ -206,7 +211,7 @@ impl Space {
             return Err(EFAULT.into());
         }
         self.generated.unwatch(from, length);
-        // The flags are MREMAP_MAYMOVE and MREMAP_FIXED.
+        // The flags are MREMAP_MAYMOVE (1) and MREMAP_FIXED (2).
         let to = match flags as u32 {
             0 | 1 if new_length == length => return Ok(None),
             0 | 1 if new_length < length => {

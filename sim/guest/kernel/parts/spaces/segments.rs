@@ -40,7 +40,8 @@ impl Segment {
         Rc::strong_count(&self.inode) as u64 - 1
     }
 
-    /// All processes have the user that has created it, so only the owner's permissions count.
+    /// Checks access to the segment. All processes run as the same user, so only the owner's
+    /// permissions count.
     fn require(&self, user: u32, wanted: u64) -> Result<(), Errno> {
         (user == 0 || u64::from(self.mode >> 6) & wanted == wanted).then_some(()).ok_or(EACCES)
     }
@@ -57,7 +58,7 @@ impl Segment {
 
 #[derive(Default)]
 pub struct Segments {
-    /// By their IDs, of which none is used twice.
+    /// The segments by their IDs, which are never reused.
     all: BTreeMap<u32, Segment>,
     made: u32,
 }

@@ -1,5 +1,5 @@
 //! Finds etcd's databases and data directories on the disks of applications, and copies files
-//! between disks. Looking is no disk operation, so it changes no run.
+//! between disks. Searching takes no simulated disk operations, so it does not change a run.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -21,12 +21,14 @@ const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 pub struct Databases(BTreeSet<(u64, u64)>);
 
 impl Databases {
-    /// The databases that are new on a disk, with their paths, except in the directory `in_use`.
-    /// A snapshot precedes what was restored from it.
+    /// Returns the databases on a disk that were not seen before, with their paths. The directory
+    /// `in_use` is skipped. They are sorted by descending raft index, so a snapshot precedes a
+    /// database that was restored from it.
     pub fn find_new(&mut self, disk: &Disk, in_use: Option<&str>) -> Vec<(String, Database)> {
         let mut found = Vec::new();
         let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
+            // bbolt's two meta pages have 4 KiB each, and a page header has 16 bytes.
             let mut meta = [0; 8192];
             disk.peek(&path, 0, &mut meta);
             if meta[16..20] == MAGIC
@@ -55,10 +57,12 @@ pub fn data_directory(disk: &Disk, launch: &Launch) -> Option<DataDirectory> {
         .flag("wal-dir")
         .filter(|it| !it.is_empty())
         .map_or(inside("wal"), |it| resolve(disk, it));
+    // A directory without a WAL does not count as a data directory.
     disk.names(&dir).iter().find(|name| name.ends_with(".wal"))?;
     let mut wal = WalReader::default();
     let last = wal.read(disk, &dir).pop().map(|it| (it.entry.term(), it.entry.index()));
-    // No leader has term 1: its entries add the first members, and only a restore snapshots them.
+    // The entries of term 1 add the founding members, and no leader has that term. Only `snapshot
+    // restore` writes a WAL that ends with such an entry and has a snapshot at its index.
     let restored = (last == Some((1, wal.snapshot))).then(|| database(disk, &inside("snap/db")));
     let inode = disk.metadata(&dir).ok()?.inode;
     Some(DataDirectory { inode, cluster: wal.cluster, restored: restored.flatten() })

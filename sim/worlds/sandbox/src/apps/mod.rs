@@ -26,25 +26,27 @@ use crate::process::{
 use crate::symbols;
 use crate::{Checkpoints, Inputs, probe};
 
-/// The device to which a guest's SDK writes, and the number of its stream.
+/// The device to which an application's assertion SDK writes.
 const SDK_DEVICE: &str = "/dev/claims";
+/// The stream number that `Report::Printed` has for `SDK_DEVICE`.
 const SDK_STREAM: u32 = 3;
 
-/// A larger file is data, in which placeholders are not looked for.
+/// Placeholders are replaced only in files up to this size. A larger file is assumed to be data.
 const CONFIGURATION_BYTES_MAX: u64 = 1 << 20;
 
 /// A world that also runs applications. It must stay on the thread that has made it.
 #[derive(Debug)]
 pub struct WithApps<W> {
-    /// Before the world, which may have pinned the thread first, and must release it last.
+    /// This field precedes `inner`, so that it is dropped first. The inner world may have pinned
+    /// the thread earlier, and must unpin it last.
     _pinned: Option<Pinned>,
     inner: W,
     tls: Option<&'static Tls>,
     inputs: Arc<Inputs>,
-    /// What its applications share with those of other runs.
+    /// The checkpoints that its applications share with those of other runs.
     pub checkpoints: Option<Arc<Checkpoints>>,
     apps: BTreeMap<MemberIndex, AppHost>,
-    /// By the application's host, and the guest's number for the socket.
+    /// The decoders of the applications' connections, by host and by the guest's socket number.
     taps: Taps<(MemberIndex, u32)>,
     /// The connections between applications, each with the callee's host.
     between_apps: BTreeMap<(MemberIndex, u32), MemberIndex>,
@@ -52,7 +54,7 @@ pub struct WithApps<W> {
     happened: VecDeque<WorldEvent>,
     /// The processor time of the processes that have ended.
     cpu_time: Duration,
-    /// The checksums of the machine's files that they have read.
+    /// The checksums of the real machine's files that the ended processes have read.
     read: BTreeSet<String>,
     commands: Commands,
 }
@@ -129,8 +131,9 @@ impl<W: OnKernel> WithApps<W> {
         })
     }
 
-    /// If a file has placeholders of a program: its path in the guest, and its content with their
-    /// values. Code is left as it is, because `${name}` may be one of its own variables.
+    /// Replaces the program's placeholders in a file. Returns the file's path in the guest and its
+    /// new content, or `None` if nothing changes. Code is left as it is, because `${name}` may be
+    /// one of its own variables.
     fn filled_in(&self, name: &str, program: &Program) -> Option<(String, bytes::Bytes)> {
         let input = self.inputs.look_up(name)?;
         if input.mode & 0o111 != 0 || is_code(name) || input.length > CONFIGURATION_BYTES_MAX {
@@ -212,6 +215,8 @@ impl<W: OnKernel> WithApps<W> {
         self.tell(host, events);
     }
 
+    /// Decodes the traffic on a connection that an application has dialed. `name` is the
+    /// application's host, and the guest's number for the socket.
     fn decode_traffic(&mut self, name: (MemberIndex, u32), traffic: Traffic) -> Vec<AppEvent> {
         let mut events = match traffic {
             Traffic::Connected(HostId(peer)) => {
@@ -232,7 +237,8 @@ impl<W: OnKernel> WithApps<W> {
                 self.taps.close(&name)
             }
         };
-        // Applications may use any protocol with each other, which hides no write to the cluster.
+        // Undecodable traffic to another application is reported separately, because it cannot hide
+        // a write to the cluster.
         if let Some(last @ AppEvent::Unread(_)) = events.last_mut()
             && let Some(callee) = self.between_apps.get(&name)
         {
@@ -246,7 +252,8 @@ impl<W: OnKernel> WithApps<W> {
         self.happened.extend(events.into_iter().map(of_host));
     }
 
-    /// Ends the real process of a guest that has ended in the kernel, if there is one.
+    /// Cleans up after an application that the simulation has ended: reports its last events, and
+    /// ends its real process. Does nothing if it has no process.
     fn reap(&mut self, host: MemberIndex) {
         let Some(mut process) = self.app(host).process.take() else { return };
         if self.testbed().hashes_memory {

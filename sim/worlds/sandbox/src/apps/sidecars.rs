@@ -19,9 +19,11 @@ use detsim_world::{AppEvent, CallId, Launch, Program, WorldError};
 use super::{WithApps, disks};
 use crate::process::{Command, on_loopback};
 
-/// The commands that the runner performs, or names as unsupported.
+/// The commands that are forwarded to the runner, which performs them or reports them as
+/// unsupported.
 const FORWARDED: [&str; 6] = ["kubectl", "crictl", "systemctl", "service", "ssh", "scp"];
-/// The token of the sockets on which they arrive. No guest has so many sockets.
+/// The token of the sockets on which forwarded commands arrive. It cannot collide with a guest's
+/// socket number.
 const TOKEN: u32 = u32::MAX;
 
 /// The commands that have no answer yet.
@@ -39,13 +41,13 @@ struct Open {
 }
 
 impl Commands {
-    /// Forgets those of a process that has ended.
+    /// Forgets the commands of an application whose process has ended.
     pub fn forget(&mut self, app: MemberIndex) {
         self.open.retain(|_, it| it.app != app);
     }
 }
 
-/// Where a sidecar sends its commands.
+/// The loopback address to which a sidecar sends its commands. Each sidecar has its own port.
 fn address(app: MemberIndex) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 54), 700 + app.0 as u16)
 }
@@ -62,10 +64,12 @@ impl<W: OnKernel> WithApps<W> {
         self.inputs.check(&Program { name, ..program.clone() })
     }
 
-    /// Completes the command of an application, if that is a sidecar.
+    /// If the application is a sidecar, adds its member's files and tools, and the scripts for
+    /// `sudo` and the forwarded commands.
     pub(super) fn equip_sidecar(&self, app: MemberIndex, command: &mut Command) {
         let Some(member) = self.apps[&app].on else { return };
         let Installation { hostname, files, tools } = self.inner.installation(member);
+        // Bash writes the address as `/dev/tcp/IP/PORT`.
         let address = address(app).to_string().replace(':', "/");
         let forward = include_str!("systemctl.sh").replace("ADDRESS", &address);
         let sudo = ("sudo", include_str!("sudo.sh").to_owned());
@@ -131,7 +135,8 @@ impl<W: OnKernel> WithApps<W> {
         self.tell(app, found.into_iter().map(stored).collect());
     }
 
-    /// Drops the other processes of a host, if the crash point of one has cut its power.
+    /// After a crash point has fired in one process, reaps the member and the sidecars on the same
+    /// host that the power loss has ended too.
     pub(super) fn reap_powerless(&mut self, crashed: MemberIndex) {
         let member = self.apps.get(&crashed).and_then(|it| it.on).unwrap_or(crashed);
         let sidecars =
@@ -148,7 +153,7 @@ impl<W: OnKernel> WithApps<W> {
         }
     }
 
-    /// Shows the running sidecars of a member its files as they are now.
+    /// Gives the running sidecars of a member the current versions of the member's files.
     pub(super) fn update_files(&mut self, member: MemberIndex) {
         let sidecars = self.apps.values_mut().filter(|it| it.on == Some(member));
         for process in sidecars.filter_map(|it| it.process.as_mut()) {
@@ -158,7 +163,8 @@ impl<W: OnKernel> WithApps<W> {
         }
     }
 
-    /// Writes to a host's disk, beside its processes. Returns when that is complete.
+    /// Writes to a host's disk from outside its processes. Returns the virtual time at which the
+    /// write completes.
     fn write(
         &mut self,
         host: MemberIndex,
@@ -181,7 +187,7 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
         self.app(app).on = Some(member);
         let kernel = &mut self.testbed_mut().kernel;
         kernel.make_sidecar(host_of(app), host_of(member));
-        // Scripts seldom sync, and yesterday's backup is safe all the same.
+        // Scripts seldom sync, and rely on Linux to write their backups to the disk after a while.
         kernel.disk(host_of(member)).write_back();
     }
 

@@ -1,5 +1,5 @@
-//! Routes the runner's calls and the kernel's events to an application or to the inner world. The
-//! inner world takes an application's host for that of a member which never starts.
+//! Routes the runner's calls and the kernel's events to an application or to the inner world. To
+//! the inner world, an application's host looks like that of a member which never starts.
 
 use std::time::Duration;
 
@@ -35,6 +35,7 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
 
     fn dispatch(&mut self, id: HostId, event: Event) {
         let has_crashed = matches!(event, Event::Crashed);
+        // Host 0 runs the clients, so a host's ID is its index plus one.
         match id.0.checked_sub(1).map(MemberIndex).filter(|it| self.apps.contains_key(it)) {
             Some(host) => self.handle(host, event),
             None => self.inner.dispatch(id, event),

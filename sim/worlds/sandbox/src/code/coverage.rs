@@ -1,8 +1,9 @@
 //! Line coverage of an unmodified binary, by breakpoints that remove themselves.
 //!
-//! A hit costs a signal, so runs share what they have seen. A new process gets a breakpoint on a
-//! line only if its own run has not executed it, and too few other runs have. One is enough for
-//! most lines, and no number for the *counted* ones. No breakpoint changes a run.
+//! Each hit costs a signal, so runs share what they have executed. A new process gets a breakpoint
+//! on a line only if its own run has not executed the line, and too few other runs have. For most
+//! lines, one run is enough. The *counted* lines always get breakpoints, so that their numbers of
+//! runs are exact. Breakpoints do not change a run.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,13 +24,15 @@ pub struct Coverage {
     program: PathBuf,
     /// After how many runs each line needs no more breakpoints.
     enough: Vec<u32>,
-    /// Those of `Code::blocks` whose lines may still need them.
+    /// The entries of `Code::blocks` whose lines may still need breakpoints.
     open: Mutex<Vec<(u64, usize)>>,
+    /// How many runs are known to have executed each line.
     runs: Vec<AtomicU32>,
 }
 
 impl Coverage {
-    /// No coverage of a program yet. The runs that execute each of the `counted` lines are counted.
+    /// Creates empty coverage for a program. For the `counted` lines, the number of runs that
+    /// execute them is kept exact.
     pub fn new(program: &Path, counted: &[usize]) -> Coverage {
         let code = Code::of(program);
         let mut enough = Vec::new();
@@ -60,7 +63,7 @@ pub struct RunCoverage {
 }
 
 impl RunCoverage {
-    /// For a run that adds to `all`.
+    /// Creates the coverage of a new run, which also adds to `all`.
     pub fn new(all: Arc<Coverage>) -> RunCoverage {
         RunCoverage { is_hit: all.runs.iter().map(|_| AtomicBool::new(false)).collect(), all }
     }
@@ -76,7 +79,7 @@ impl RunCoverage {
         self.all.program == program
     }
 
-    /// Where a new process needs breakpoints, ascending.
+    /// The addresses at which a new process needs breakpoints, in ascending order.
     pub(crate) fn breakpoints(&self) -> Vec<u64> {
         let mut open = lock(&self.all.open);
         open.retain(|(_, line)| self.all.runs(*line) < self.all.enough[*line]);

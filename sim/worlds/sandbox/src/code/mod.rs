@@ -83,7 +83,7 @@ impl Line {
 }
 
 impl Code {
-    /// That of a program, which is read once.
+    /// The code of a program. Each program is read only once.
     pub fn of(program: &Path) -> Arc<Code> {
         static KNOWN: Mutex<LiteMap<PathBuf, Arc<Code>>> = Mutex::new(LiteMap::new());
         let read = || Code::read(&std::fs::read(program).ok()?, &Symbols::of(program));
@@ -116,6 +116,8 @@ impl Code {
         Some(code)
     }
 
+    /// Adds a function with its lines, basic blocks and stall sites, unless it has no line of etcd.
+    /// `all` has its instructions, and `source` maps an address to a file and a line.
     fn add<'a>(
         &mut self,
         name: &str,
@@ -136,6 +138,8 @@ impl Code {
         // Code that was inlined from a library belongs to the last line of etcd before it.
         let mut last_line = None;
         let mut line_at = Vec::new();
+        // These describe the instruction that comes next: the start of its block unless it begins
+        // one, and whether it follows an entry or a call, or an unlock.
         let mut block = None;
         let mut is_step = true;
         let mut is_unlocked = false;
@@ -171,8 +175,8 @@ impl Code {
             let callee =
                 destination.filter(|_| is_call).and_then(|address| symbols.name(address + 1));
             let callee = callee.unwrap_or_default();
-            // An inlined `Unlock` jumps over this call unless a goroutine waits, so the target of that jump
-            // also follows an unlock.
+            // An inlined `Unlock` jumps over this call unless a goroutine waits, so the target of
+            // that jump also follows an unlock.
             let is_slow_path = callee.ends_with("nlockSlow");
             if is_slow_path {
                 function.unlocks.extend(last_branch_target);
@@ -193,7 +197,8 @@ impl Code {
         }
     }
 
-    /// Some lines, and the first line of each branch that their conditions can take. Ascending.
+    /// Returns the given lines, and the first line of each branch that their conditions can take,
+    /// in ascending order.
     pub fn with_outcomes(&self, lines: &[usize]) -> Vec<usize> {
         let given = BTreeSet::from_iter(lines.iter().copied());
         let branches = self.outcomes.iter().filter(|(condition, _)| given.contains(condition));
@@ -201,7 +206,8 @@ impl Code {
         (&given | &guarded.collect()).into_iter().collect()
     }
 
-    /// The line of the site in a function that is nearest to an address.
+    /// The line of the nearer of the two stall sites around an address. Only sites in the named
+    /// function count.
     pub(crate) fn site_near(&self, address: u64, function: &str) -> Option<&Line> {
         let next = self.sites.partition_point(|it| it.0 < address);
         let around = self.sites[next.saturating_sub(1)..].iter().take(2);
@@ -224,6 +230,7 @@ impl Code {
         sites.map(|(address, _)| *address).collect()
     }
 
+    /// The lines of the basic block that begins at an address.
     fn lines_at(&self, address: u64) -> impl Iterator<Item = usize> {
         let from = self.blocks.partition_point(|it| it.0 < address);
         self.blocks[from..].iter().take_while(move |it| it.0 == address).map(|it| it.1)
@@ -262,6 +269,7 @@ fn outcomes(body: &[Instruction], line_at: &[(u64, usize)]) -> Vec<(usize, usize
 /// How many instructions at a function's entry check its stack. They get no breakpoint, because
 /// the guest kernel moves them when it hooks the function.
 fn stack_check(all: &[Instruction]) -> usize {
+    // The check compares with the goroutine's stack limit, which is at offset 16 in Go's `g`.
     let is_check = |pair: &[Instruction]| {
         (pair[0].mnemonic(), pair[1].mnemonic()) == (Mnemonic::Cmp, Mnemonic::Jbe)
             && pair[0].memory_displacement64() == 16
@@ -270,7 +278,7 @@ fn stack_check(all: &[Instruction]) -> usize {
     all.windows(2).take(4).position(is_check).map_or(0, |at| at + 2)
 }
 
-/// Hashes what stays the same when code or data moves.
+/// Hashes the parts of an instruction that stay the same when code or data moves.
 fn hash(it: &Instruction, callee: &str, hasher: &mut DefaultHasher) {
     (it.mnemonic(), callee).hash(hasher);
     for operand in 0..it.op_count() {

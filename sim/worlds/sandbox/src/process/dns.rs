@@ -7,14 +7,15 @@ use std::net::IpAddr;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 
-/// The files that lead resolvers to it.
+/// The configuration files that point a guest's resolvers to this server.
 pub const FILES: [(&str, &str); 3] = [
     ("etc/hosts", "127.0.0.1 localhost\n"),
     ("etc/nsswitch.conf", "hosts: files dns\n"),
     ("etc/resolv.conf", "nameserver 127.0.0.53\noptions use-vc\n"),
 ];
 
-/// Takes the whole queries from the front of a stream, and returns their responses.
+/// Removes the complete queries from the front of a TCP stream, and returns their responses. Each
+/// message is preceded by its length in two bytes.
 pub fn answer(received: &mut Vec<u8>, names: &BTreeMap<String, IpAddr>) -> Vec<u8> {
     let mut responses = Vec::new();
     while let Some((length, rest)) = received.split_first_chunk()
@@ -28,6 +29,7 @@ pub fn answer(received: &mut Vec<u8>, names: &BTreeMap<String, IpAddr>) -> Vec<u
     responses
 }
 
+/// The response to an A, AAAA or PTR query, or `None` if the query is malformed.
 pub fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>> {
     let query = Packet::parse(query).ok()?;
     let question = query.questions.first()?;
@@ -35,7 +37,8 @@ pub fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>
     response.set_flags(PacketFlag::RECURSION_DESIRED | PacketFlag::RECURSION_AVAILABLE);
     response.questions.push(question.clone());
     let asked = question.qname.to_string().to_lowercase();
-    // etcd looks a peer's address up to match it with a wildcard in its certificate.
+    // etcd makes a reverse lookup of a peer's address, to match a wildcard name in the peer's
+    // certificate.
     let is_of = |ip: &IpAddr| {
         let reversed: Vec<String> = ip.to_string().rsplit('.').map(str::to_owned).collect();
         asked == reversed.join(".") + ".in-addr.arpa"

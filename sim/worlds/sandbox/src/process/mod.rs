@@ -46,10 +46,10 @@ use crate::symbols::Symbols;
 const SIGTERM: u32 = 15;
 /// The signal at which a Go program prints all goroutines, and exits.
 const SIGQUIT: u32 = 3;
-/// How many turns it gets for that: five seconds.
+/// How many turns a program gets to print its goroutines after SIGQUIT: five seconds.
 const QUIT_TURNS: u64 = 20_000;
 
-/// The port at which a sidecar would take the place of its member.
+/// etcd's client port. A sidecar that binds it is starting an etcd of its own.
 const CLIENT_PORT: u16 = 2379;
 
 /// How many processors a program sees by default.
@@ -78,13 +78,13 @@ pub struct Command {
     pub always_traps: bool,
     /// The instructions that are patched even if the host can trap them.
     pub patched: u32,
-    /// Where its libraries are.
+    /// The source of the real machine's files, such as shared libraries.
     pub inputs: Arc<Inputs>,
-    /// What it shares with the guests of other runs.
+    /// The checkpoints that the guest shares with those of other runs.
     pub checkpoints: Option<Arc<Checkpoints>>,
-    /// Where it notes the lines that it executes.
+    /// The coverage in which the executed lines are recorded.
     pub coverage: Option<Arc<RunCoverage>>,
-    /// It reports the traffic on the connections that it dials.
+    /// Whether the traffic on the connections that the program dials is reported.
     pub is_tapped: bool,
     /// How long it waits before its first instruction, unless it gets a signal.
     pub delay: Duration,
@@ -102,8 +102,9 @@ impl Command {
         tls.iter().flat_map(|tls| tls.files()).map(file).collect()
     }
 
-    /// To trap `CPUID` and `RDTSC`, Linux reprograms the processor at each context switch, which is
-    /// slow in a virtual machine. A static Go program lists all its code, so patches find them all.
+    /// The set of instructions to patch instead of trapping. To trap `CPUID` and `RDTSC`, Linux
+    /// reprograms the processor at each context switch, which is slow in a virtual machine. So they
+    /// are also patched in a static Go server, whose function table covers all its code.
     fn instructions_to_patch(&self) -> Result<u32, Unavailable> {
         let needed = self.patched | probe()?.untrapped;
         let more = needed | protocol::CPUID | protocol::RDTSC;
@@ -112,7 +113,8 @@ impl Command {
         Ok(if server.is_some_and(|it| it.is_go && it.linker.is_none()) { more } else { needed })
     }
 
-    /// The file system of its guest on a host, and what the guest kernel is to load.
+    /// Builds the guest's file system, and the description of the program that the guest kernel
+    /// loads.
     fn for_guest(&self, kernel: &Kernel, host: HostId) -> Result<(Files, Program), Unavailable> {
         let ip = kernel.addresses(host)[0];
         let hostname = self.hostname.clone().unwrap_or_default();
@@ -135,7 +137,7 @@ impl Command {
         let path = self.program.display().to_string();
         let mut files = Files::new(tree, self.synced_renames.clone(), patched);
         let (executable, name, directory) = match self.userland {
-            // So that a run does not depend on where the binary is.
+            // A server's `argv[0]` is fixed, so that a run does not depend on where the binary is.
             None => (files.server(&self.program), "guest", ""),
             Some(_) => (files.application(&path, &self.arguments), &*path, layout::WORK),
         };
@@ -172,7 +174,8 @@ impl Command {
         Ok((files, program))
     }
 
-    /// The exit for the status in `Report::Exited`, with the program's own reason if it has exited.
+    /// Converts the status in `Report::Exited`. `reason` is called only if the program has exited
+    /// by itself. A signal becomes the code 128 plus its number, as in a shell.
     pub fn exit(status: Result<i32, u32>, reason: impl FnOnce() -> String) -> Exit {
         match status {
             Ok(code) => Exit { code, reason: reason() },
@@ -193,22 +196,22 @@ pub enum Traffic {
     Closed,
 }
 
-/// What a process has done that its owner must know.
+/// An event of a process that the world must handle.
 #[derive(Debug)]
 pub enum Report {
     /// It has written to standard output (1) or standard error (2).
     Printed(u32, Vec<u8>),
-    /// It is tapped, and this has happened on the socket with this number.
+    /// Traffic on the socket with this number, if the process is tapped.
     Traffic(u32, Traffic),
     /// It has made a file durable.
     Synced,
-    /// A thread, by its ID, is delayed here.
+    /// A thread has stalled: its ID, the length of the stall, and its stack.
     Stalled(u32, Duration, Vec<u64>),
-    /// It has ended: with this code, or else by this signal.
+    /// The process has ended, with an exit code (`Ok`) or by a signal (`Err`).
     Exited(Result<i32, u32>),
     /// It was refused something that Linux would have given.
     Refused(String),
-    /// It needs something that the sandbox lacks, here.
+    /// The process cannot continue, because the sandbox lacks something. The stack shows where.
     Unsupported(String, Vec<u64>),
 }
 
@@ -228,7 +231,7 @@ pub struct Process {
     calls: VecDeque<(u64, Call)>,
     /// When it wants its next turn.
     ready: Time,
-    /// Something has happened to it since its last turn.
+    /// Whether `notify` was called since the last turn.
     has_news: bool,
     /// When the earliest `Step` is due.
     step_at: Time,
@@ -236,9 +239,10 @@ pub struct Process {
     files: Files,
     /// The refusals that were reported.
     refused: BTreeSet<String>,
-    /// Its stacks may be those of another program.
+    /// Whether the guest has called `execve`, so that its stacks may belong to another program.
     has_executed: bool,
-    /// It is an application that sees several processors.
+    /// Whether the guest is an application with several processors, so that `cpus=1` may help if it
+    /// spins.
     may_have_fewer_cpus: bool,
     /// It has a writable shared mapping of a file.
     stores: bool,
@@ -318,7 +322,7 @@ impl Process {
         self.notify(kernel, &protocol::Event::Signal { number: SIGTERM });
     }
 
-    /// Tells the guest something in a turn as soon as it can have one.
+    /// Queues an event, and gives the guest a turn as soon as possible.
     pub fn notify(&mut self, kernel: &mut Kernel, event: &protocol::Event) {
         self.guest.post(event);
         self.ready = kernel.now();
@@ -326,7 +330,7 @@ impl Process {
         self.arm(kernel);
     }
 
-    /// Tells the guest something in its next turn.
+    /// Queues an event for the guest's next turn, without asking for a turn.
     pub fn post(&mut self, event: &protocol::Event) {
         self.guest.post(event);
     }
@@ -336,8 +340,8 @@ impl Process {
         &self.files.tree.read
     }
 
-    /// Call this when it has ended. What it has stored through shared mappings is still in the page
-    /// cache then, unless the host has lost power.
+    /// Writes what an ended process has stored through shared mappings to the disk. Those stores
+    /// survive in the page cache, unless the host has lost power.
     pub fn write_back(&mut self, kernel: &Kernel) {
         if self.stores && kernel.is_powered(self.host) {
             let collected = self.guest.exchange(&protocol::Event::Collect {});
@@ -411,13 +415,14 @@ impl Process {
             Event::Crashed => unreachable!("the owner ends the process"),
             of_socket => self.on_socket(kernel, of_socket, reports),
         }
-        // They precede the end of the program.
+        // Refusals are reported first, because nothing may follow the report of the program's end.
         let new = self.files.tree.refusals.drain(..).filter(|it| self.refused.insert(it.clone()));
         reports.splice(..0, new.map(Report::Refused));
         self.arm(kernel);
     }
 
-    /// Asks for the next step. Only steps take turns, so simultaneous events share one.
+    /// Schedules a `Task::Step` for the next queued call or turn, unless an earlier one is
+    /// scheduled. Only steps give the guest a turn, so simultaneous events share one.
     fn arm(&mut self, kernel: &mut Kernel) {
         let next = self.calls.front().map_or(self.ready, |(at, _)| Time(*at)).max(kernel.now());
         if next < self.step_at {
@@ -426,14 +431,17 @@ impl Process {
         }
     }
 
+    /// Performs the queued calls that are due, and then gives the guest a turn if it is ready.
     fn step(&mut self, kernel: &mut Kernel, reports: &mut Vec<Report>) {
         let now = kernel.now();
+        // Such a step is stale, because an earlier one has replaced it.
         if now < self.step_at {
             return;
         }
         self.step_at = Time::NEVER;
         while let Some((_, call)) = self.calls.pop_front_if(|(at, _)| *at <= now.0) {
-            // Where in its loop a thread is interrupted depends on the real machine.
+            // `Spins` stays out of the trace, because its stack depends on the real machine's
+            // timing.
             if !matches!(call, Call::Spins { .. }) {
                 kernel.trace.record(now, |hasher| call.hash(hasher), || describe(self.host, &call));
             }
@@ -445,6 +453,7 @@ impl Process {
         }
     }
 
+    /// Lets the guest run for one quantum, and queues its calls.
     fn turn(&mut self, kernel: &mut Kernel) {
         if std::mem::take(&mut self.has_news) {
             kernel.step(self.host);
@@ -462,6 +471,7 @@ impl Process {
         self.ready = Time::NEVER;
         self.calls = self.guest.exchange(&protocol::Event::Run { clocks }).into();
         if let Some(coverage) = &self.coverage {
+            // Coverage must not change the run, so these calls never reach the trace.
             self.calls.retain(|(_, call)| {
                 let Call::Covered { address } = call else { return true };
                 coverage.hit(*address);

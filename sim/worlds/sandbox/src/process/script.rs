@@ -16,12 +16,13 @@ pub struct Script {
     pub commands: Vec<ScriptCommand>,
     /// The index of the command that each thread runs.
     threads: BTreeMap<u32, usize>,
-    /// The processes that have executed a command and not ended, each with what was printed while
-    /// it was the newest.
+    /// The output of the processes that are running a command, by ID. All output is attributed to
+    /// the newest of them.
     running: BTreeMap<u32, Vec<u8>>,
 }
 
 impl Script {
+    /// Updates the record with a call of the guest.
     pub fn follow(&mut self, call: &Call) {
         match call {
             Call::Cloned { parent, child } => {
@@ -84,7 +85,8 @@ fn shown(arguments: &[String]) -> String {
     words::cut(&Vec::from_iter(shown).join(" "), LINE_MAX)
 }
 
-/// The first line that begins as an error does, since a help text may follow it; or else the last.
+/// The line of a failed command's output that explains the failure. It is the first line that
+/// begins with "error", since a help text may follow it, and otherwise the last line.
 fn error_in(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

@@ -13,7 +13,7 @@ use detsim_kernel::net::{CloseReason, KeepAlive, SocketId, Timeouts};
 
 use super::{Process, Report, Traffic, dns};
 
-/// What precedes the kernel's name for an address of UDP.
+/// The prefix that distinguishes UDP addresses from TCP addresses in the kernel.
 const UDP: &str = "udp/";
 
 #[derive(Debug)]
@@ -29,7 +29,7 @@ enum Socket {
 pub struct Sockets {
     open: BTreeMap<u32, Socket>,
     accepted: u32,
-    /// If the process is tapped, the connections that it has dialed, and whether they stand.
+    /// If the process is tapped: the sockets that it has dialed, each with whether it is connected.
     dialed: Option<BTreeMap<u32, bool>>,
 }
 
@@ -54,7 +54,7 @@ impl Sockets {
         }
     }
 
-    /// Whether it listens at all its addresses with this port.
+    /// Whether the process listens on 0.0.0.0 with this port.
     fn has_wildcard(&self, port: u16) -> bool {
         let wildcard = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port);
         self.open.values().any(|it| matches!(it, Socket::Listener(at) if *at == wildcard))
@@ -90,7 +90,8 @@ impl Process {
         if ip.is_loopback() { on_loopback(address, self.machine) } else { address.to_string() }
     }
 
-    /// Returns whether the address was free. UDP has ports of its own.
+    /// Listens at an address in the kernel, and at each of the host's addresses if it is 0.0.0.0.
+    /// Returns whether all of them were free. `prefix` is `UDP` or empty.
     fn claim(&self, kernel: &mut Kernel, socket: u32, at: Address, prefix: &str) -> bool {
         let mut all = vec![self.on_network(standard(at))];
         if at.ip == 0 {
@@ -99,8 +100,10 @@ impl Process {
         all.iter().all(|it| kernel.listen(self.host, &format!("{prefix}{it}"), socket).is_ok())
     }
 
+    /// Tells a thread whether a TCP address is free, without keeping the address.
     pub(super) fn bind(&mut self, kernel: &mut Kernel, thread: u32, at: Address) {
-        // No socket has the number 0. The guest knows best which of its own sockets conflict.
+        // The address is tested by listening with the token 0, which no socket has. A port of this
+        // guest counts as free, because the guest kernel checks conflicts among its own sockets.
         let is_own = |socket: &Socket| match socket {
             Socket::Listener(listener) => listener.port() == at.port,
             _ => false,
@@ -191,6 +194,7 @@ impl Process {
     ) {
         let event = match event {
             Event::Accepted(id) => {
+                // The world gives sockets odd numbers, and the guest gives them even ones.
                 let socket = 2 * self.sockets.accepted + 1;
                 self.sockets.accepted += 1;
                 self.sockets.open.insert(socket, Socket::Connection(id));

@@ -12,7 +12,7 @@ use crate::pclntab::Table;
 struct Code<'a> {
     addresses: Range<u64>,
     offset: u64,
-    /// Generated code has none, and neither has a copy of a file on the simulated disk.
+    /// The mapped file. Generated code has none, and neither has a program from the simulated disk.
     file: Option<&'a Path>,
 }
 
@@ -56,7 +56,8 @@ fn function(path: &Path, offset: u64) -> Option<String> {
     symbol.and_then(|it| it.name().ok()).map(str::to_owned).or_else(of_go)
 }
 
-/// What the sandbox cannot do for a thread with this stack.
+/// The message for a spinning thread with this stack, which follows "cannot". `maps` is the
+/// `/proc/self/maps` of its real process.
 pub fn describe(stack: &[u64], maps: &str, offers_one_cpu: bool) -> String {
     let code = Vec::from_iter(maps.lines().filter_map(Code::parse));
     // Without frame pointers, the stack skips callers, and soon has numbers that are not code.

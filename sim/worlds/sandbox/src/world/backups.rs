@@ -34,7 +34,8 @@ impl Backups for SandboxWorld {
             tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
         let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
         self.spawn(member, command, restore.wipe, None)?;
-        // The tool has not run yet. It copies the file, which may be large.
+        // The tool will copy the snapshot, which may be large. Sharing its pages with the disk
+        // saves memory.
         let snapshot = self.testbed.snapshots.get(&restore.from)?;
         if snapshot.is_imported {
             self.testbed.kernel.disk(host_of(member)).share_pages_with(snapshot.file);
@@ -51,11 +52,12 @@ impl Backups for SandboxWorld {
         self.spawn(member, command, false, None)
     }
 
-    /// The tool runs in a world of its own, so that no time passes in this one.
+    /// Reads the snapshot directly, without the tool.
     fn backup_content(&mut self, name: &str) -> Option<Imported> {
         self.testbed.snapshots.content(name)
     }
 
+    /// Runs the tool in a world of its own, so that no time passes in this one.
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let command = self.tool(tool::status_arguments(Path::new(&path(name))), Some(name))?;
         let mut tool_world = SandboxWorld::empty(

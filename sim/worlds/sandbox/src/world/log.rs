@@ -9,7 +9,8 @@ use detsim_servers::log;
 #[derive(Debug, Default)]
 pub struct HostLog {
     pub lines: LogTail<String>,
-    /// The world's own lines about the last `LOG_LINES_MAX` stalls. They displace no others.
+    /// The world's own lines about the last `LOG_LINES_MAX` stalls. They are kept separately, so
+    /// that they do not displace the server's lines.
     stalls: VecDeque<(Time, String)>,
     /// The beginning of the next line.
     partial: Vec<u8>,
@@ -21,7 +22,7 @@ impl HostLog {
         Vec::from_iter(self.lines.of_last_process().map(String::as_str)).join("\n")
     }
 
-    /// Takes bytes, and returns the lines that they complete.
+    /// Appends printed bytes, and returns the non-empty lines that they complete.
     pub fn split(&mut self, bytes: &[u8]) -> Vec<String> {
         self.partial.extend(bytes);
         let end = self.partial.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -37,7 +38,7 @@ impl HostLog {
         self.stalls.push_back((at, line));
     }
 
-    /// A server or a tool has ended, perhaps within a line.
+    /// Logs the unfinished last line of a server or a tool that has ended.
     pub fn end_process(&mut self, at: Time) {
         for line in self.split(b"\n") {
             self.lines.write(at, line);

@@ -45,7 +45,7 @@ pub struct Member {
     pub hostname: Option<String>,
     /// The files that the script has put on it, by their paths from the root.
     pub files: BTreeMap<String, Bytes>,
-    /// The parts of those that are in PEM.
+    /// The parts of the PEM files among `files`, by their paths.
     pub pem_files: LiteMap<String, PemFile>,
     /// The versions of the servers that it has run.
     pub servers: Vec<String>,
@@ -53,7 +53,7 @@ pub struct Member {
     pub output: Vec<u8>,
 }
 
-/// The parts of a file in PEM. One file may serve as all three.
+/// The parts of a PEM file. One file may hold a certificate, its key and trusted authorities.
 #[derive(Debug, Default)]
 pub struct PemFile {
     pub certificate: String,
@@ -98,7 +98,8 @@ impl Hosts for SandboxWorld {
         let latency = |to: HostId| if to == own { LOOPBACK } else { remote };
         let links = |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN };
         let member = self.testbed.add_host(name, links)?;
-        // etcd never syncs the directory of its first WAL segment.
+        // etcd never syncs the directory of its first WAL segment, and relies on the file system's
+        // journal instead.
         self.testbed.kernel.disk(host_of(member)).keep_journal();
         self.members.push(Member::default());
         Ok(member)
@@ -108,6 +109,8 @@ impl Hosts for SandboxWorld {
         self.testbed.need_idle(member)?;
         let server =
             detsim_servers::choose(&self.servers, launch).map_err(|it| it.in_world(NAME))?;
+        // Complete the flags with the world's defaults. `flags` is what the server gets, and
+        // `settled` is the configuration that the world reads.
         let mut flags = server.flags(launch).map_err(|it| it.in_world(NAME))?;
         let name = self.testbed.names[member].0.clone();
         let data_dir = "data".to_owned();
@@ -127,6 +130,7 @@ impl Hosts for SandboxWorld {
         }
         let flag = |name: &str| settled.flag(name).unwrap_or_default();
         let endpoint = self.endpoint(member, &settled);
+        // Record where the WAL and the snapshots are, for the observer and for disk faults.
         let path = |name: &str| resolve(self.testbed.kernel.disk(host_of(member)), name);
         let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
         let wal = Some(path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
@@ -138,6 +142,7 @@ impl Hosts for SandboxWorld {
         if !self.members[member].servers.contains(&server.version) {
             self.members[member].servers.push(server.version.clone());
         }
+        // Start the process, with a monitor that polls its status.
         let delay = self.start_delay(member, flag("heartbeat-interval"));
         let processor = self.processor(member, &server.program);
         let program = server.program.clone();
@@ -166,6 +171,7 @@ impl Hosts for SandboxWorld {
         };
         let seen = monitor.seen;
         let leads = |member: &Member| member.identity == Some(seen.leader);
+        // Several hosts may have run the leader's member ID, so a running one is preferred.
         let leader = self.members.index_where(|it| leads(it) && it.running.is_some());
         MemberStatus {
             running: true,
@@ -182,7 +188,8 @@ impl Hosts for SandboxWorld {
 
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         let text = &self.testbed.with_scheme(text);
-        // Only a text that JSON escapes can hide in a line.
+        // A plain search suffices, unless the text has characters that a JSON log line would
+        // escape.
         let is_plain = !text
             .contains(|character: char| character.is_control() || "\"\\<>&".contains(character));
         let has =
@@ -234,8 +241,8 @@ impl SandboxWorld {
         let costs = self.cpu_costs?;
         let symbols = symbols::Symbols::of(program);
         let is_go = symbols.functions.iter().any(|(_, name)| name == "runtime.main");
-        // This one releases a goroutine's status, for which another thread may spin without a call.
-        // So no thread must be made to wait at its entry.
+        // `casfrom_Gscanstatus` releases a goroutine's status, for which another thread may spin
+        // without entering the kernel. So it is not counted, and no thread waits at its entry.
         let is_counted =
             |(_, name): &&(u64, String)| is_go && name != "runtime.casfrom_Gscanstatus";
         let nanos = |time: Duration| time.as_nanos() as u64;
@@ -352,6 +359,7 @@ impl SandboxWorld {
         }
     }
 
+    /// Stores a line of a host's log, and updates the monitor and the observer with what it shows.
     fn logged(&mut self, member: MemberIndex, line: String) {
         let now = self.now();
         let incarnation = self.testbed.kernel.incarnation(host_of(member)) - 1;

@@ -48,28 +48,30 @@ pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
 /// The latency from a host to itself.
 const LOOPBACK: (Duration, Duration) = (Duration::from_micros(5), Duration::from_micros(20));
 
-/// Real servers in a simulation. It must stay on the thread that has made it: guests end with that.
+/// Real servers in a simulation. The world must stay on the thread that created it, because its
+/// guests die with that thread.
 #[derive(Debug)]
 pub struct SandboxWorld {
     testbed: Testbed,
     /// The binaries; the first is the default.
     servers: Vec<Server>,
-    /// Where their libraries are found.
+    /// The source of the servers' shared libraries.
     pub inputs: Arc<Inputs>,
-    /// What they share with the servers of other runs, if anything.
+    /// The checkpoints that the servers share with those of other runs, if any.
     pub checkpoints: Option<Arc<Checkpoints>>,
-    /// Where they note the lines that they execute, if anywhere.
+    /// The coverage in which the servers' executed lines are recorded, if any.
     pub coverage: Option<Arc<RunCoverage>>,
     /// With `--tls`, the certificate of all members and clients.
     tls: Option<&'static Tls>,
-    /// Otherwise, those that the script has given to the clients.
+    /// Without `--tls`, the certificates that the script has given to the clients.
     certificates: tls::Client,
     members: Vec<Member>,
     /// The roles that servers have logged.
     roles: Vec<RaftState>,
     stalls: Vec<ThreadStall>,
     observer: Observer,
-    /// How known bugs are worked around: see `Workaround::SyncRename`.
+    /// The file endings whose renames are synced, to work around known bugs of etcd. See
+    /// `Workaround::SyncRename`.
     synced_renames: Vec<&'static str>,
     /// See `Options::go_variables`.
     variables: Vec<(String, u64)>,

@@ -1,8 +1,9 @@
 //! Polls a real server's Status, so that the world knows its leader, term and applied index.
 //!
-//! A Status call changes the run. A replayed plan asks for the status less often than its scenario,
-//! so calls on demand would make the two differ. The monitor instead calls after the member has
-//! synced a file, from the member's own host. It learns of a new leader sooner, from the log.
+//! A Status call changes the run. A replayed plan asks for the status less often than its scenario
+//! does, so calls on demand would make the two runs differ. The monitor instead calls from the
+//! member's own host, whenever the member has synced a file. It learns of a new leader sooner, from
+//! the server's log.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ const DELAY: Duration = Duration::from_millis(100);
 /// After this long, an unanswered call is made again.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a server has said of itself.
+/// The state that a server has reported, in Status responses and in its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub is_ready: bool,
@@ -49,11 +50,14 @@ pub struct Monitor {
     calls: u32,
     /// The server has changed since the last call was made.
     is_due: bool,
-    /// The last call has no answer yet; and the log has told of no other leader since it was made.
+    /// `Some` while the last call has no response. It is `Some(false)` if the server has logged a
+    /// role since, which makes the leader and the term in that response outdated.
     awaited: Option<bool>,
     has_timer: bool,
-    /// The last call has failed. One without a token is tried after one with it, and vice versa.
+    /// Whether the server has refused the last call, and the other way of authenticating is yet to
+    /// be tried.
     has_failed: bool,
+    /// Whether the next call sends the clients' credentials. Each failure toggles it.
     uses_token: bool,
 }
 
@@ -84,7 +88,8 @@ impl Monitor {
         self.connections.certificates = Some(Box::new(certificates));
     }
 
-    /// Whether the server may have gone on since it last answered, and will say so soon.
+    /// Whether the server may have changed since its last response, so that another one is expected
+    /// soon.
     pub fn is_stale(&self) -> bool {
         self.is_due || self.awaited.is_some()
     }
@@ -115,8 +120,8 @@ impl Monitor {
         }
     }
 
-    /// Handles its timer, or an event of its socket. `credentials` are those of the run's clients.
-    /// Returns whether the server has told its status.
+    /// Handles the monitor's timer, or an event of its socket. `credentials` are those of the run's
+    /// clients. Returns whether a status has arrived.
     pub fn handle(&mut self, kernel: &mut Kernel, event: Event, credentials: &Credentials) -> bool {
         let is_timer = matches!(event, Event::Task(_));
         self.has_timer &= !is_timer;
@@ -147,8 +152,9 @@ impl Monitor {
         let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) =
             outcome
         else {
-            // etcd 3.6 tells only root, and a token may be out of date.
-            // A server that refuses both ways is left alone until it changes again.
+            // etcd 3.6 reports its status only to root, and a token may be out of date. So the call
+            // is tried both with and without credentials. A server that refuses both is not polled
+            // until it changes again.
             let is_refused =
                 matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
             self.is_due |= !(is_refused && self.has_failed);

@@ -23,7 +23,8 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// It has the scheme of `url`, and expects a certificate for the host in `named`.
+    /// An endpoint that uses TLS if `url` does, and then expects a certificate for the host name in
+    /// the URL `named`.
     fn new(address: String, url: &str, named: &str) -> Endpoint {
         let host =
             named.split('/').nth(2).unwrap_or_default().split(':').next().unwrap_or_default();
@@ -32,7 +33,7 @@ impl Endpoint {
 }
 
 impl SandboxWorld {
-    /// Sends the clients' next connections to a member there.
+    /// Makes the clients use this endpoint for their next connections to a member.
     pub(super) fn dial_at(&mut self, member: MemberIndex, endpoint: &Endpoint) {
         let connections = &mut self.testbed.connections;
         connections.endpoints[member].clone_from(&endpoint.address);
@@ -40,9 +41,11 @@ impl SandboxWorld {
         connections.server_names.extend(endpoint.server_name.clone().map(|it| (member.0, it)));
     }
 
+    /// Gives an item to a member's host, or to the clients if `end` is not a member.
     pub(super) fn install(&mut self, end: End, item: &Installed) {
         let kernel = &mut self.testbed.kernel;
-        // No fault touches the clients' clock.
+        // The wall-clock time at which the run began, in seconds. It is read from the clients'
+        // clock, which no fault changes.
         let began_s = (kernel.clocks(CLIENTS).wall.0 - kernel.now().0 as i64) / 1_000_000_000;
         let bundle = |all: &[Certificate]| all.iter().map(|it| pem(it, began_s).0).collect();
         let End::Member(member) = end else {
@@ -102,8 +105,8 @@ impl SandboxWorld {
         }
     }
 
-    /// The first address at which a member listens for clients. It is one of its loopback only if
-    /// there is no other: clients then stand for a program on its host.
+    /// The first address at which a member listens for clients. A loopback address is used only if
+    /// there is no other, and the clients then act like a program on the member's host.
     pub(super) fn endpoint(&self, member: MemberIndex, launch: &Launch) -> Endpoint {
         let own = format!("//{}:", self.testbed.kernel.addresses(host_of(member))[0]);
         let urls = |flag| {
@@ -115,6 +118,7 @@ impl SandboxWorld {
         };
         let listening = urls("listen-client-urls");
         let url = listening.iter().find(|it| local(it).is_none()).unwrap_or(&listening[0]);
+        // The certificate must match an advertised HTTPS URL of the same kind, loopback or not.
         let is_alike = |other: &String| {
             other.starts_with("https:") && local(other).is_some() == local(url).is_some()
         };

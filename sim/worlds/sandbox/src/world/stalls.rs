@@ -19,11 +19,12 @@ use crate::cannot;
 use crate::code::{Code, Function, Line};
 use crate::symbols::{Symbols, is_etcds, short};
 
-/// No request can overtake a shorter stall.
+/// The shortest stall that is reported as an event. No request can overtake a thread during a
+/// shorter one.
 const OVERTAKEN_MIN: Duration = Duration::from_millis(1);
 
-/// Whether a place is in a sample. Places are named, so a salt means much the same in another
-/// release.
+/// Whether a place belongs to a random sample. Places are hashed by name rather than by address, so
+/// a salt selects much the same places in another release.
 fn is_sampled(place: impl Hash, one_in: u32, salt: u64) -> bool {
     let mut hasher = TraceHasher::default();
     (salt, place).hash(&mut hasher);
@@ -47,6 +48,8 @@ pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError>
     results.reduce(Result::or).unwrap_or(Ok(()))
 }
 
+/// Converts a scenario's stall into the addresses and settings for the guest kernel of this
+/// program.
 fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
     let symbols = Symbols::of(program);
     let require_any = |end: &str, addresses: Vec<u64>| {
@@ -125,6 +128,8 @@ impl SandboxWorld {
         Ok(())
     }
 
+    /// Records a stall that has occurred: logs where the thread was, and schedules a crash if the
+    /// stall is the member's crash point.
     pub(super) fn stalled(
         &mut self,
         member: MemberIndex,

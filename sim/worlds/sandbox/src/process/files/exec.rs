@@ -11,8 +11,9 @@ use super::tree::{Source, lexical, split};
 use super::{Failure, Files};
 use crate::instructions::{self, Image};
 
-/// How much of a script's first line counts, and how many interpreters may follow each other.
+/// How many bytes of a script's `#!` line are read, as on Linux.
 const LINE_BYTES: usize = 256;
+/// The longest chain of interpreters that are scripts themselves.
 const DEPTH_MAX: usize = 5;
 
 impl Files {
@@ -24,7 +25,8 @@ impl Files {
         self.link(executable, Image { polls: Vec::new(), ..image })
     }
 
-    /// Shows an application its own files, and prepares its program as a shell would find that.
+    /// Makes an application's files visible, and prepares its program, which is found as a shell
+    /// would find it.
     pub fn application(&mut self, name: &str, arguments: &[String]) -> Result<Executable, Failure> {
         let named = self.tree.userland.as_ref().map(|it| it.named.clone()).unwrap_or_default();
         let own = name.contains('/').then_some(name);
@@ -39,6 +41,8 @@ impl Files {
         self.executable(&path, own.unwrap_or(&path), 0)
     }
 
+    /// Prepares the file at `path`, which is an ELF executable or a script. A script's interpreter
+    /// gets `name` as its argument. `depth` counts the interpreters so far.
     pub(super) fn executable(
         &mut self,
         path: &str,
@@ -63,7 +67,8 @@ impl Files {
             _ => executable.content = self.tree.disk.read_file(&canonical)?,
         }
         head.extend(executable.content.iter().take(LINE_BYTES));
-        // Scripts and virtual environments find their files by the path under which they start.
+        // Scripts and Python's virtual environments find their files by the path under which they
+        // were started. So a command that was found in `PATH` gets its installed path.
         let (link, command) = self.tree.find(path, false)?;
         let installed =
             Some(command.target).filter(|it| split(&link).0 == COMMANDS && !it.is_empty());
@@ -84,7 +89,7 @@ impl Files {
         self.link(executable, image)
     }
 
-    /// What runs a script that goes on like this after its `#!`.
+    /// Prepares the interpreter of a script. `head` is the text after the `#!`.
     fn interpreter(
         &mut self,
         head: &[u8],
@@ -110,7 +115,8 @@ impl Files {
         Ok(executable)
     }
 
-    /// Adds the dynamic linker, and what must be patched.
+    /// Completes an executable with its dynamic linker, and with the addresses that must be
+    /// patched.
     fn link(
         &mut self,
         mut executable: Executable,

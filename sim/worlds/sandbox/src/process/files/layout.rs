@@ -7,8 +7,8 @@ use std::path::PathBuf;
 pub const HOME: &str = "home/detsim";
 /// An application's working directory, which stands for that of `detsim`.
 pub const WORK: &str = "home/detsim/work";
-/// Has a symbolic link to each program in the user's `PATH`, so that a run does not depend on the
-/// directories of which that consists.
+/// A directory with a symbolic link to each program in the user's `PATH`, so that a run does not
+/// depend on which directories `PATH` has.
 pub const COMMANDS: &str = "opt/detsim/bin";
 
 /// The commands that detsim provides are in these too, because scripts often set their own `PATH`.
@@ -17,10 +17,11 @@ pub const SYSTEM_COMMANDS: &[&str] = &["bin", "sbin", "usr/bin", "usr/local/bin"
 /// The ID of the user and of the group, unless they are root.
 pub const USER: u32 = 1000;
 
-/// All that a server sees of the machine.
+/// The only directories of the real machine that a server sees.
 pub const LIBRARIES: &[&str] = &["lib", "lib64", "usr/lib", "usr/lib64"];
 
-/// What applications see too. The rest of `/etc` describes the machine, and holds its secrets.
+/// The further paths of the real machine that applications see. The rest of `/etc` is hidden,
+/// because it describes the machine and holds its secrets.
 pub const SYSTEM: &[&str] = &[
     "bin",
     "sbin",
@@ -59,15 +60,17 @@ pub const SKELETON: &[&str] = &[
     "var/tmp",
 ];
 
-/// What belongs to a program in a directory `bin`, beside that directory.
+/// The siblings of a `bin` directory that become visible along with a program in that directory.
 pub const INSTALLATION: &[&str] =
     &["bin", "conf", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "share", "ssl"];
 
-/// The endings of files that hold code, which is shown without being named.
+/// The extensions of files that hold code. A guest sees such files even if `files=` does not name
+/// them.
 pub const CODE: &[&str] =
     &["bash", "cjs", "class", "jar", "java", "js", "mjs", "pl", "py", "rb", "sh", "so"];
 
-/// The beginnings of paths that runtimes look for as a matter of routine, and do without.
+/// The prefixes of paths that runtimes routinely look for, but do not need. Their absence is not
+/// reported as a refusal.
 pub const OPTIONAL: &[&str] = &[
     "etc/bash",
     "etc/gai.conf",
@@ -95,7 +98,8 @@ pub const OPTIONAL: &[&str] = &[
     "var/run/syslog",
 ];
 
-/// Makes a host that of an application, with the machine's programs and libraries.
+/// The settings of an application's host, which sees the real machine's programs and libraries. A
+/// server's host has none.
 #[derive(Clone, Debug, Default)]
 pub struct Userland {
     /// Further files and directories of the machine that it sees.

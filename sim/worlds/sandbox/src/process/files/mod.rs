@@ -24,7 +24,7 @@ enum Open {
     Fixed(Bytes),
 }
 
-/// An operation that the disk has taken.
+/// An operation that the disk is working on. The thread gets the reply when the disk has finished.
 #[derive(Debug)]
 struct Begun {
     thread: u32,
@@ -40,8 +40,10 @@ pub struct Files {
     /// The host's wall clock at the last request.
     wall: i64,
     open: BTreeMap<u32, Open>,
+    /// The last handle that was given out. Handles begin at 1.
     opened: u32,
-    /// The operations for which no lane is free, or the disk hangs, with their threads.
+    /// The operations that wait because no lane of the disk is free or the disk hangs, each with
+    /// its thread.
     waiting: VecDeque<(u32, FileOperation)>,
     lanes: [Option<Begun>; LANES],
 }
@@ -89,6 +91,8 @@ impl Files {
         self.open.remove(&handle);
     }
 
+    /// Performs an operation, and turns a failure into an error number. If a missing file becomes
+    /// visible on demand, the operation is tried again.
     fn answer(&mut self, operation: &FileOperation) -> Reply {
         use FileOperation::{Execute, Open, Stat};
         let Errno(errno) = match (self.perform(operation), operation) {
@@ -121,6 +125,7 @@ impl Files {
 }
 
 impl Process {
+    /// Answers a thread's file operation at once if it needs no disk, and otherwise queues it.
     pub(super) fn request(&mut self, kernel: &mut Kernel, thread: u32, operation: FileOperation) {
         self.files.wall = kernel.clocks(self.host).wall.0;
         self.has_executed |= matches!(operation, FileOperation::Execute { .. });
@@ -132,6 +137,7 @@ impl Process {
         self.begin_operations(kernel);
     }
 
+    /// Starts waiting operations as long as the disk has free lanes.
     pub(super) fn begin_operations(&mut self, kernel: &mut Kernel) {
         while !self.files.waiting.is_empty()
             && let Some(lane) = self.files.lanes.iter().position(Option::is_none)
@@ -161,7 +167,8 @@ impl Process {
         self.begin_operations(kernel);
     }
 
-    /// Creates or replaces a read-only file. Those who have it open keep the old content.
+    /// Creates or replaces a read-only file. Descriptors that are already open keep the old
+    /// content.
     pub fn put_file(&mut self, path: String, content: Bytes) {
         self.files.tree.put(path, content);
     }

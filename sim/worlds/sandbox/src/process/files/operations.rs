@@ -8,6 +8,7 @@ use super::tree::{Node, Place, Source, split};
 use super::{Failure, Files, Open};
 use crate::instructions;
 
+/// The reply that describes the node at a canonical path.
 fn found(path: &str, Node { status, target, .. }: Node) -> Reply {
     Reply { status: Some(status), path: format!("/{path}"), target, ..Reply::default() }
 }
@@ -117,19 +118,22 @@ impl Files {
         }
     }
 
-    /// The disk knows only exclusive locks.
+    /// Takes an exclusive or a shared lock, or releases the lock if `is_exclusive` is `None`. The
+    /// disk has only exclusive locks, so a shared lock only checks that no other open file holds
+    /// one.
     pub fn lock(&mut self, handle: u32, is_exclusive: Option<bool>) -> Result<(), Failure> {
         let Ok(file) = self.file(handle) else { return Ok(()) };
         if is_exclusive.is_some() {
             file.try_lock().or(Err(EAGAIN))?;
         }
         if is_exclusive != Some(true) {
+            // Replacing the open file releases its lock.
             *file = file.duplicate()?;
         }
         Ok(())
     }
 
-    /// A file whose content is about to change.
+    /// Returns an open file whose content is about to change, and updates its modification time.
     fn modify(&mut self, handle: u32) -> Result<&mut File, Errno> {
         let inode = self.file(handle)?.inode();
         self.tree.disk.with_attributes(inode, |it| it.modified = self.wall);
@@ -142,7 +146,8 @@ impl Files {
         Ok(self.tree.node_on_disk(metadata).status)
     }
 
-    /// Without a count, it reads for a mapping.
+    /// Reads up to `count` bytes. Without a count, it reads for a mapping: at most `LOADED_MAX`
+    /// bytes, without the zeros at the end of the file.
     fn read(&mut self, handle: u32, offset: u64, count: Option<u64>) -> Result<Vec<u8>, Failure> {
         let up_to = |end: u64| {
             end.saturating_sub(offset).min(count.unwrap_or(protocol::LOADED_MAX)) as usize
@@ -174,12 +179,15 @@ impl Files {
         Ok(offset + bytes.len() as u64)
     }
 
+    /// Stores an open file, and returns its new handle.
     fn hold(&mut self, file: Open) -> u32 {
         self.opened += 1;
         self.open.insert(self.opened, file);
         self.opened
     }
 
+    /// Serves `open`. Directories, special files and files of the real machine get no handle, and
+    /// the reply only describes them.
     fn open(&mut self, given: &str, flags: u64, mode: u64) -> Result<Reply, Failure> {
         let has = |flag: u64| flags & flag == flag;
         let Place { path, node, has_slash } =
@@ -188,6 +196,8 @@ impl Files {
             None if !has(O_CREAT) => return Err(ENOENT.into()),
             None if has_slash => return Err(EISDIR.into()),
             None => {
+                // The program may have expected existing content, which is hidden on the real
+                // machine.
                 if flags & (O_TRUNC | O_EXCL) == 0 {
                     self.tree.handle_missing(&path, false);
                 }
@@ -204,7 +214,8 @@ impl Files {
                 } else if kind == S_IFDIR && (writes || has(O_CREAT)) {
                     return Err(EISDIR.into());
                 } else if writes && self.tree.userland.is_some() {
-                    // etcd's tools open a snapshot for writing, and only read it.
+                    // Only applications are refused here. etcd's tools open a read-only snapshot
+                    // for writing, but only read it.
                     self.changeable(&path, &node)?;
                 }
                 let wanted = if has(O_WRONLY) { 0 } else { R_OK } | if writes { W_OK } else { 0 };
@@ -237,7 +248,8 @@ impl Files {
         Ok(Reply { handle, ..found(&path, self.tree.node(&path).expect("it was opened")) })
     }
 
-    /// The inode that a node has on the disk.
+    /// Returns the disk inode of a node that is about to change. Fails if the node is read-only,
+    /// and creates an implied directory on the disk.
     fn changeable(&mut self, path: &str, node: &Node) -> Result<u64, Failure> {
         if node.status.is_read_only {
             return Err(self.refuse_change(path));
@@ -247,15 +259,17 @@ impl Files {
         Ok(self.tree.disk.metadata(path)?.inode)
     }
 
+    /// Returns EROFS for a path that is not on the simulated disk, and records the refusal.
     fn refuse_change(&mut self, path: &str) -> Failure {
-        // Python does without its caches.
+        // Python works without its caches, so that failure is not worth reporting.
         if !path.contains("__pycache__") {
             self.tree.refusals.push(format!("change /{path}, which is not on the simulated disk"));
         }
         EROFS.into()
     }
 
-    /// Prepares the directory of a canonical path for a change of that entry.
+    /// Checks that the directory entry at a canonical path may be created or removed, and updates
+    /// the directory's modification time.
     fn prepare_entry(&mut self, path: &str) -> Result<(), Failure> {
         let parent = split(path).0;
         let directory = self.tree.node(parent).expect("the path was resolved");

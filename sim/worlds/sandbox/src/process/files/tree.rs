@@ -16,7 +16,7 @@ use super::Failure;
 use super::layout::{self, COMMANDS, Userland, WORK};
 use crate::inputs::{Input, Inputs};
 
-/// What Node looks for in each directory above a script.
+/// The names that Node.js looks for in each directory above a script.
 const NODE: [&str; 2] = ["node_modules", "package.json"];
 const LINKS_MAX: u32 = 40;
 const NAME_MAX: usize = 255;
@@ -37,7 +37,7 @@ pub enum Source {
 pub struct Node {
     pub source: Source,
     pub status: Status,
-    /// Of a symbolic link.
+    /// The target, if the node is a symbolic link.
     pub target: String,
 }
 
@@ -45,7 +45,7 @@ pub struct Node {
 pub struct Place {
     pub path: String,
     pub node: Option<Node>,
-    /// Only a directory may be created there.
+    /// Whether the path ended with a slash, so that only a directory may be created there.
     pub has_slash: bool,
 }
 
@@ -55,7 +55,7 @@ pub struct Tree {
     pub userland: Option<Userland>,
     inputs: Arc<Inputs>,
     fixed: BTreeMap<String, Bytes>,
-    /// Where inputs appear, with their names.
+    /// The mount points of inputs, each with the name of its input.
     mounts: BTreeMap<String, String>,
     /// The skeleton, and the directories that lead to fixed files and mounts.
     implied: BTreeSet<String>,
@@ -63,7 +63,7 @@ pub struct Tree {
     pub runs_python: bool,
     /// The checksums of the inputs that were opened.
     pub read: BTreeSet<String>,
-    /// What the sandbox could not do, until it is reported.
+    /// The refusals that have not been reported yet. Each text follows "cannot".
     pub refusals: Vec<String>,
 }
 
@@ -75,12 +75,12 @@ fn join(directory: &str, name: &str) -> String {
     if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
 }
 
-/// What a name means in a directory, without regard to symbolic links.
+/// Joins a name to a directory and normalizes the result, without following symbolic links.
 pub fn lexical(directory: &str, name: &str) -> String {
     detsim_hosts::path(&join(if name.starts_with('/') { "" } else { directory }, name))
 }
 
-/// The input that a path means in the directory of another.
+/// Resolves a relative path against the directory that contains an input.
 fn beside(input: &str, path: &str) -> String {
     Path::new(input).parent().unwrap_or(Path::new("")).join(path).display().to_string()
 }
@@ -140,7 +140,8 @@ impl Tree {
             .find_map(|it| Some(format!("{}{}", self.mounts.get(it)?, &path[it.len()..])))
     }
 
-    /// Whether a directory must stay on the disk.
+    /// Whether a directory belongs to the simulated disk's skeleton, so that no input may be
+    /// mounted over it.
     fn is_skeleton(path: &str) -> bool {
         path == "etc" || layout::SKELETON.iter().any(|it| Path::new(it).starts_with(path))
     }
@@ -160,7 +161,8 @@ impl Tree {
         let parts = match directory {
             _ if self.userland.is_none() || self.input_at(path).is_some() => &[],
             "bin" | "sbin" => layout::INSTALLATION,
-            // The scripts of pyenv and its like, which choose among the versions beside them.
+            // Version managers such as pyenv have shims, which choose among the versions beside
+            // them.
             "shims" => &["."],
             _ => &[],
         };
@@ -175,7 +177,8 @@ impl Tree {
         self.mount(path, input);
     }
 
-    /// Shows a file or a directory under the name by which the user knows it.
+    /// Makes a file or a directory of the real machine visible under the same name. For a skeleton
+    /// directory, its entries are mounted one by one.
     pub fn show(&mut self, name: &str) {
         let path = lexical(WORK, name);
         let name = name.trim_end_matches('/');
@@ -202,8 +205,9 @@ impl Tree {
         }
     }
 
-    /// The input for which a canonical path would stand, if the machine has one. The directories
-    /// above the working directory stand for those above the real one, except for dotfiles.
+    /// The name of the input that a canonical path would show if it were mounted, provided that the
+    /// input exists. The guest's working directory and its two parents correspond to those of
+    /// detsim, except for dotfiles in the parents.
     fn hidden_input(&self, path: &str) -> Option<String> {
         let relative = ancestors(WORK).zip([".", "..", "../.."]).find_map(|(directory, name)| {
             let rest =
@@ -227,8 +231,9 @@ impl Tree {
         (input.ends_with(".py") || is_package()) && self.inputs.look_up(input).is_some()
     }
 
-    /// The guest has not found a file. If the machine has it, that is a refusal, unless the file
-    /// holds code and is shown now. Returns whether it is.
+    /// Handles a path that the guest has not found. If the real machine has code there, it becomes
+    /// visible, and this returns true. Any other file that the machine has there is recorded as a
+    /// refusal.
     pub fn handle_missing(&mut self, path: &str, is_executed: bool) -> bool {
         let path = lexical("", path);
         let is_optional =
@@ -237,7 +242,7 @@ impl Tree {
             return false;
         }
         let Some(name) = self.hidden_input(&path) else { return false };
-        // What lies in the machine's `/tmp` is left over, and not the program's code.
+        // Files in the real `/tmp` are leftovers, and not the program's code.
         if is_executed || is_code(&name) && split(&path).0 != "tmp" {
             self.show_script(&name);
             self.show(&name);
@@ -251,8 +256,9 @@ impl Tree {
         false
     }
 
-    /// The guest lists a directory of which it may see only a part. Python finds its modules like
-    /// that, so they are shown. For other programs, what stays hidden is a refusal.
+    /// Prepares the listing of a directory of which the guest sees only a part. Python finds its
+    /// modules by listing, so they become visible. For other programs, a hidden entry is recorded
+    /// as a refusal.
     pub fn before_listing(&mut self, path: &str) {
         let is_partial = self.userland.is_some() && (path == WORK || !Tree::is_skeleton(path));
         let Some(name) = is_partial.then(|| self.hidden_input(path)).flatten() else { return };
@@ -293,6 +299,7 @@ impl Tree {
         Node { source: Source::Disk, status, target }
     }
 
+    /// A node that is not on the simulated disk. Its inode number is derived from its path.
     fn node_beside_disk(&self, path: &str, source: Source, input: Input) -> Node {
         let Input { mode, length, modified, target, .. } = input;
         let time = modified.unwrap_or(INSTALLED).saturating_mul(1_000_000_000);
@@ -311,7 +318,8 @@ impl Tree {
         Node { source, status, target }
     }
 
-    /// What is at a canonical path.
+    /// The node at a canonical path. Fixed files come first, then commands, then mounted inputs,
+    /// and last the disk.
     pub fn node(&self, path: &str) -> Option<Node> {
         let beside_disk = |source, input| Some(self.node_beside_disk(path, source, input));
         if let Some(bytes) = self.fixed.get(path) {
@@ -325,8 +333,8 @@ impl Tree {
                 let link = self.inputs.command(name, tools.get(name))?;
                 return beside_disk(Source::Machine(link.target.clone()), link);
             }
-            // The commands that detsim provides also appear in directories such as `/usr/bin`. A tool that is
-            // installed there does not, because its link would point to itself.
+            // The commands that detsim provides also appear in directories such as `/usr/bin`. A
+            // tool that is installed there does not, because its link would point to itself.
             let is_provided = match tools.get(name) {
                 Some(real) => !real.starts_with("/usr") && !real.starts_with("/bin"),
                 None => self.fixed.contains_key(&join(COMMANDS, name)),
@@ -344,7 +352,7 @@ impl Tree {
         if !self.implied.contains(path) {
             return on_disk;
         }
-        // It keeps its inode when it gets onto the disk.
+        // An implied directory keeps its inode number when it is created on the disk.
         let mut node =
             beside_disk(Source::Implied, Input { mode: S_IFDIR | 0o700, ..Input::default() })?;
         node.status =
@@ -364,6 +372,7 @@ impl Tree {
     /// Resolves an absolute path, of which only the last part may be missing.
     pub fn resolve(&mut self, path: &str, follows: bool) -> Result<Place, Failure> {
         let parts = |path: &str| Vec::from_iter(path.rsplit('/').map(str::to_owned));
+        // `rest` is a stack of the components that remain, with the next one on top.
         let mut rest = parts(path);
         let mut links = 0;
         let root =
@@ -391,6 +400,7 @@ impl Tree {
                     }
                     rest.extend(parts(&link.target));
                 }
+                // A link has led into `/dev` or `/proc`, which the guest kernel serves.
                 None if links > 0 && matches!(&*place.path, "dev" | "proc") => {
                     let whole = rest.iter().rfold(path, |path, it| join(&path, it));
                     return Err(Failure::Elsewhere(format!("/{whole}")));
@@ -428,7 +438,7 @@ impl Tree {
         names.into_iter().filter_map(entry).collect()
     }
 
-    /// Where the guest can read an input.
+    /// Returns the real path at which the guest can read an input, and records its checksum.
     pub fn open_input(&mut self, name: &str) -> Result<PathBuf, Errno> {
         let (path, sum) = self.inputs.open(name).ok_or(EACCES)?;
         self.read.insert(sum);

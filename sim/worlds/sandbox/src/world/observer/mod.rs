@@ -15,14 +15,15 @@ use detsim_record::{
 
 use self::raft_log::RaftLog;
 
-/// With these flags a WAL is no witness: the first rewrites it, the second never syncs it.
+/// With these flags, the WAL is no evidence of what was committed: the first rewrites it, and the
+/// second never syncs it.
 const UNRELIABLE_WAL_FLAGS: [&str; 2] = ["force-new-cluster", "unsafe-no-fsync"];
 
 #[derive(Debug, Default)]
 struct Host {
     /// Which of the run's clusters it belongs to.
     generation: usize,
-    /// The restart count and the WAL of the server that runs on it.
+    /// The incarnation and the WAL reader of the server that runs on the host.
     server: Option<(u32, WalReader)>,
     is_ready: bool,
 }
@@ -30,7 +31,7 @@ struct Host {
 #[derive(Debug, Default)]
 pub struct Observer {
     hosts: Vec<Host>,
-    /// By generation and cluster ID.
+    /// The raft log of each cluster, by generation and cluster ID.
     logs: BTreeMap<(usize, u64), RaftLog>,
     /// The generations in which a server had a flag of `UNRELIABLE_WAL_FLAGS`.
     unreliable: BTreeSet<usize>,
@@ -79,14 +80,16 @@ impl Observer {
         }
     }
 
-    /// A member's server has ended, so that its disk may get other content.
+    /// Notes that a member's server has ended. Its WAL is no longer read, because the disk may get
+    /// other content.
     pub fn ended(&mut self, now: Time, member: MemberIndex) {
-        // A write that was under way has shown in the WAL, but the end of its process may undo it.
+        // A write in progress is already visible in the WAL, but the end of the process may undo
+        // it.
         self.syncs.pop_if(|sync| sync.member == member && sync.at == now);
         member.entry_in(&mut self.hosts).server = None;
     }
 
-    /// A member's server shows that it serves.
+    /// Notes that a member's server is serving. Only the first call for each process counts.
     pub fn serves(&mut self, at: Time, member: MemberIndex) {
         let host = member.entry_in(&mut self.hosts);
         if !std::mem::replace(&mut host.is_ready, true) {
@@ -106,8 +109,8 @@ impl Observer {
         self.statuses.push(status);
     }
 
-    /// All that was observed, with the roles that servers have logged. Nothing if one of them logs
-    /// no roles: it would seem to have no leader.
+    /// Returns all observations, with the roles that servers have logged. They are empty if a
+    /// server has served without logging a role, because it would seem to have no leader.
     pub fn into_internals(self, roles: &[RaftState], identities: Vec<u64>) -> Internals {
         let logging: BTreeSet<_> = roles.iter().map(|it| (it.member, it.incarnation)).collect();
         if !self.served.is_subset(&logging) {

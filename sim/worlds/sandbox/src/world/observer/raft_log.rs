@@ -19,6 +19,7 @@ struct Entry {
     at: Time,
     kind: EntryType,
     data: Bytes,
+    /// The term of the entry before this one, if some WAL has shown it.
     previous_term: Option<u64>,
 }
 

@@ -108,6 +108,8 @@ pub(super) struct Queue {
     pub iops_fault: Option<u64>,
     pub model: Option<DiskModel>,
     throttle: Throttle,
+    /// The syncs that lanes have queued for later: when each is issued, and `throttle` before it.
+    later_syncs: Vec<(u64, Throttle)>,
     rng: Stream,
     now: u64,
     /// `LANES` for each user of the disk.
@@ -157,6 +159,7 @@ impl Queue {
             iops_fault: None,
             model: None,
             throttle: Throttle::default(),
+            later_syncs: Vec::new(),
             rng,
             now: 0,
             lanes: vec![Lane::default(); LANES],
@@ -231,7 +234,15 @@ impl Queue {
             return 0;
         }
         let issued = self.lanes[self.lane].busy_until;
-        self.throttle.admit(issued, writeback(), &limits) - issued
+        // A lane queues a whole job at once, such as all the commits of a defragmentation. This
+        // sync must wait only for those that are issued before it.
+        self.later_syncs.retain(|(at, _)| *at > self.now);
+        let next = self.later_syncs.iter().find(|(at, _)| *at > issued);
+        let mut at_issue = next.map_or(self.throttle, |(_, before)| *before);
+        self.later_syncs.push((issued, self.throttle));
+        let sent = writeback();
+        self.throttle.admit(issued, sent, &limits);
+        at_issue.admit(issued, sent, &limits) - issued
     }
 
     pub fn usage(&self) -> DiskUsage {

@@ -145,7 +145,7 @@ pub(super) fn note_unconnected(record: &mut RunRecord) {
     {
         let name = history.app_name(app);
         let why = match history.api_server() {
-            Some(_) => "never called the API server: it may not read `KUBECONFIG`",
+            Some(_) => "had no successful request to the API server: it may not use `KUBECONFIG`",
             None => "never got an answer from etcd: its command may lack `${endpoints}`",
         };
         record.remarks = vec![format!("{name} {why}")];

@@ -335,6 +335,13 @@ impl History {
             app.unread.is_some() || !app.commands.is_empty() || answered.any(|it| is_own(it, app))
         };
         let is_linked = |app: &App| {
+            // A connection to the API server proves nothing, since it may refuse every request.
+            if self
+                .api_server()
+                .is_some_and(|server| app.callees.iter().any(|it| Some(*it) == server.host))
+            {
+                return self.api_requests_of(app).any(|(_, request)| request.has_succeeded());
+            }
             !app.callees.is_empty()
                 || self.apps.iter().flat_map(|it| &it.callees).any(|it| Some(*it) == app.host)
         };

@@ -179,6 +179,14 @@ impl AppSwarm<'_> {
         let mut given = Turn::alone(self.profile, seed).expand();
         let api = api_server(&given).expect("the profile has one").to_owned();
         let copies = copies(&given).join(" ");
+        // Without faults, a controller has no reason to exit. A restart would hide a wrong flag.
+        for app in given.apps.iter_mut().filter(|_| faults.is_empty()) {
+            if let Statement::App { name, settings } = app
+                && copies.split(' ').any(|copy| copy == name)
+            {
+                settings.0.retain(|(setting, _)| setting != "restart");
+            }
+        }
         for (name, command) in controller.steps.iter().flat_map(|step| step.commands.clone()) {
             let settings = Settings(vec![("cmd".to_owned(), Value::Text(command))]);
             given.apps.push(Statement::App { name, settings });

@@ -25,7 +25,11 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
         let Some(host) = app.host else { continue };
         // The API server and kubectl only serve the test.
         let is_kubectl = history.api_requests_of(app).any(|(_, request)| request.is_from_kubectl);
-        if is_kubectl || history.api_server().is_some_and(|server| server.host == app.host) {
+        let has_run = history.facts().processes.starts(host).next().is_some();
+        if is_kubectl
+            || !has_run
+            || history.api_server().is_some_and(|server| server.host == app.host)
+        {
             continue;
         }
         let subject = Subject { history, internals, app, host, election_lease };

@@ -317,6 +317,7 @@ impl Queue {
         self.lanes.fill(Lane { busy_until: now, last_end: now, ends: vec![] });
         self.lane = 0;
         self.throttle = Throttle::default();
+        self.later_syncs.clear();
     }
 
     /// Ends the faults that slow the disk down. Returns whether there was one.
@@ -326,6 +327,7 @@ impl Queue {
         let was_limited = self.iops_fault.take().is_some();
         if was_limited {
             self.throttle = Throttle::default();
+            self.later_syncs.clear();
         }
         was_slow || was_limited
     }

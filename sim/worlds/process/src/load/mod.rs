@@ -183,7 +183,7 @@ impl Clients {
                     (index, self.callers[index].call(method, &message)),
                     next.unwrap_or(now),
                 );
-                calls = calls + 1;
+                calls += 1;
                 next = arrive();
             }
             let next = next.filter(|due| *due - began < time && calls < calls_max);

@@ -154,13 +154,12 @@ impl AppSwarm<'_> {
             ("broken-watch", fault(format!("partition {api} | {names}"), expiry)),
         ]);
         if let Some(lease) = controller.lease {
-            // The first copy leads, unless an earlier fault has deposed it.
-            let copy = stream.pick(&copies(given)).to_string();
+            // Each copy is paused in turn, because any of them may be the leader.
             let wait = Statement::Wait(2 * lease);
-            all.push((
-                "lease-timeout",
-                fault(format!("pause {copy}"), format!("{wait}\nresume {copy}\n{wait}")),
-            ));
+            let turn = |copy| format!("pause {copy}\n{wait}\nresume {copy}\n");
+            let turns = String::from_iter(copies(given).into_iter().map(turn));
+            let (first_pause, rest) = turns.split_once('\n').expect("there is a copy");
+            all.push(("lease-timeout", fault(first_pause.to_owned(), format!("{rest}{wait}"))));
         }
         if self.profile.restores {
             // The restore undoes the step, so the user takes it again.

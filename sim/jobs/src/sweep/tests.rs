@@ -87,7 +87,7 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
     assert_eq!(resumed.iter().map(comparable).collect::<Vec<RunSummary>>(), at_once);
     let refused =
         sweep_into(&parts, 4, &Options { repeated_per_10k: 100, ..resuming }).unwrap_err();
-    assert!(refused.ends_with("--check-determinism 0%, not 1%"), "{refused}");
+    assert!(refused.contains("--check-determinism 0%, not 1%."), "{refused}");
     for directory in [parts, whole] {
         std::fs::remove_dir_all(directory).unwrap();
     }

@@ -38,9 +38,10 @@ current-context: detsim
 pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
     let Some(server) = members.iter().find(|it| it.is_api_server()) else { return };
     let host = replace(&format!("${{{}.host}}", server.name), &program.placeholders);
+    // Programs use the first value of a variable, so the user's own settings win over these.
     if server.name == name || program.name.ends_with("kubectl") {
         // These programs are not under test. Fewer garbage collections save a fifth of a run's CPU.
-        program.environment.insert(0, ("GOGC".to_owned(), "400".to_owned()));
+        program.environment.push(("GOGC".to_owned(), "400".to_owned()));
     }
     let mut write = |path: &str, text: String| program.texts.push((path.to_owned(), text));
     if server.name == name {
@@ -55,8 +56,6 @@ pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
         write("etc/kubernetes/config", KUBECONFIG.replace("HOST", &host).replace("TOKEN", name));
         // Leader election takes its namespace from the file that every pod has.
         write("var/run/secrets/kubernetes.io/serviceaccount/namespace", "default".to_owned());
-        program
-            .environment
-            .insert(0, ("KUBECONFIG".to_owned(), "/etc/kubernetes/config".to_owned()));
+        program.environment.push(("KUBECONFIG".to_owned(), "/etc/kubernetes/config".to_owned()));
     }
 }

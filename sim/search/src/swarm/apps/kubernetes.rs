@@ -254,9 +254,16 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
         let text = |field| object.metadata(field).as_str().unwrap_or("default");
         let version = object.0["apiVersion"].as_str().unwrap_or_default();
         let group = version.split_once('/').map(|it| format!(".{}", it.0)).unwrap_or_default();
-        let target = format!("{}{group}/{} -n {}", object.kind(), text("name"), text("namespace"));
-        let command = format!("{kubectl} delete {target} --wait=false");
-        delete.commands.push((format!("delete{number}"), command));
+        let target = format!("{}{group}/{}", object.kind(), text("name"));
+        let kubectl = format!("{kubectl} -n {}", text("namespace"));
+        // Starting kubectl is expensive, so one command deletes all objects of a namespace.
+        let deletion = format!("{kubectl} delete --wait=false");
+        match delete.commands.iter_mut().find(|(_, command)| command.starts_with(&deletion)) {
+            Some((_, command)) => *command += &format!(" {target}"),
+            None => {
+                delete.commands.push((format!("delete{number}"), format!("{deletion} {target}")))
+            }
+        }
         // A whole number in a spec is usually a size, which may grow.
         let mut fields = object.0["spec"].as_object().into_iter().flatten();
         if let Some((field, size)) = fields.find_map(|(field, it)| Some((field, it.as_u64()?))) {

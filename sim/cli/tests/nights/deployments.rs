@@ -41,7 +41,7 @@ fn every_seed_keeps_the_clusters_size_and_flags() {
     for files in ["compose/compose.yaml", "kubespray/etcd.service", "running/kubectl.yaml"] {
         let line = format!("sweep {root}/{files} --dry-run --seeds 1..30 {}", server());
         let printed = workdir.check(&line, 0, &["nemesis kill", "workload watch"]);
-        let setups = printed.split("# Drawn").skip(1).map(|script| {
+        let setups = printed.split("# Generated").skip(1).map(|script| {
             let configures = |line: &&str| {
                 ["cluster ", "member", "flags ", "file ", "start "]
                     .iter()

@@ -155,11 +155,13 @@ fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
     .assert(
         7,
         &[
-            "etcd.conf.yml:11: experimental-initial-corrupt-check is ignored by etcd 3.7",
-            "etcd.conf.yml:13: snapshot-cuont is ignored by etcd 3.6",
-            "etcd.service:2: ETCD_QUOTA_BACKEND_BYTES is ignored, because etcd ignores all flags",
+            "etcd.conf.yml:11: experimental-initial-corrupt-check is silently ignored by etcd 3.7",
+            "etcd.conf.yml:13: snapshot-cuont is silently ignored by etcd 3.6",
         ],
     );
+    // The terminal has no room for every reason.
+    let report = std::fs::read_to_string(workdir.0.join("detsim-out/rehearse/2/index.html"));
+    assert!(report.unwrap().contains("ETCD_QUOTA_BACKEND_BYTES is ignored, because etcd ignores"));
 }
 
 fn restore(workdir: &Workdir, backup: &str) -> Done {

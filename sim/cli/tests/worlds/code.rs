@@ -54,7 +54,7 @@ fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
     workdir.check(&same, 0, &["no changed line was found"]);
     write(&workdir, "bump", "--- a/server/go.mod\n+++ b/server/go.mod\n@@ -1 +1 @@\n-a\n+b\n");
     let bumped = format!("sweep it --seeds 1..1 --diff bump {world}");
-    workdir.check(&bumped, 0, &["server/go.mod; try --base"]);
+    workdir.check(&bumped, 0, &["server/go.mod contain no measured code; try --base"]);
     workdir.check(&format!("{sweep} --shard 2/2 --out c --no-coverage"), 0, &[]);
     workdir.check("merge a c --out some", 0, &["measured in only 1 of the 2 runs"]);
     workdir.check(&format!("nightly it --seeds 1 --out night {world}"), 0, &[]);

@@ -238,6 +238,7 @@ impl Subject<'_> {
         let heartbeat_ms = self.conditions.heartbeat_ms();
         let election_ms = self.deployment.election().as_millis() as u64;
         let is_slow = observed.exceeds(self.conditions.max_outage);
+        let guard = self.guard();
         let remedy = match step {
             _ if self.lost_data(step).is_some() => return Vec::new(),
             _ if observed.was_restarted_by_probe => self.tolerant_probes(step),
@@ -266,8 +267,8 @@ impl Subject<'_> {
             }
             Step::DiskLoss if self.size() == 1 => self.more_members(),
             Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),
-            Step::DiskLoss | Step::Replacement | Step::SecondCluster if self.guard().is_some() => {
-                self.guard().expect("there is one")
+            Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => {
+                guard.expect("the condition has checked it")
             }
             Step::Partition
                 if members.iter().any(|member| is_off(member, "pre-vote"))

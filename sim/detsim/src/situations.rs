@@ -18,6 +18,9 @@ const STALE_AFTER: Duration = Duration::from_secs(1);
 /// Records the situations that some application of a run has met, and who has met none.
 pub(crate) fn note_situations(record: &mut RunRecord) {
     let RunRecord { history, internals, .. } = &*record;
+    if history.apps.is_empty() {
+        return;
+    }
     let mut all = BTreeSet::new();
     let mut unreached = Vec::new();
     let election_lease = history.election_lease();

@@ -334,12 +334,10 @@ impl History {
                 self.operations.iter().filter(|it| it.reply().is_some()).chain(watches);
             app.unread.is_some() || !app.commands.is_empty() || answered.any(|it| is_own(it, app))
         };
+        let api_server = self.api_server().and_then(|server| server.host);
         let is_linked = |app: &App| {
             // A connection to the API server proves nothing, since it may refuse every request.
-            if self
-                .api_server()
-                .is_some_and(|server| app.callees.iter().any(|it| Some(*it) == server.host))
-            {
+            if api_server.is_some_and(|host| app.callees.contains(&host)) {
                 return self.api_requests_of(app).any(|(_, request)| request.has_succeeded());
             }
             !app.callees.is_empty()

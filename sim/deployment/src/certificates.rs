@@ -321,8 +321,9 @@ impl Deployment {
         let mut problems = Vec::new();
         let reissue = |file: &str| {
             Remedy::new(format!("Issue a new certificate for {file}."), []).then(
-"Include each name and address of the member's URLs, and the usages for a server and \
-                 a client. etcd reads a new certificate without a restart.")
+                "Include each name and address of the member's URLs, and the usages for a server \
+                 and a client. etcd reads a new certificate without a restart.",
+            )
         };
         let said = |what: &str| format!("This certificate {what}.");
         for member in &self.members {

@@ -109,12 +109,14 @@ impl<'a> Case<'a> {
             let last_known =
                 renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(&first);
             let own_deadline = last_known.invoked.after(seconds(ttl_s));
+            // That deadline must have passed at the revocation, and also when the member resumed.
+            let had_expired = own_deadline <= revoked_by.min(resumed.after(IN_PROGRESS));
+            // The member's proposal cannot take longer than a request's timeout.
+            let is_prompt = revoked_from <= resumed.after(request_timeout(&self.history.settings));
             self.can_mislead(member, fault)
-&& self.was_replaced(member, fault)
-// That deadline had passed at the revocation, and also when the member resumed.
-&& own_deadline <= revoked_by.min(resumed.after(IN_PROGRESS))
-// The member's proposal cannot take longer than a request's timeout.
-&& revoked_from <= resumed.after(request_timeout(&self.history.settings))
+                && self.was_replaced(member, fault)
+                && had_expired
+                && is_prompt
         };
         let mut faults = self.facts().faults.lasting.iter().filter(|it| it.from <= revoked_by);
         !self.is_data_destroyed(first.invoked)

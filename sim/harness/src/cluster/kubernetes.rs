@@ -35,10 +35,12 @@ current-context: detsim
 ";
 
 /// Adds what an application needs if the run has an API server, whether it is that one or not.
+///
+/// Environment variables are appended. Go programs use the first value of a variable, so the user's
+/// own values win.
 pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
     let Some(server) = members.iter().find(|it| it.is_api_server()) else { return };
     let host = replace(&format!("${{{}.host}}", server.name), &program.placeholders);
-    // Programs use the first value of a variable, so the user's own settings win over these.
     if server.name == name || program.name.ends_with("kubectl") {
         // These programs are not under test. Fewer garbage collections save a fifth of a run's CPU.
         program.environment.push(("GOGC".to_owned(), "400".to_owned()));

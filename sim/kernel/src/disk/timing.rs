@@ -219,7 +219,8 @@ impl Queue {
         max_ns + limited.max(ns_per_kib * bytes.div_ceil(1024) as u64)
     }
 
-    /// How long a sync that is issued now waits for the limits on IOPS and bandwidth.
+    /// Charges a sync that is issued now to the limits on IOPS and bandwidth, and returns how many
+    /// nanoseconds it waits for them.
     pub fn throttle(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
         let mut limits = self
             .model
@@ -241,6 +242,8 @@ impl Queue {
         let mut at_issue = next.map_or(self.throttle, |(_, before)| *before);
         self.later_syncs.push((issued, self.throttle));
         let sent = writeback();
+        // The real throttle is charged, so that future syncs wait for this one. The wait itself
+        // comes from the copy, which does not include the syncs that are issued later.
         self.throttle.admit(issued, sent, &limits);
         at_issue.admit(issued, sent, &limits) - issued
     }

@@ -245,6 +245,15 @@ impl FlagChecker<'_> {
         self.history.facts().processes.is_down(state.member, from, to)
     }
 
+    /// When the first response after `since` shows that the member has reached the revision.
+    fn reached(&self, member: MemberIndex, revision: i64, since: Time) -> Time {
+        let operations = self.history.operations.iter();
+        operations
+            .filter(|it| it.member == member && since <= it.completed)
+            .filter(|it| it.reply().is_some_and(|reply| reply.header.revision >= revision))
+            .fold(Time::NEVER, |first, operation| first.min(operation.completed))
+    }
+
     /// Checks `--watch-progress-notify-interval`: a watch that asked for notifications must get one
     /// at the second tick without an event. etcd adds up to 10% of jitter to the interval.
     fn progress_interval(&self, report: &mut Report) {
@@ -267,12 +276,13 @@ impl FlagChecker<'_> {
                 .map(|it| it.at)
                 .chain([operation.completed.min(self.history.ended)]);
             for (last, end) in received.iter().zip(ends) {
-                let due = last.at.after(bound);
-                // A watch that has not reached its start revision gets no progress notifications.
-                let is_due = due < end
-                    && !last.message.canceled
-                    && watch.start_revision <= last.message.revision;
-                if !is_due {
+                let mut due = last.at.after(bound);
+                // A member sends no notification before it has reached the start revision.
+                if due < end && last.message.revision < watch.start_revision {
+                    let reached = self.reached(operation.member, watch.start_revision, last.at);
+                    due = reached.after(bound);
+                }
+                if end <= due || last.message.canceled {
                     report.count(&[Rule::ProgressMissed], usize::from(last.message.progress));
                     continue;
                 }

@@ -91,10 +91,8 @@ pub fn record(
     world: &mut dyn World,
     advance: &mut Advance<'_>,
 ) -> RunRecord {
-    let initial_seed = setup.script.initial_seed(setup.seed);
-    let options = Options::of(setup.script, initial_seed);
-    let mut runner = Runner::new(world, advance, initial_seed, options.clone());
-    runner.seed = setup.seed;
+    let mut runner = Runner::new(world, advance, setup);
+    let options = runner.options.clone();
     runner.supervisors.read_launcher = registry.read_launcher;
     let mut interpreter = Interpreter::new(*registry, setup.script);
     let (stop, executed) = match obstacles::obstacle(registry, setup.script, &options, runner.world)

@@ -15,6 +15,7 @@ use detsim_world::options::{Options, Wire};
 use detsim_world::sidecars::Sidecars;
 use detsim_world::{Backups, Detail, Exit, Launch, World, WorldError, WorldEvent};
 
+use super::Setup;
 use super::app_calls::{AppCalls, app_event};
 use super::audit::{self, Audits};
 use super::detached::{PendingRequest, answered};
@@ -98,10 +99,11 @@ impl<'w> Runner<'w> {
     pub fn new(
         world: &'w mut dyn World,
         advance_world: &'w mut Advance<'w>,
-        seed: u64,
-        options: Options,
+        setup: &Setup<'_>,
     ) -> Runner<'w> {
-        let streams = Streams::new(seed);
+        let initial_seed = setup.script.initial_seed(setup.seed);
+        let options = Options::of(setup.script, initial_seed);
+        let streams = Streams::new(initial_seed);
         let mut history = History::default();
         history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
         history.hardware.round_trip_ns = options.latency().1.as_nanos() as u64 * 2;
@@ -120,7 +122,7 @@ impl<'w> Runner<'w> {
             target_stream: streams.stream("targets"),
             streams,
             ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
-            seed,
+            seed: setup.seed,
             branches: Vec::new(),
             cluster: Cluster {
                 recovery: options.recovery(),

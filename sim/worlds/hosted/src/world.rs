@@ -48,6 +48,9 @@ pub struct HostedWorld<S: Simulator> {
 
 impl<S: Simulator> HostedWorld<S> {
     /// A fresh world for a script's options and a seed, on a simulation that has not begun.
+    ///
+    /// The statement `reseed` affects only the members and the scenario. The other simulator and
+    /// the application cannot be reseeded, so they follow the run's seed from the start.
     pub fn new(script: &Script, seed: u64, simulator: S) -> HostedWorld<S> {
         let (sender, reports) = unbounded_channel();
         let mut world = HostedWorld {

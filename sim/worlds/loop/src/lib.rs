@@ -200,30 +200,30 @@ pub struct LoopWorld {
 
 /// A fresh loop world for a script's options and a seed.
 pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
-    let seed = script.initial_seed(seed);
-    let options = detsim_world::options::Options::of(script, seed);
-    with_wire(&options, seed, options.wire())
+    build(script, seed, None)
 }
 
 /// Like [`loop_world`], but the bytes between hosts arrive only if the caller carries them, with
 /// [`LoopWorld::take_parcels`]. So all links carry bytes, whatever `option wire=` says.
 pub fn carried(script: &Script, seed: u64) -> LoopWorld {
-    let mut world = with_wire(&detsim_world::options::Options::of(script, seed), seed, Wire::Bytes);
+    let mut world = build(script, seed, Some(Wire::Bytes));
     world.shared.testbed.kernel.use_carrier();
     let reason = "the other simulator's network adds latency of its own";
     world.shared.testbed.capabilities.deny(Capability::ExactLatency, reason);
     world
 }
 
-/// Builds a world from a script's options, but with the given `wire`.
-fn with_wire(options: &detsim_world::options::Options, seed: u64, wire: Wire) -> LoopWorld {
+/// Builds a world from a script's options. `forced_wire` overrides `option wire=`.
+fn build(script: &Script, seed: u64, forced_wire: Option<Wire>) -> LoopWorld {
+    let seed = script.initial_seed(seed);
+    let options = detsim_world::options::Options::of(script, seed);
     let mut settings = Options::new(seed);
     settings.peers.latency = options.latency();
     settings.clients.latency = options.latency();
     settings.client_window_bytes = options.client_window();
     settings.tcp_window_bytes = options.tcp_window();
     settings.connections = options.connections();
-    settings.wire = wire;
+    settings.wire = forced_wire.unwrap_or(options.wire());
     settings.gateway = options.gateway();
     settings.dialects = options.dialects();
     // `64MB` in a scenario is binary, and so slightly more than etcd's segment size, which is

@@ -197,3 +197,40 @@ fn an_application_has_the_same_run_with_and_without_a_shared_start() {
     assert!(shared.len() == 3 && shared[1] != shared[2], "{shared:?}");
     assert_eq!(hashes("--seeds=3..3"), shared[2..]);
 }
+
+/// The options of a sweep with a real API server, and the example's manifests.
+fn kubernetes() -> [String; 2] {
+    let tools = std::env::var("TOOLS").expect("the job installs Kubernetes there");
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/applications/controller");
+    [format!("--kubernetes={tools}"), format!("--apply={example}/crds,{example}/samples")]
+}
+
+#[test]
+#[ignore = "needs Kubernetes: .ci/full guide-examples"]
+fn a_controller_whose_requests_are_all_refused_is_undecided() {
+    let Some(workdir) = workdir("refused-controller") else { return };
+    let [assets, manifests] = kubernetes();
+    let refused = "--app=bash -c 'while true; do kubectl --token=x get --raw /api; sleep 30; done'";
+    let expected = ["undecided", "a1 had no successful request to the API server"];
+    sweep(&workdir, &[&assets, &manifests, refused, "--seeds=1..1"], 6, &expected);
+}
+
+#[test]
+#[ignore = "needs Kubernetes: .ci/full guide-examples"]
+fn a_controller_that_exits_at_once_fails_the_run_without_faults() {
+    let Some(workdir) = workdir("exiting-controller") else { return };
+    let [assets, manifests] = kubernetes();
+    let expected = ["app/exit in 1 run of app without faults", "exits with code 1"];
+    sweep(&workdir, &[&assets, &manifests, "--app=false"], 4, &expected);
+}
+
+#[test]
+fn the_name_of_a_file_may_lead_through_a_directory_and_back() {
+    let Some(workdir) = workdir("detour") else { return };
+    std::fs::create_dir(workdir.0.join("tests")).unwrap();
+    std::fs::write(workdir.0.join("it.conf"), "found\n").unwrap();
+    let scenario = "cluster n1\napp a cmd=\"cat tests/../it.conf\" files=tests/../it.conf\n\
+                    start a\nexpect a exits code=0 log=found\n";
+    let printed = printed(&workdir, scenario, "").unwrap();
+    assert!(printed.contains(" passed "), "{printed}");
+}

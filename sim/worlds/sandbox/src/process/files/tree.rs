@@ -182,6 +182,10 @@ impl Tree {
     pub fn show(&mut self, name: &str) {
         let path = lexical(WORK, name);
         let name = name.trim_end_matches('/');
+        // The path `a/../b` can be resolved only if the directory `a` exists.
+        for (at, _) in name.match_indices("/../") {
+            self.imply(&lexical(WORK, &name[..at]));
+        }
         if !Tree::is_skeleton(&path) {
             return self.mount_with_installation(&path, name);
         }

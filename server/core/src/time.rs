@@ -23,11 +23,13 @@ impl Monotonic {
         self.0
     }
 
-    /// Adds a duration, saturating on overflow.
+    /// Adds a duration. A time beyond the clock's range of 584 years becomes `NEVER`.
     #[inline]
     #[must_use]
     pub const fn after(self, by: Duration) -> Monotonic {
-        Monotonic(self.0.saturating_add(by.as_nanos() as u64))
+        // No `Duration` has enough nanoseconds to overflow a `u128`.
+        let nanos = self.0 as u128 + by.as_nanos();
+        if nanos > u64::MAX as u128 { Monotonic::NEVER } else { Monotonic(nanos as u64) }
     }
 
     /// How long ago `earlier` was; zero if it is not in the past.
@@ -69,4 +71,18 @@ pub struct Now {
     pub monotonic: Monotonic,
     /// May jump.
     pub wall: Wall,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_beyond_the_range_of_the_clock_is_never() {
+        let second = Duration::from_secs(1);
+        let beyond = Duration::from_nanos(u64::MAX) + second;
+        assert_eq!(Monotonic::ZERO.after(beyond), Monotonic::NEVER);
+        assert_eq!(Monotonic::NEVER.after(second), Monotonic::NEVER);
+        assert_eq!(Monotonic::from_nanos(1).after(second).as_nanos(), 1_000_000_001);
+    }
 }

@@ -23,9 +23,12 @@ impl Shutdown {
         self.stop_as(Stop { exit_code, reason: reason.into() });
     }
 
-    /// Like `stop`, with a prepared `Stop`.
+    /// Like `stop`, with a prepared `Stop`. A clean stop never replaces an earlier reason, because
+    /// a timer that fires in the step of a failure would otherwise hide that failure.
     pub fn stop_as(&mut self, stop: Stop) {
-        self.stop = Some(stop);
+        if self.stop.is_none() || stop.exit_code != 0 {
+            self.stop = Some(stop);
+        }
     }
 
     /// Why the member is stopping, if it is.
@@ -65,5 +68,21 @@ impl Shutdown {
     /// The deadline of the graceful shutdown, if one was requested.
     pub fn leaves_by(&self) -> Option<Monotonic> {
         self.leaves_by
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_outranks_a_clean_stop_of_the_same_step() {
+        for exit_codes in [[2, 0], [0, 2]] {
+            let mut shutdown = Shutdown::default();
+            for exit_code in exit_codes {
+                shutdown.stop_as(Stop { exit_code, reason: String::new() });
+            }
+            assert_eq!(shutdown.take().map(|stop| stop.exit_code), Some(2));
+        }
     }
 }

@@ -32,6 +32,13 @@ impl Monotonic {
         if nanos > u64::MAX as u128 { Monotonic::NEVER } else { Monotonic(nanos as u64) }
     }
 
+    /// For a periodic timer that is due at this time, the first tick after `now`. Missed ticks are
+    /// skipped, and the timer keeps its phase. `interval` must not be zero.
+    pub(crate) fn tick_after(self, now: Monotonic, interval: Duration) -> Monotonic {
+        let into_interval = now.since(self).as_nanos() % interval.as_nanos();
+        now.after(interval - Duration::from_nanos(into_interval as u64))
+    }
+
     /// How long ago `earlier` was; zero if it is not in the past.
     pub const fn since(self, earlier: Monotonic) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -84,5 +91,12 @@ mod tests {
         assert_eq!(Monotonic::ZERO.after(beyond), Monotonic::NEVER);
         assert_eq!(Monotonic::NEVER.after(second), Monotonic::NEVER);
         assert_eq!(Monotonic::from_nanos(1).after(second).as_nanos(), 1_000_000_001);
+    }
+
+    #[test]
+    fn missed_ticks_are_skipped_without_changing_the_phase() {
+        let due = Monotonic::from_nanos(3);
+        let next = |now| due.tick_after(Monotonic::from_nanos(now), Duration::from_nanos(10));
+        assert_eq!([3, 12, 13, 47].map(|now| next(now).as_nanos()), [13, 13, 23, 53]);
     }
 }

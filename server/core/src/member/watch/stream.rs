@@ -187,13 +187,9 @@ impl Ticker {
 
     /// Advances to the first tick after `now`, skipping missed ticks.
     pub fn advance(&mut self, now: Monotonic) {
-        if self.next > now {
-            return;
+        if self.next <= now {
+            self.next = self.next.tick_after(now, self.interval);
         }
-        let late = now.since(self.next).as_nanos();
-        let ticks = late / self.interval.as_nanos().max(1) + 1;
-        let ahead = self.interval.as_nanos().saturating_mul(ticks);
-        self.next = self.next.after(Duration::from_nanos(u64::try_from(ahead).unwrap_or(u64::MAX)));
     }
 }
 

@@ -65,12 +65,11 @@ impl PeriodicCheck {
 
     /// Begins a check if one is due.
     pub fn timer(&mut self, facts: &Facts) -> Option<Action> {
-        if let Some(next_at) = self.next_at.filter(|next_at| *next_at <= facts.now) {
+        if let Some(next_at) = &mut self.next_at
+            && *next_at <= facts.now
+        {
             self.has_tick = true;
-            // Skip missed ticks, but keep the phase.
-            let late = facts.now.since(next_at).as_nanos() / self.interval.as_nanos();
-            let ticks = u32::try_from(late + 1).unwrap_or(u32::MAX);
-            self.next_at = Some(next_at.after(self.interval.saturating_mul(ticks)));
+            *next_at = next_at.tick_after(facts.now, self.interval);
         }
         if !self.has_tick || !matches!(self.stage, Stage::Idle) {
             return None;

@@ -243,8 +243,7 @@ impl Consensus {
         if now < self.next_tick {
             return;
         }
-        let missed = now.since(self.next_tick).as_nanos() / self.tick_interval.as_nanos();
-        self.next_tick = self.next_tick.after(self.tick_interval * (missed as u32 + 1));
+        self.next_tick = self.next_tick.tick_after(now, self.tick_interval);
         if self.is_leader() {
             if self.is_stuck(now) {
                 return;

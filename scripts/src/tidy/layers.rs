@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "server/core/src/",
         &[
             "digest",
+            "exit",
             "id",
             "proto",
             "stored",

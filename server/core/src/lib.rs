@@ -10,6 +10,7 @@ pub mod auth;
 pub mod backup;
 pub mod digest;
 pub mod driver;
+mod exit;
 pub mod id;
 pub mod lease;
 pub mod member;

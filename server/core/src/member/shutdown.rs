@@ -19,13 +19,10 @@ pub(super) struct Shutdown {
 
 impl Shutdown {
     /// Stops the member at the end of this step.
-    pub fn stop(&mut self, exit_code: u8, reason: impl Into<String>) {
-        self.stop_as(Stop { exit_code, reason: reason.into() });
-    }
-
-    /// Like `stop`, with a prepared `Stop`. A clean stop never replaces an earlier reason, because
-    /// a timer that fires in the step of a failure would otherwise hide that failure.
-    pub fn stop_as(&mut self, stop: Stop) {
+    ///
+    /// A clean stop never replaces an earlier reason, because a timer that fires in the step of a
+    /// failure would otherwise hide that failure.
+    pub fn stop(&mut self, stop: Stop) {
         if self.stop.is_none() || stop.exit_code != 0 {
             self.stop = Some(stop);
         }
@@ -80,7 +77,7 @@ mod tests {
         for exit_codes in [[2, 0], [0, 2]] {
             let mut shutdown = Shutdown::default();
             for exit_code in exit_codes {
-                shutdown.stop_as(Stop { exit_code, reason: String::new() });
+                shutdown.stop(Stop { exit_code, reason: String::new() });
             }
             assert_eq!(shutdown.take().map(|stop| stop.exit_code), Some(2));
         }

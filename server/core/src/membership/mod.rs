@@ -20,6 +20,7 @@ pub(crate) use reconfigure::describe;
 pub use reconfigure::{Connectivity, HEALTH_INTERVAL, Refused, learner_is_ready};
 
 use crate::api::ApiError;
+use crate::exit;
 use crate::id::{ClusterId, MemberId};
 use crate::report::{Level, LogLine, Stop};
 use crate::version::CompatVersion;
@@ -303,7 +304,7 @@ impl Membership {
                 .with("updated-peer-id", id);
             return Ok(Some(line));
         }
-        Err(Stop { exit_code: 2, reason: "failed to update; member unknown".to_owned() })
+        Err(exit::panic("failed to update; member unknown"))
     }
 
     /// Sets the cluster version. A member with an older version must stop.
@@ -376,11 +377,8 @@ pub fn check_downgrade(local: CompatVersion, cluster: &Version) -> Result<(), St
     if server >= *cluster {
         return Ok(());
     }
-    Err(Stop {
-        exit_code: if local == CompatVersion::V3_5 { 1 } else { 2 },
-        reason: "invalid downgrade; server version is lower than determined cluster version"
-            .to_owned(),
-    })
+    let reason = "invalid downgrade; server version is lower than determined cluster version";
+    Err(if local == CompatVersion::V3_5 { exit::fatal(reason) } else { exit::panic(reason) })
 }
 
 fn removed_line(identity: Identity, id: MemberId, member: Option<&MemberInfo>) -> LogLine {

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::nested::DeepTxn;
 use crate::api::{AuthRequest, check};
 use crate::auth::Caller;
+use crate::exit;
 use crate::id::MemberId;
 use crate::membership::Downgrade;
 use crate::proto::{etcdserverpb as pb, v2pb};
@@ -64,7 +65,7 @@ pub struct Unreadable(String);
 impl From<Unreadable> for Stop {
     /// A member cannot skip a committed entry.
     fn from(Unreadable(reason): Unreadable) -> Stop {
-        Stop { exit_code: 2, reason }
+        exit::panic(reason)
     }
 }
 

@@ -21,6 +21,7 @@ pub use repair::{RaftRecord, Repair};
 use crate::api::{ApiError, AuthRequest, AuthResponse, Response, check};
 use crate::auth::{AuthStore, Caller, LoggedOut, Outcome, Row, Tokens};
 use crate::config::{CompatVersion, Config};
+use crate::exit;
 use crate::lease::{CheckpointStorage, LeaseId, Lessor, LessorConfig};
 use crate::membership::{Downgrade, Identity, MemberChange, Membership};
 use crate::mvcc::Store;
@@ -114,10 +115,8 @@ impl Applied {
         Applied { consequence: Some(consequence), ..self }
     }
 
-    /// Stops the member with the exit code of an etcd panic.
-    fn stop(reason: impl Into<String>) -> Applied {
-        let reason = reason.into();
-        Applied::nothing().then(Consequence::Stop(Stop { exit_code: 2, reason }))
+    fn stop(stop: Stop) -> Applied {
+        Applied::nothing().then(Consequence::Stop(stop))
     }
 }
 
@@ -177,7 +176,7 @@ impl State {
                         }
                         Applied::line(line)
                     }
-                    Err(stop) => Applied::nothing().then(Consequence::Stop(stop)),
+                    Err(stop) => Applied::stop(stop),
                 }
             }
             Command::Downgrade(downgrade) => self.set_downgrade(downgrade),
@@ -236,7 +235,7 @@ impl State {
                 return Applied::nothing();
             }
             Command::NoOp => return Applied::nothing(),
-            _ => return Applied::stop("not implemented apply"),
+            _ => return Applied::stop(exit::panic("not implemented apply")),
         })
     }
 
@@ -390,7 +389,7 @@ impl State {
     /// Sets the cluster version.
     fn set_cluster_version(&mut self, text: &str, by: &Applier<'_>) -> Applied {
         let Ok(version) = Version::parse(text) else {
-            return Applied::stop(format!("{text} is not in dotted-tri format"));
+            return Applied::stop(exit::panic(format!("{text} is not in dotted-tri format")));
         };
         let before = self.membership.cluster_version().cloned();
         let compat = by.config.compat;
@@ -399,7 +398,7 @@ impl State {
                 self.record(|| schema::cluster_version(&version));
                 Applied::line(Some(line)).then(Consequence::VersionSet(before))
             }
-            Err(stop) => Applied::nothing().then(Consequence::Stop(stop)),
+            Err(stop) => Applied::stop(stop),
         }
     }
 

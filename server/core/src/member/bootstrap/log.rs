@@ -8,6 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::config::{CompatVersion, Config};
+use crate::exit;
 use crate::id::{ClusterId, MemberId};
 use crate::membership::MemberInfo;
 use crate::membership::{Identity, MemberChange};
@@ -36,7 +37,7 @@ pub fn restart(metadata: &[u8]) -> Result<(MemberId, ClusterId), Stop> {
 }
 
 fn unreadable(what: &str) -> Stop {
-    Stop { exit_code: 2, reason: format!("unmarshal should never fail ({what} in the log)") }
+    exit::panic(format!("unmarshal should never fail ({what} in the log)"))
 }
 
 /// Why a member does not start from its log.
@@ -61,7 +62,7 @@ pub fn refuse_lost_log(config: &Config, database: &DatabaseImage) -> Option<Refu
     );
     let message = "database is ahead of the raft log";
     let line = LogLine::fatal(message).with("error", &*error);
-    Some(Refusal { line, stop: Stop { exit_code: 2, reason: format!("{message}: {error}") } })
+    Some(Refusal { line, stop: exit::panic(format!("{message}: {error}")) })
 }
 
 /// The first entries of a new cluster, identical on all members. Each adds one member.
@@ -142,7 +143,7 @@ pub fn force_new_cluster(
             commit + count,
             last + count
         );
-        return Err(Stop { exit_code: 2, reason });
+        return Err(exit::panic(reason));
     }
     let commit = commit.min(last);
     let term = image.hard_state.term;
@@ -181,10 +182,7 @@ fn effective_ids(image: &LogImage) -> Result<BTreeSet<MemberId>, Stop> {
                 ids.remove(&id);
             }
             Ok(ConfChangeType::ConfChangeUpdateNode) => {}
-            Err(_) => {
-                let reason = "unknown ConfChange Type".to_owned();
-                return Err(Stop { exit_code: 2, reason });
-            }
+            Err(_) => return Err(exit::panic("unknown ConfChange Type")),
         }
     }
     Ok(ids)

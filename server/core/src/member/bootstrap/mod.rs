@@ -44,10 +44,11 @@ use super::identity::cluster_id;
 use super::io::{PeerAnswer, PeerCall, PeerCallError};
 use crate::config::url::Url;
 use crate::config::{ClusterState, CompatVersion, Config};
+use crate::exit;
 use crate::id::{CallId, MemberId};
 use crate::membership::{Identity, MemberInfo, MembershipError};
 use crate::planted::Defect;
-use crate::report::{LogLine, Stop};
+use crate::report::LogLine;
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -563,7 +564,7 @@ fn starting_line(identity: Identity, out: &mut Vec<Action>) {
 /// Fails with the line that etcd logs for any startup error; its message is historical.
 fn fatal(reason: String, out: &mut Vec<Action>) {
     out.push(Action::Log(LogLine::fatal("discovery failed").with("error", reason.as_str())));
-    out.push(Action::Failed(Stop { exit_code: 1, reason }));
+    out.push(Action::Failed(exit::fatal(reason)));
 }
 
 fn log(lines: Vec<LogLine>, out: &mut Vec<Action>) {

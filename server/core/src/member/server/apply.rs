@@ -16,6 +16,7 @@ use super::{LargeEntry, Server};
 use crate::api::{ApiError, Response};
 use crate::auth::{Caller, LoggedOut};
 use crate::config::CompatVersion;
+use crate::exit;
 use crate::id::MemberId;
 use crate::member::clients::pending_requests::WaitReason;
 use crate::member::clients::quota;
@@ -119,7 +120,7 @@ impl Server {
 
     /// Stops as etcd does when it panics.
     pub(super) fn panic(&mut self, reason: String) {
-        self.ending.stop(2, reason);
+        self.ending.stop(exit::panic(reason));
     }
 
     /// Applies the empty first entry of a term, which shows that the leader's log is committed.
@@ -140,9 +141,7 @@ impl Server {
     fn apply_normal(&mut self, entry: &Entry, now: Now, out: &mut Outputs) {
         let Proposal { id, caller, mut command } = match Proposal::decode(&entry.data) {
             Ok(proposal) => proposal,
-            Err(error) => {
-                return self.ending.stop_as(error.into());
-            }
+            Err(error) => return self.ending.stop(error.into()),
         };
         if matches!(command, Command::NoOp) {
             self.check_v2_request(entry, out);
@@ -218,7 +217,7 @@ impl Server {
             Ok(line) => out.extend_lines(line),
             Err(error) => {
                 out.log(LogLine::fatal("illegal v2store content").with("error", error));
-                self.ending.stop(1, "illegal v2store content");
+                self.ending.stop(exit::fatal("illegal v2store content"));
             }
         }
     }
@@ -277,7 +276,7 @@ impl Server {
     /// Carries out a command's side effects on this member.
     fn apply_consequence(&mut self, consequence: Consequence, now: Monotonic, out: &mut Outputs) {
         match consequence {
-            Consequence::Stop(stop) => self.ending.stop_as(stop),
+            Consequence::Stop(stop) => self.ending.stop(stop),
             Consequence::Compacting { is_physical } => {
                 self.maintenance.removal.begin(&self.state.store, now, out);
                 self.begin_removal();

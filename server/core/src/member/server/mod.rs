@@ -50,6 +50,7 @@ use super::watch::{WatchHub, WatchSettings};
 use super::work::{PendingWork, WorkId};
 use crate::api::ApiError;
 use crate::config::{CompatVersion, Config};
+use crate::exit;
 use crate::id::{CallId, ClusterId, MemberId};
 use crate::membership::{Identity, MemberInfo};
 use crate::message::SnapshotMark;
@@ -170,9 +171,8 @@ pub(super) struct Start {
 impl Start {
     /// Reads the database.
     pub fn recover(&self, config: &Config) -> Result<Recovered, Stop> {
-        let recovered = Recovered::load(&self.database.image, config).map_err(|error| Stop {
-            exit_code: 2,
-            reason: format!("failed to recover from the database: {error}"),
+        let recovered = Recovered::load(&self.database.image, config).map_err(|error| {
+            exit::panic(format!("failed to recover from the database: {error}"))
         })?;
         let found = recovered.mark.index;
         let needed = self.snapshot.index;
@@ -180,7 +180,7 @@ impl Start {
             let reason = format!(
                 "database file (index {found}) does not match with snapshot (index {needed})"
             );
-            return Err(Stop { exit_code: 2, reason });
+            return Err(exit::panic(reason));
         }
         Ok(recovered)
     }
@@ -202,7 +202,7 @@ impl Start {
             next_number: self.next_number,
         };
         Consensus::new(config, self.identity.member, origin, entropy, now)
-            .map_err(|Fatal(reason)| Stop { exit_code: 2, reason })
+            .map_err(|Fatal(reason)| exit::panic(reason))
     }
 }
 
@@ -226,7 +226,7 @@ impl Server {
         {
             let reason = error.to_string();
             out.log(LogLine::fatal("discovery failed").with("error", &*reason));
-            return Err(Stop { exit_code: 1, reason });
+            return Err(exit::fatal(reason));
         }
         let consensus = start.consensus(&config, &recovered, timeouts, now.monotonic)?;
         let consistent = (recovered.mark.index, recovered.mark.term);

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::Server;
+use crate::exit;
 use crate::id::{CallId, MemberId, RequestId, StreamId};
 use crate::member::auth::callers::Callers;
 use crate::member::auth::token_waiters::Admission;
@@ -357,7 +358,7 @@ impl Server {
         self.perform_all(actions, now, out);
         let Some(leaves_by) = self.ending.leaves_by() else { return };
         if !self.maintenance.transfers.delays_stop() || now.monotonic >= leaves_by {
-            self.ending.stop(0, "received signal");
+            self.ending.stop(exit::clean("received signal"));
         }
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::Server;
 use crate::api::ApiError;
 use crate::config::quote;
+use crate::exit;
 use crate::id::{CallId, MemberId};
 use crate::member::cluster::dial::refused_line;
 use crate::member::io::{Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall};
@@ -40,11 +41,11 @@ impl Server {
     /// Stops a removed member. Before readiness this counts as a failed start.
     pub(super) fn stop_removed(&mut self, out: &mut Outputs) {
         if self.cluster.publish.is_ready() {
-            return self.ending.stop(0, REMOVED);
+            return self.ending.stop(exit::clean(REMOVED));
         }
         let reason = "server is stopping";
         out.log(LogLine::fatal("listener failed").with("error", reason));
-        self.ending.stop(1, reason);
+        self.ending.stop(exit::fatal(reason));
     }
 
     /// Records that a peer is reachable. Shortly after startup, a second reachable peer shortens

@@ -4,6 +4,7 @@ use super::Server;
 
 use crate::api::{ApiError, CallError, Response};
 use crate::config::CompatVersion;
+use crate::exit;
 use crate::id::RequestId;
 use crate::member::auth::logins;
 use crate::member::clients::pending_requests::WaitReason;
@@ -221,7 +222,7 @@ impl Server {
         if let Some(error) = done.read_failure {
             let text = "failed to read a value from the database";
             out.log(LogLine::fatal(text).with("error", &*error));
-            return self.ending.stop(1, format!("{text}: {error}"));
+            return self.ending.stop(exit::fatal(format!("{text}: {error}")));
         }
         let Some(waiter) = self.waiting.work.take(done.id) else {
             if let Ok(result) = done.result {

@@ -433,7 +433,7 @@ impl Server {
         if let Some(version) = self.state.membership.cluster_version()
             && let Err(stop) = check_downgrade(self.config.compat, version)
         {
-            self.ending.stop_as(stop);
+            self.ending.stop(stop);
         }
         let term = self.persistence.consistent_term();
         let membership = &self.state.membership;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::survey::{NoHash, PeerHash, PeerPoll};
 use crate::config::quote;
+use crate::exit;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
 use crate::membership::{Identity, MemberInfo};
@@ -112,7 +113,7 @@ impl InitialCheck {
             let reason = format!("{id} found data inconsistency with peers");
             out.log(LogLine::error("checkInitialHashKV failed").with("error", &reason));
             out.log(LogLine::fatal("discovery failed").with("error", &reason));
-            return Progress::Failed(Stop { exit_code: 1, reason });
+            return Progress::Failed(exit::fatal(reason));
         }
         let text = "initial corruption checking passed; no corruption";
         out.log(LogLine::info(text).with("local-member-id", id));

@@ -5,6 +5,20 @@
 #[derive(Clone, Copy, Debug)]
 pub struct Digest(u64);
 
+/// The kinds of parts. Each seeds its digests differently, so that parts of different kinds with
+/// the same fields do not collide. The order is fixed, because the digests enter trace hashes.
+pub(crate) enum Part {
+    Store,
+    /// A change of a key, together with the version that it replaces.
+    Change,
+    KeyValue,
+    Alarms,
+    Lease,
+    Auth,
+    User,
+    Role,
+}
+
 /// Two odd constants with evenly mixed bits.
 const FIRST: u64 = 0x9e37_79b9_7f4a_7c15;
 const SECOND: u64 = 0xd6e8_feb8_6659_fd93;

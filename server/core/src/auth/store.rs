@@ -11,16 +11,12 @@ use prost::Message;
 
 use super::{Grants, ROOT};
 use crate::api::{ApiError, AuthRequest, AuthResponse};
-use crate::digest::Digest;
+use crate::digest::{Digest, Part};
 use crate::planted::{Defect, Planted};
 use crate::proto::authpb::{Permission, Role, User, UserAddOptions, permission};
 use crate::proto::etcdserverpb as pb;
 use crate::report::LogLine;
 use crate::version::CompatVersion;
-
-/// Digest seeds, which keep a user and a role with the same encoding apart.
-const USER_DIGEST: u64 = 6;
-const ROLE_DIGEST: u64 = 7;
 
 /// All users and roles.
 #[derive(Clone, Debug)]
@@ -193,7 +189,8 @@ impl AuthStore {
         if self.revision <= 1 && !self.is_enabled && self.digest == 0 {
             return 0;
         }
-        let digest = Digest::of(5).u64(self.revision).u64(u64::from(self.is_enabled));
+        let digest =
+            Digest::of(Part::Auth as u64).u64(self.revision).u64(u64::from(self.is_enabled));
         digest.u64(self.digest).finish()
     }
 
@@ -333,7 +330,7 @@ impl AuthStore {
             return Err(ApiError::InvalidAuthManagement);
         }
         let account = self.users.remove(name.as_bytes()).ok_or(ApiError::UserNotFound)?;
-        self.digest = self.digest.wrapping_sub(digest(USER_DIGEST, &account.user));
+        self.digest = self.digest.wrapping_sub(digest(Part::User, &account.user));
         let changed = self.record_change([Row::User(account.user.name)], "deleted a user");
         let logged_out = Some(LoggedOut::User(name.to_owned()));
         Ok(Changed { line: changed.line.with("user-name", name), logged_out, ..changed })
@@ -394,7 +391,7 @@ impl AuthStore {
             return Err(ApiError::InvalidAuthManagement);
         }
         let role = self.roles.remove(name.as_bytes()).ok_or(ApiError::RoleNotFound)?;
-        self.digest = self.digest.wrapping_sub(digest(ROLE_DIGEST, &role));
+        self.digest = self.digest.wrapping_sub(digest(Part::Role, &role));
         let mut rows = vec![Row::Role(role.name)];
         for mut user in self.holders(name.as_bytes()) {
             user.roles.retain(|own| own != name);
@@ -457,10 +454,10 @@ impl AuthStore {
 
     /// Inserts or replaces a role, and recomputes the permissions of its users.
     fn put_role(&mut self, role: Role) {
-        self.digest = self.digest.wrapping_add(digest(ROLE_DIGEST, &role));
+        self.digest = self.digest.wrapping_add(digest(Part::Role, &role));
         let name = role.name.clone();
         if let Some(before) = self.roles.insert(name.clone(), role) {
-            self.digest = self.digest.wrapping_sub(digest(ROLE_DIGEST, &before));
+            self.digest = self.digest.wrapping_sub(digest(Part::Role, &before));
         }
         for user in self.holders(&name) {
             self.put_user(user);
@@ -469,7 +466,7 @@ impl AuthStore {
 
     /// Inserts or replaces a user, and computes its permissions from its roles.
     fn put_user(&mut self, user: User) {
-        self.digest = self.digest.wrapping_add(digest(USER_DIGEST, &user));
+        self.digest = self.digest.wrapping_add(digest(Part::User, &user));
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role.as_bytes()));
         let permissions: Vec<&Permission> = roles.flat_map(|role| &role.key_permission).collect();
         let grants = |kind: permission::Type| -> Grants {
@@ -482,7 +479,7 @@ impl AuthStore {
         let writes = grants(permission::Type::Write);
         let name = user.name.clone();
         if let Some(before) = self.users.insert(name, Account { user, reads, writes }) {
-            self.digest = self.digest.wrapping_sub(digest(USER_DIGEST, &before.user));
+            self.digest = self.digest.wrapping_sub(digest(Part::User, &before.user));
         }
     }
 }
@@ -512,6 +509,6 @@ fn shown(name: &Bytes) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-fn digest(kind: u64, message: &impl Message) -> u64 {
-    Digest::of(kind).bytes(&message.encode_to_vec()).finish()
+fn digest(part: Part, message: &impl Message) -> u64 {
+    Digest::of(part as u64).bytes(&message.encode_to_vec()).finish()
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::api::ApiError;
 use crate::api::check::TTL_SECONDS_MAX;
-use crate::digest::Digest;
+use crate::digest::{Digest, Part};
 use crate::planted::{Defect, Planted};
 use crate::time::Monotonic;
 
@@ -58,7 +58,7 @@ impl Lease {
 
     fn digest(&self, id: LeaseId) -> u64 {
         // The TTL is left out, because each member raises it to its own configured minimum.
-        Digest::of(4).i64(id).i64(self.kept_seconds).finish()
+        Digest::of(Part::Lease as u64).i64(id).i64(self.kept_seconds).finish()
     }
 }
 

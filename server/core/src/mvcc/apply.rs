@@ -13,7 +13,7 @@ use super::store::Store;
 use super::txn::{self, Path};
 use super::written::Written;
 use crate::api::ApiError;
-use crate::digest::Digest;
+use crate::digest::{Digest, Part};
 use crate::lease::Lessor;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
@@ -313,7 +313,7 @@ impl Store {
         // Only uncompacted changes count in `Store::digest`, as members remove the others at
         // different times.
         if change.revision().main > self.state.compact_revision {
-            let link = Digest::of(1).u64(head.digest()).u64(replaced).finish();
+            let link = Digest::of(Part::Change as u64).u64(head.digest()).u64(replaced).finish();
             self.trail.push_back(self.trail_end().wrapping_add(link as u32));
         }
         self.state.log.push(change.clone());

@@ -19,7 +19,7 @@ use super::view::View;
 use super::written::{Written, WrittenLog};
 use crate::api::ApiError;
 use crate::config::{Archiving, CompatVersion, Config};
-use crate::digest::Digest;
+use crate::digest::{Digest, Part};
 use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb as pb;
 
@@ -305,7 +305,7 @@ impl Store {
     /// what they replaced, and the two revisions. Equal on members whose states are equal,
     /// however far physical compaction has come on each, and however they got there.
     pub fn digest(&self) -> u64 {
-        Digest::of(0)
+        Digest::of(Part::Store as u64)
             .u64(self.live_digest)
             .u64(self.trail_end().wrapping_sub(self.trail[0]).into())
             .i64(self.state.revision)

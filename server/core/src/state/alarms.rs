@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::digest::Digest;
+use crate::digest::{Digest, Part};
 use crate::proto::etcdserverpb as pb;
 
 /// The active alarms, by type and member.
@@ -54,7 +54,7 @@ impl Alarms {
     }
 
     pub(super) fn digest(&self) -> u64 {
-        let mut digest = Digest::of(3);
+        let mut digest = Digest::of(Part::Alarms as u64);
         for &(kind, member) in &self.active {
             digest = digest.u64(kind as u64).u64(member);
         }

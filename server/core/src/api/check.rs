@@ -15,12 +15,12 @@ use pb::request_op::Request as Op;
 #[cfg(test)]
 mod tests;
 
-/// The largest TTL that a lease may be granted, in seconds.
+/// The largest TTL that a lease may be granted, in seconds: etcd's `MaxLeaseTTL`.
 pub const TTL_SECONDS_MAX: i64 = 9_000_000_000;
-/// Quota cost of a lease grant, in bytes.
+/// Quota cost of a lease grant, in bytes: etcd's `leaseOverhead`.
 pub const LEASE_GRANT_COST: u64 = 64;
 
-/// Quota cost of a put in addition to its key and value, in bytes.
+/// Quota cost of a put in addition to its key and value, in bytes: etcd's `kvOverhead`.
 const PUT_OVERHEAD: u64 = 256;
 
 /// Checks a range.
@@ -51,16 +51,18 @@ pub fn range_stream(request: &pb::RangeRequest) -> Result<(), ApiError> {
         SortOrder::Ascend if by_key => {}
         _ => return Err(ApiError::RangeStreamSort),
     }
-    let bounds = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
-    if bounds.iter().any(|&bound| bound != 0) {
+    if has_revision_filter(request) {
         return Err(ApiError::RangeStreamFilters);
     }
     Ok(())
+}
+
+/// Whether a range limits the create or mod revisions of the keys that it returns.
+pub(crate) fn has_revision_filter(request: &pb::RangeRequest) -> bool {
+    request.min_mod_revision != 0
+        || request.max_mod_revision != 0
+        || request.min_create_revision != 0
+        || request.max_create_revision != 0
 }
 
 /// Checks a put.
@@ -169,6 +171,7 @@ fn required(key: &[u8]) -> Result<(), ApiError> {
 
 /// Maximum nesting depth of transactions. An entry is nested deeper than the request in it, so a
 /// request near the decoder's recursion limit could become an entry that no member can decode.
+/// The value is a chosen margin: each level takes two of the 100 levels that `prost` decodes.
 const NESTED_MAX: usize = 32;
 
 /// Checks a transaction's limits, and each operation in isolation. The limit for a nested
@@ -181,6 +184,7 @@ fn txn_shape(request: &pb::TxnRequest, max_ops: usize, levels_left: usize) -> Re
         required(&compare.key)?;
     }
     for op in branches(request) {
+        // etcd reports an empty operation as a missing key.
         match op.request.as_ref().ok_or(ApiError::KeyNotFound)? {
             Op::RequestRange(range_request) => range(range_request)?,
             Op::RequestPut(put_request) => put(put_request)?,

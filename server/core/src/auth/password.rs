@@ -25,10 +25,11 @@ pub fn hash(password: &str, cost: u64, salt: [u8; 16]) -> Result<String, ApiErro
     Ok(parts.format_for_version(Version::TwoA))
 }
 
-/// Whether the password matches the hash.
+/// Whether the password matches the hash. Clients may supply hashes, and a malformed one matches no
+/// password.
 pub fn verify(password: &str, hash: &[u8]) -> bool {
-    let hash = std::str::from_utf8(hash).unwrap_or_default();
-    bcrypt::verify(password, hash).unwrap_or(false)
+    let Ok(hash) = str::from_utf8(hash) else { return false };
+    matches!(bcrypt::verify(password, hash), Ok(true))
 }
 
 #[cfg(test)]

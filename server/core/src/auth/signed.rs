@@ -15,7 +15,8 @@ use crate::api::ApiError;
 use crate::config::tokens::Signer;
 use crate::time::Wall;
 
-/// Expired tokens are not swept while the cache is smaller than this.
+/// Expired tokens are not swept while the cache is smaller than this. The value is a chosen
+/// margin, which trades a little memory for fewer sweeps.
 const KEPT_MIN: usize = 1_024;
 
 /// Why a signed token is rejected. The text goes to the log; the client is not told.
@@ -66,8 +67,9 @@ pub struct SignedTokens {
 #[derive(Clone, Debug)]
 struct Claims {
     caller: Caller,
-    /// In seconds since the epoch, like `until`.
+    /// The claim `nbf`, in seconds since the epoch.
     from: Option<i64>,
+    /// The claim `exp`, in seconds since the epoch.
     until: Option<i64>,
 }
 
@@ -87,8 +89,12 @@ impl Claims {
 impl SignedTokens {
     /// Starts with an empty cache.
     pub fn new(signer: Signer) -> SignedTokens {
-        let (checked, revision_min) = Default::default();
-        SignedTokens { signer, checked, limit: KEPT_MIN, revision_min }
+        SignedTokens {
+            signer,
+            checked: BTreeMap::new(),
+            limit: KEPT_MIN,
+            revision_min: BTreeMap::new(),
+        }
     }
 
     /// Issues a token to an authenticated user.
@@ -154,7 +160,7 @@ impl SignedTokens {
     }
 
     fn read(&self, token: &[u8]) -> Result<Claims, TokenError> {
-        let token = std::str::from_utf8(token).unwrap_or_default();
+        let token = str::from_utf8(token).map_err(|_| TokenError::Segments)?;
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, signature] = parts[..] else {
             return Err(TokenError::Segments);
@@ -167,11 +173,12 @@ impl SignedTokens {
             return Err(TokenError::Method);
         }
         let message = &token[..token.len() - signature.len() - 1];
-        let signature = BASE64.decode(signature).unwrap_or_default();
+        let signature = BASE64.decode(signature).map_err(|_| TokenError::Signature)?;
         if !self.signer.signatures.verify(message.as_bytes(), &signature) {
             return Err(TokenError::Signature);
         }
         let user = claims["username"].as_str();
+        // etcd reads every number of a token as a float, so `7.0` is a revision too.
         let revision = claims["revision"].as_f64();
         let (Some(user), Some(revision)) = (user, revision) else {
             return Err(TokenError::NoCaller);

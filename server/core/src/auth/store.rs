@@ -173,10 +173,11 @@ impl AuthStore {
     ///
     /// If auth is disabled, or the user is unknown or has no password.
     pub fn may_log_in(&self, name: &str) -> Result<(), ApiError> {
-        self.password(name).map(drop).map_err(|error| match error {
-            ApiError::NoPasswordUser => ApiError::AuthFailed,
-            error => error,
-        })
+        match self.password(name) {
+            Ok(_) => Ok(()),
+            Err(ApiError::NoPasswordUser) => Err(ApiError::AuthFailed),
+            Err(error) => Err(error),
+        }
     }
 
     /// Whether a user has a role.
@@ -232,7 +233,6 @@ impl AuthStore {
         question: &AuthRequest,
         compat: CompatVersion,
     ) -> Result<AuthResponse, ApiError> {
-        let names = |names: Vec<&Bytes>| names.into_iter().map(shown).collect();
         Ok(match question {
             AuthRequest::UserGet(request) => {
                 let user = self.user(request.name.as_bytes()).ok_or(ApiError::UserNotFound)?;
@@ -249,13 +249,14 @@ impl AuthStore {
                 AuthResponse::RoleGet(pb::AuthRoleGetResponse { header: None, perm })
             }
             AuthRequest::UserList(_) => {
-                let users = names(self.users.keys().collect());
+                let users = self.users.keys().map(shown).collect();
                 AuthResponse::UserList(pb::AuthUserListResponse { header: None, users })
             }
             AuthRequest::RoleList(_) => {
-                let roles = names(self.roles.keys().collect());
+                let roles = self.roles.keys().map(shown).collect();
                 AuthResponse::RoleList(pb::AuthRoleListResponse { header: None, roles })
             }
+            // `Status` is the only read that is left, because `apply` handles all changes.
             _ => AuthResponse::Status(pb::AuthStatusResponse {
                 header: None,
                 enabled: self.is_enabled,
@@ -422,9 +423,11 @@ impl AuthStore {
         // first permission with this key.
         let permissions = &mut role.key_permission;
         let first = permissions.partition_point(|known| known.key < permission.key);
-        match permissions.get_mut(first).filter(|known| is_same_range(known, &permission)) {
-            Some(known) => known.perm_type = permission.perm_type,
-            None => {
+        match permissions.get_mut(first) {
+            Some(known) if known.key == *key && known.range_end == *end => {
+                known.perm_type = permission.perm_type;
+            }
+            _ => {
                 let behind = permissions.partition_point(|known| known.key <= permission.key);
                 permissions.insert(behind, permission);
             }
@@ -488,10 +491,6 @@ fn has_password(user: &User) -> bool {
     !user.options.as_ref().is_some_and(|options| options.no_password)
 }
 
-fn is_same_range(one: &Permission, other: &Permission) -> bool {
-    one.key == other.key && one.range_end == other.range_end
-}
-
 /// The permission reported for the root role.
 fn everything() -> Permission {
     Permission {
@@ -501,10 +500,12 @@ fn everything() -> Permission {
     }
 }
 
+/// Decodes the hash in a request. The error for invalid base64 is misleading, but it is etcd's.
 fn decoded(hashed_password: &str) -> Result<Bytes, ApiError> {
     BASE64.decode(hashed_password).map(Bytes::from).map_err(|_| ApiError::NoPasswordUser)
 }
 
+/// A name as text. Only a damaged database holds a name that is not UTF-8.
 fn shown(name: &Bytes) -> String {
     String::from_utf8_lossy(name).into_owned()
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::time::Monotonic;
 
-/// Expired tokens are not swept while there are fewer tokens than this.
+/// Expired tokens are not swept while there are fewer tokens than this. The value is a chosen
+/// margin, which trades a little memory for fewer sweeps.
 const KEPT_MIN: usize = 1_024;
 
 /// The tokens that a member accepts.
@@ -40,7 +41,7 @@ impl Tokens {
 
     /// The index of the entry that issued a token, if the token is well-formed.
     pub fn index(token: &[u8]) -> Option<u64> {
-        let (_, index) = std::str::from_utf8(token).ok()?.split_once('.')?;
+        let (_, index) = str::from_utf8(token).ok()?.split_once('.')?;
         index.parse::<u64>().ok()?.checked_add(1)
     }
 
@@ -55,7 +56,7 @@ impl Tokens {
 
     /// Extends the lifetime of a token presented by a client, or removes it if it has expired.
     pub fn touch(&mut self, token: &[u8], now: Monotonic) {
-        let Ok(token) = std::str::from_utf8(token) else { return };
+        let Ok(token) = str::from_utf8(token) else { return };
         match self.known.get_mut(token) {
             Some(login) if login.until > now => login.until = now.after(self.lifetime),
             _ => {
@@ -66,13 +67,16 @@ impl Tokens {
 
     /// The token's user, if the token was valid at the last `touch`.
     pub fn user(&self, token: &[u8]) -> Option<&str> {
-        let login = self.known.get(std::str::from_utf8(token).ok()?)?;
+        let login = self.known.get(str::from_utf8(token).ok()?)?;
         Some(&login.user)
     }
 
     /// Invalidates a user's tokens, or all tokens if `user` is `None`.
     pub fn forget(&mut self, user: Option<&str>) {
-        self.known.retain(|_, login| user.is_some_and(|user| user != login.user));
+        match user {
+            Some(user) => self.known.retain(|_, login| login.user != user),
+            None => self.known.clear(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use super::change::Change;
 use super::keys::KeyRange;
 use super::state::StoreState;
 use crate::api::ApiError;
+use crate::api::check::has_revision_filter;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -93,13 +94,6 @@ impl Sort {
     }
 }
 
-fn is_filtered(request: &pb::RangeRequest) -> bool {
-    request.min_mod_revision != 0
-        || request.max_mod_revision != 0
-        || request.min_create_revision != 0
-        || request.max_create_revision != 0
-}
-
 fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
     let within =
         |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
@@ -119,7 +113,8 @@ pub enum Counting {
 
 /// How many keys a request takes from the index before it sorts them.
 pub(super) fn fetched(request: &pb::RangeRequest) -> usize {
-    let limits_first = Sort::of(request).is_ok_and(Sort::limits_first) && !is_filtered(request);
+    let limits_first =
+        Sort::of(request).is_ok_and(Sort::limits_first) && !has_revision_filter(request);
     match usize::try_from(request.limit) {
         _ if request.count_only => 0,
         // One extra key determines `more`.
@@ -157,7 +152,7 @@ pub(super) fn range(
     }
 
     // As in etcd, filters, sorting and the limit apply after the keys are counted.
-    if is_filtered(request) {
+    if has_revision_filter(request) {
         found.retain(|change| passes_filters(request, change));
     }
     sort.apply(state, &mut found, limit.unwrap_or(usize::MAX), units)?;

@@ -282,8 +282,9 @@ impl DiskQueue {
         self.log_progress.queue(number);
         let mut arrived = None;
         if let LogWrite::Snapshot(mark) = write.write() {
-            arrived = self.arrived.get(&mark.index).cloned().map(Box::new);
-            assert!(arrived.is_some(), "a snapshot's database arrives before it is installed");
+            let members = self.arrived.get(&mark.index);
+            let members = members.expect("a snapshot's database arrives before it is installed");
+            arrived = Some(Box::new(members.clone()));
             // The snapshot supersedes the waiting commits, but a pin before it must still see them.
             if !self.database.iter().any(|job| matches!(job, DatabaseJob::Pin(_))) {
                 self.database.retain(|job| !matches!(job, DatabaseJob::Commit(_)));
@@ -450,17 +451,15 @@ impl DiskQueue {
     #[inline]
     pub fn is_due(&self, lane: Lane) -> bool {
         match lane {
+            Lane::Log if self.installing.is_some() => false,
             // A lone commit index would only be buffered, so it is batched with the next write.
-            Lane::Log => {
-                let is_awaited = match self.log.front() {
-                    None => false,
-                    Some(LogJob::Write { staged, .. }) => {
-                        self.log.len() > 1 || staged.iter().any(Staged::is_awaited)
-                    }
-                    Some(_) => true,
-                };
-                self.installing.is_none() && (is_awaited || self.is_ending && !self.log.is_empty())
-            }
+            Lane::Log => match self.log.front() {
+                None => false,
+                Some(LogJob::Write { staged, .. }) => {
+                    self.is_ending || self.log.len() > 1 || staged.iter().any(Staged::is_awaited)
+                }
+                Some(_) => true,
+            },
             Lane::Database => match self.database.front() {
                 None => false,
                 Some(DatabaseJob::Install(_)) => self.installing.is_some(),
@@ -504,6 +503,7 @@ impl DiskQueue {
             events.push(DiskEvent::Deliver(Input::LogDurable(write)));
         }
     }
+
     /// Handles the completion of a database job.
     pub fn database_done(&mut self, done: DatabaseDone, events: &mut Vec<DiskEvent>) {
         let input = match done {

@@ -19,7 +19,8 @@ use crate::storage::database::{PinId, SnapshotTask};
 use crate::time::{Monotonic, Now};
 
 /// The maximum number of rounds of inputs in one call of `Node::step`, so that a busy member cannot
-/// starve its host.
+/// starve its host. The value is a chosen compromise: more rounds save trips through the host's
+/// event loop, and fewer let it read its sockets sooner.
 const ROUNDS_MAX: usize = 8;
 
 /// Once a call of `Node::step` has spent this many units (see `STEP_BUDGET`), the remaining client
@@ -151,6 +152,7 @@ pub struct Node {
     round: Vec<Input>,
     /// The units that the current or last call of `step` has spent.
     spent: u64,
+    /// See `Node::is_behind`.
     is_behind: bool,
     disk_events: Vec<DiskEvent>,
     /// Whether the worker of each `Lane` is running a job.
@@ -237,23 +239,32 @@ impl Node {
     #[inline]
     pub fn has_work(&self, clients: usize) -> bool {
         let Queues { inputs, peer_inputs, actions, .. } = &self.queues;
+        let shutdown_can_advance = match self.phase {
+            Phase::Draining(_) => clients == 0,
+            Phase::Flushing(_) => self.is_disk_idle(),
+            _ => false,
+        };
         self.is_new
+            || shutdown_can_advance
             || !(inputs.is_empty() && peer_inputs.is_empty() && actions.is_empty())
             || !self.disk_events.is_empty()
             || self.has_job(Lane::Log)
             || self.has_job(Lane::Database)
-            || matches!(self.phase, Phase::Draining(_)) && clients == 0
-            || matches!(self.phase, Phase::Flushing(_)) && self.is_busy == [false; 2]
+    }
+
+    fn is_disk_idle(&self) -> bool {
+        self.is_busy == [false; 2]
     }
 
     /// The reading of the monotonic clock at which `step` is due if no event occurs, apart from the
     /// transport's timers; `Monotonic::NEVER` for never.
     #[inline]
     pub fn next_deadline(&self) -> Monotonic {
-        let member = self.member.as_ref().and_then(Member::next_deadline);
-        let drained =
-            if let Phase::Draining(until) = self.phase { until } else { Monotonic::NEVER };
-        member.map_or(drained, |at| at.min(drained))
+        let due = self.member.as_ref().and_then(Member::next_deadline).unwrap_or(Monotonic::NEVER);
+        match self.phase {
+            Phase::Draining(until) => due.min(until),
+            _ => due,
+        }
     }
 
     /// Whether the last `step` ran out of budget and left client inputs queued. The host should
@@ -281,7 +292,8 @@ impl Node {
         if std::mem::take(&mut self.is_new) {
             self.take_outputs(now, transport);
         }
-        (self.spent, self.is_behind) = (0, false);
+        self.spent = 0;
+        self.is_behind = false;
         for _ in 0..ROUNDS_MAX {
             if !self.round(now, transport) || self.spent >= TURN_BUDGET {
                 break;
@@ -301,6 +313,7 @@ impl Node {
         }
         let Queues { inputs, peer_inputs, .. } = &mut self.queues;
         let count = inputs.len() + peer_inputs.len();
+        // A lone input is stepped rather than gathered, which saves the step that ends a batch.
         if count == 1 {
             let input = inputs.pop().or_else(|| peer_inputs.pop()).expect("one input is queued");
             self.step_member(Member::step, input, now, transport);
@@ -372,6 +385,7 @@ impl Node {
                     actions.push(NodeAction::LogLine(line));
                 }
                 Output::Note(note @ Note::Role { .. }) => {
+                    // A member that stopped in this step has no ID any more, and is logged as 0.
                     let lines = self.roles.lines(member.id().unwrap_or_default(), &note);
                     actions.extend(lines.into_iter().map(NodeAction::LogLine));
                 }
@@ -417,7 +431,7 @@ impl Node {
             self.queues.actions.extend(self.queues.disk.next_database().map(NodeAction::Database));
         }
         if let Phase::Flushing(stop) = &self.phase
-            && self.is_busy == [false; 2]
+            && self.is_disk_idle()
         {
             self.phase = Phase::Closing(stop.clone());
             // The log is gone from now on, so its worker never becomes idle again.

@@ -16,13 +16,14 @@ use crate::proto::raftpb::MessageType;
 use crate::report::LogLine;
 use crate::storage::database::PinId;
 
-/// Streams are dialed at most this often.
+/// Streams are dialed at most this often: etcd's default `DialRetryFrequency`.
 const REDIAL: Duration = Duration::from_millis(100);
 
-/// The maximum number of posts in flight to one peer.
+/// The maximum number of posts in flight to one peer: etcd's `connPerPipeline`.
 const POSTS_MAX: u32 = 4;
 
-/// The maximum number of messages queued for posting; further ones are dropped.
+/// The maximum number of messages queued for posting: etcd's `pipelineBufSize`. Further ones are
+/// dropped.
 const PIPELINE_MAX: usize = 64;
 
 /// The kind of a stream.
@@ -38,17 +39,15 @@ impl Stream {
     /// Both kinds.
     pub const ALL: [Stream; 2] = [Stream::Message, Stream::Append];
 
-    /// The line for a stream that is up or lost. `side` is the field that names its kind.
-    fn line<C>(self, is_up: bool, side: &'static str, peer: MemberId) -> PeerAction<C> {
-        let line = if is_up {
-            LogLine::info("established TCP streaming connection with remote peer")
-        } else {
-            LogLine::warn("lost TCP streaming connection with remote peer")
-        };
+    /// Logs a line about a stream of this kind. `side` is `READER` or `WRITER`.
+    fn log<C>(self, line: LogLine, side: &'static str, peer: MemberId) -> PeerAction<C> {
         let kind = if self == Stream::Message { "stream Message" } else { "stream MsgApp v2" };
         PeerAction::LogLine(line.with(side, kind).with("remote-peer-id", peer))
     }
 }
+
+const ESTABLISHED: &str = "established TCP streaming connection with remote peer";
+const LOST: &str = "lost TCP streaming connection with remote peer";
 
 /// The log fields that name a stream's kind, for the side that reads it and the side that writes
 /// it.
@@ -204,8 +203,12 @@ impl<C: Copy + PartialEq> Peers<C> {
     /// The stream that carries messages of this kind to a peer, if there is one.
     pub fn stream_for(&self, to: MemberId, kind: MessageType) -> Option<C> {
         let writers = self.peers.iter().find(|peer| peer.id == to)?.writers;
-        let append = writers[Stream::Append as usize].filter(|_| kind == MessageType::MsgApp);
-        append.or(writers[Stream::Message as usize]).filter(|_| kind != MessageType::MsgSnap)
+        let general = writers[Stream::Message as usize];
+        match kind {
+            MessageType::MsgSnap => None,
+            MessageType::MsgApp => writers[Stream::Append as usize].or(general),
+            _ => general,
+        }
     }
 
     /// Whether an attempt is still pending.
@@ -266,12 +269,12 @@ impl<C: Copy + PartialEq> Peers<C> {
             PeerChange::Remove(id) => {
                 let Some(index) = self.peers.iter().position(|peer| peer.id == id) else { return };
                 let peer = self.peers.remove(index);
-                let readers = peer.readers.into_iter().filter_map(|reader| match reader {
-                    Reader::Up(stream) => Some(stream),
-                    Reader::Dialing(_) | Reader::Stopped => None,
-                });
-                let streams = readers.chain(peer.writers.into_iter().flatten());
-                out.extend(streams.map(PeerAction::Close));
+                for reader in peer.readers {
+                    if let Reader::Up(stream) = reader {
+                        out.push(PeerAction::Close(stream));
+                    }
+                }
+                out.extend(peer.writers.into_iter().flatten().map(PeerAction::Close));
             }
         }
     }
@@ -316,7 +319,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         match result {
             Dialed::Up(conn) => {
                 peer.readers[stream as usize] = Reader::Up(conn);
-                out.push(stream.line(true, READER, id));
+                out.push(stream.log(LogLine::info(ESTABLISHED), READER, id));
                 return self.reached(id, out);
             }
             Dialed::Refused(DialRefusal::Removed) => {
@@ -342,7 +345,7 @@ impl<C: Copy + PartialEq> Peers<C> {
     ) {
         let Some(peer) = self.peer(from) else { return };
         out.extend(peer.writers[stream as usize].replace(conn).map(PeerAction::Close));
-        out.push(stream.line(true, WRITER, from));
+        out.push(stream.log(LogLine::info(ESTABLISHED), WRITER, from));
         self.reached(from, out);
     }
 
@@ -354,12 +357,12 @@ impl<C: Copy + PartialEq> Peers<C> {
         for peer in &mut self.peers {
             let id = peer.id;
             if let Some(kind) = peer.readers.iter().position(|it| *it == Reader::Up(conn)) {
-                out.push(Stream::ALL[kind].line(false, READER, id));
+                out.push(Stream::ALL[kind].log(LogLine::warn(LOST), READER, id));
                 self.dial(id, Stream::ALL[kind], REDIAL.saturating_sub(read_for), out);
                 return self.lost(id, false, out);
             }
             if let Some(kind) = peer.writers.iter().position(|it| *it == Some(conn)) {
-                out.push(Stream::ALL[kind].line(false, WRITER, id));
+                out.push(Stream::ALL[kind].log(LogLine::warn(LOST), WRITER, id));
                 peer.writers[kind] = None;
                 return self.lost(id, false, out);
             }

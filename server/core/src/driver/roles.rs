@@ -21,7 +21,7 @@ impl RoleLog {
         let before = self.role.replace((role, term));
         if before != Some((role, term)) {
             let has_pre_voted = matches!(before, Some((Role::PreCandidate, _)));
-            if role == Role::PreCandidate || role == Role::Candidate && !has_pre_voted {
+            if role == Role::PreCandidate || (role == Role::Candidate && !has_pre_voted) {
                 // A candidate has already incremented the term, and the line names the previous
                 // one.
                 let term = term - u64::from(role == Role::Candidate);

@@ -54,8 +54,13 @@ pub struct DatabaseWorker {
 impl DatabaseWorker {
     /// Wraps an open database.
     pub fn new(backend: Backend, config: Config) -> DatabaseWorker {
-        let (exports, sent, lines) = Default::default();
-        DatabaseWorker { backend, exports, sent, config, lines }
+        DatabaseWorker {
+            backend,
+            exports: LiteMap::new(),
+            sent: LiteMap::new(),
+            config,
+            lines: Vec::new(),
+        }
     }
 
     /// How large the database is.
@@ -105,9 +110,10 @@ impl DatabaseWorker {
             }
             DatabaseJob::Whole(id, task) => DatabaseDone::Answered(id, backend.perform(task)?),
             DatabaseJob::Receive { id, message, chunk } => {
-                match self.receive(id, &message, &chunk).transpose() {
-                    None => DatabaseDone::Taken(id),
-                    Some(state) => DatabaseDone::Received(id, state.map_err(|it| it.to_string())),
+                match self.receive(id, &message, &chunk) {
+                    Ok(None) => DatabaseDone::Taken(id),
+                    Ok(Some(state)) => DatabaseDone::Received(id, Ok(state)),
+                    Err(cause) => DatabaseDone::Received(id, Err(cause.to_string())),
                 }
             }
             DatabaseJob::Abandon(id) => {
@@ -146,6 +152,7 @@ impl DatabaseWorker {
         }
         let v2_members = v2_members?;
         let Some(mut image) = self.backend.receive(id, index, chunk)? else { return Ok(None) };
+        // A message without a snapshot gives nothing to repair from. The member drops it later.
         let snapshot = &message.snapshot().unwrap_or_default();
         let record = RaftRecord { snapshot, v2_members: v2_members.as_ref(), entries: &[] };
         if let Some(repair) = Repair::of(&image, record, &self.config) {

@@ -14,10 +14,15 @@ use raft::eraftpb;
 use crate::id::MemberId;
 use crate::proto::raftpb::{self, ConfState};
 
+/// An estimate of the encoded size of a message's scalar fields.
+const MESSAGE_OVERHEAD_BYTES: usize = 48;
+/// An estimate of the encoded size of an entry without its data.
+pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 16;
+
 /// A raft message between two members, held in raft-rs's form. `encode` and `decode` use etcd's
 /// `raftpb`. Boxed to be cheap to move.
 #[derive(Clone, Debug, PartialEq)]
-pub struct RaftMessage(pub(crate) Box<raft::eraftpb::Message>);
+pub struct RaftMessage(pub(crate) Box<eraftpb::Message>);
 
 /// A raft snapshot's position in the log. Every new log starts with index 0 and term 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -143,8 +148,9 @@ impl RaftMessage {
     /// The approximate encoded size.
     #[inline]
     pub fn wire_bytes(&self) -> usize {
-        // About 48 bytes for the message's scalar fields, and 16 for those of each entry.
-        48 + self.0.entries.iter().map(|entry| entry.data.len() + 16).sum::<usize>()
+        let entries = self.0.entries.iter().map(|entry| ENTRY_OVERHEAD_BYTES + entry.data.len());
+        MESSAGE_OVERHEAD_BYTES
+            + entries.sum::<usize>()
             + self.0.context.len()
             + self.0.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len())
     }

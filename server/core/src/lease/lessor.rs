@@ -1,8 +1,9 @@
 //! The lessor: a member's table of leases, as in etcd.
 
-use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::{
     CHECKPOINT_INTERVAL, CheckpointStorage, LeaseId, LessorConfig, RenewError, SPREAD_LEASES_MIN,
@@ -21,8 +22,8 @@ pub struct Lessor {
     defect: Planted,
     is_primary: bool,
     leases: BTreeMap<LeaseId, Lease>,
-    /// The expiry queue: when to check each lease. Empty unless primary.
-    looks: BTreeSet<(Monotonic, LeaseId)>,
+    /// When to check each lease for expiry. Empty unless primary.
+    expiry_queue: BTreeSet<(Monotonic, LeaseId)>,
     /// When to checkpoint each lease; empty unless primary.
     checkpoints: BTreeSet<(Monotonic, LeaseId)>,
     /// Sum of the digests of all leases.
@@ -38,6 +39,7 @@ struct Lease {
     kept_seconds: i64,
     keys: BTreeSet<Bytes>,
     deadline: Option<Deadline>,
+    /// When the lease's next checkpoint is due, if it is in `Lessor::checkpoints`.
     checkpoint: Option<Monotonic>,
 }
 
@@ -47,7 +49,7 @@ struct Deadline {
     expiry: Monotonic,
     /// When the lease is next checked: at its expiry, or at the retry once `expired` has reported
     /// it.
-    look: Monotonic,
+    check_at: Monotonic,
 }
 
 impl Lease {
@@ -62,6 +64,7 @@ impl Lease {
     }
 }
 
+/// Converts a TTL. A negative one, which only a damaged database holds, has already run out.
 fn seconds(seconds: i64) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
@@ -74,9 +77,8 @@ impl Lessor {
             defect: Planted::NONE,
             is_primary: false,
             leases: BTreeMap::new(),
-            looks: BTreeSet::new(),
+            expiry_queue: BTreeSet::new(),
             checkpoints: BTreeSet::new(),
-
             digest: 0,
         }
     }
@@ -86,8 +88,8 @@ impl Lessor {
         Lessor { defect, ..self }
     }
 
-    /// Grants a lease and returns its TTL, which may have been raised to the minimum. `id` was
-    /// chosen before the grant was proposed, and is not 0.
+    /// Grants a lease and returns its TTL, which may have been raised to the minimum. `id` is
+    /// chosen before the grant is proposed.
     ///
     /// # Errors
     ///
@@ -146,7 +148,7 @@ impl Lessor {
         self.digest = self.digest.wrapping_sub(lease.digest(id));
         assert_eq!(lease.deadline.is_some(), self.is_primary, "only the primary has deadlines");
         if let Some(deadline) = lease.deadline {
-            let was_queued = self.looks.remove(&(deadline.look, id));
+            let was_queued = self.expiry_queue.remove(&(deadline.check_at, id));
             assert!(was_queued, "every deadline is in the expiry queue");
         }
         if let Some(due) = lease.checkpoint {
@@ -200,10 +202,7 @@ impl Lessor {
     pub fn time_to_live(&self, id: LeaseId, now: Monotonic) -> Option<TimeToLive> {
         let lease = self.leases.get(&id)?;
         let left = lease.deadline?.expiry.since(now);
-        Some(TimeToLive {
-            ttl_seconds: i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
-            granted_seconds: lease.ttl_seconds,
-        })
+        Some(TimeToLive { ttl_seconds: left.as_secs() as i64, granted_seconds: lease.ttl_seconds })
     }
 
     /// The keys of a lease, ascending.
@@ -257,7 +256,7 @@ impl Lessor {
     pub fn promote(&mut self, now: Monotonic, extend: Duration) {
         let deadlines = self.leases.iter().filter_map(|(id, lease)| Some((*id, lease.deadline?)));
         let reported =
-            Vec::from_iter(deadlines.filter(|(_, deadline)| deadline.look != deadline.expiry));
+            Vec::from_iter(deadlines.filter(|(_, deadline)| deadline.check_at != deadline.expiry));
         self.demote();
         self.is_primary = true;
         let due = |(id, lease): (&LeaseId, &Lease)| {
@@ -285,7 +284,7 @@ impl Lessor {
     /// Steps down as primary and clears all deadlines.
     pub fn demote(&mut self) {
         self.is_primary = false;
-        self.looks.clear();
+        self.expiry_queue.clear();
         self.checkpoints.clear();
         for lease in self.leases.values_mut() {
             lease.deadline = None;
@@ -299,7 +298,7 @@ impl Lessor {
     }
 
     fn set_expiry(&mut self, id: LeaseId, expiry: Monotonic) {
-        self.set_deadline(id, Deadline { expiry, look: expiry });
+        self.set_deadline(id, Deadline { expiry, check_at: expiry });
     }
 
     fn set_deadline(&mut self, id: LeaseId, deadline: Deadline) {
@@ -308,45 +307,45 @@ impl Lessor {
         if let Some(old) = lease.deadline.replace(deadline)
             && !self.defect.is(Defect::LeaseQueueGrows)
         {
-            let was_queued = self.looks.remove(&(old.look, id));
+            let was_queued = self.expiry_queue.remove(&(old.check_at, id));
             assert!(was_queued, "every deadline is in the expiry queue");
         }
-        self.looks.insert((deadline.look, id));
+        self.expiry_queue.insert((deadline.check_at, id));
     }
 
     /// Takes up to `limit` expired leases in order of expiry; each is due again after the retry
     /// interval, unless it is revoked. None unless primary.
     pub fn expired(&mut self, now: Monotonic, limit: usize) -> Vec<LeaseId> {
         if self.defect.is(Defect::LeaseQueueGrows) {
-            let Lessor { looks, leases, .. } = self;
-            looks.retain(|(look, id)| {
+            let Lessor { expiry_queue, leases, .. } = self;
+            expiry_queue.retain(|(check_at, id)| {
                 let own = leases.get(id).and_then(|lease| lease.deadline);
-                *look > now || own.is_some_and(|deadline| deadline.look == *look)
+                *check_at > now || own.is_some_and(|deadline| deadline.check_at == *check_at)
             });
         }
         let deadlines = if self.is_primary { self.leases.len() } else { 0 };
         assert!(
-            self.looks.len() == deadlines || self.defect.is(Defect::LeaseQueueGrows),
+            self.expiry_queue.len() == deadlines || self.defect.is(Defect::LeaseQueueGrows),
             "the expiry queue has each of the primary's leases once"
         );
-        let due = self.looks.iter().take_while(|(look, _)| *look <= now).take(limit);
+        let due = self.expiry_queue.iter().take_while(|(check_at, _)| *check_at <= now).take(limit);
         let ids: Vec<LeaseId> = due.map(|(_, id)| *id).collect();
         for id in &ids {
-            let deadline = self.leases[id].deadline.expect("a lease that is looked at has one");
-            let look = now.after(self.config.retry);
-            self.set_deadline(*id, Deadline { look, ..deadline });
+            let deadline = self.leases[id].deadline.expect("a queued lease has a deadline");
+            let check_at = now.after(self.config.retry);
+            self.set_deadline(*id, Deadline { check_at, ..deadline });
         }
         ids
     }
 
     /// The number of leases and the length of the expiry queue.
     pub fn stats(&self) -> (usize, usize) {
-        (self.leases.len(), self.looks.len())
+        (self.leases.len(), self.expiry_queue.len())
     }
 
     /// When the next lease expires or is reported again; none unless primary.
     pub fn next_expiry(&self) -> Option<Monotonic> {
-        self.looks.first().map(|(look, _)| *look)
+        self.expiry_queue.first().map(|(check_at, _)| *check_at)
     }
 
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Monotonic) {
@@ -369,18 +368,16 @@ impl Lessor {
     /// checkpointed. Applying the checkpoint schedules the next one.
     pub fn due_checkpoints(&mut self, now: Monotonic, limit: usize) -> Vec<(LeaseId, i64)> {
         let mut due = Vec::new();
-        while due.len() < limit {
-            let Some(&(when, id)) = self.checkpoints.first().filter(|(when, _)| *when <= now)
-            else {
-                break;
-            };
-            self.checkpoints.remove(&(when, id));
+        while due.len() < limit
+            && let Some(&(when, id)) = self.checkpoints.first()
+            && when <= now
+        {
+            self.checkpoints.pop_first();
             let lease = self.leases.get_mut(&id).expect("a revoked lease has no checkpoint");
             let scheduled = lease.checkpoint.take();
             assert_eq!(scheduled, Some(when), "a lease has one checkpoint queued, its latest");
             let expiry = lease.deadline.expect("the primary has deadlines").expiry;
-            let left = expiry.since(now).as_nanos().div_ceil(1_000_000_000);
-            let left = i64::try_from(left).unwrap_or(i64::MAX);
+            let left = expiry.since(now).as_nanos().div_ceil(1_000_000_000) as i64;
             if left >= lease.ttl_seconds {
                 // The lease was just renewed, so there is nothing to checkpoint yet.
                 self.schedule_checkpoint(id, now);

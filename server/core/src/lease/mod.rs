@@ -17,15 +17,19 @@ use crate::config::Config;
 /// A lease's id as clients see it; 0 means none.
 pub type LeaseId = i64;
 
-/// How often the primary looks for expired leases and due checkpoints.
+/// How often the primary looks for expired leases and due checkpoints, as in etcd.
 pub const SCAN_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum number of leases that one scan expires.
+/// The maximum number of leases that one scan expires. With two scans per second, this gives
+/// etcd's `defaultLeaseRevokeRate` of 1,000 per second.
 pub const SCAN_LIMIT: usize = 500;
-/// With at least this many leases, a new primary spreads out their expiries.
+/// With at least this many leases, a new primary spreads out their expiries. Fewer can all be
+/// revoked within a second.
 pub const SPREAD_LEASES_MIN: usize = 1000;
-/// The maximum number of expiries per second after spreading.
+/// The maximum number of expiries per second after spreading: as in etcd, three quarters of the
+/// revoke rate.
 pub const SPREAD_PER_SECOND: usize = 750;
-/// How often the remaining TTL of a longer lease is checkpointed.
+/// How often the remaining TTL of a longer lease is checkpointed: etcd's
+/// `defaultLeaseCheckpointInterval`.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The lessor's settings.

@@ -57,7 +57,6 @@ impl MemberChange {
 
     /// Encodes the change for the log, with the ID of the request that waits for it.
     pub fn encode(&self, request_id: Option<u64>) -> ConfChange {
-        let bare = |id| MemberInfo { id, ..MemberInfo::default() };
         let (kind, context) = match self {
             MemberChange::Add(member) if member.is_learner => {
                 (ConfChangeType::ConfChangeAddLearnerNode, Some(json::encode_member(member)))
@@ -66,11 +65,12 @@ impl MemberChange {
                 (ConfChangeType::ConfChangeAddNode, Some(json::encode_member(member)))
             }
             MemberChange::Promote(id) => {
-                (ConfChangeType::ConfChangeAddNode, Some(json::encode(&bare(*id), true)))
+                (ConfChangeType::ConfChangeAddNode, Some(json::encode_promotion(*id)))
             }
             MemberChange::Remove(_) => (ConfChangeType::ConfChangeRemoveNode, None),
             MemberChange::Update { id, peer_urls } => {
-                let member = MemberInfo { peer_urls: peer_urls.clone(), ..bare(*id) };
+                let member =
+                    MemberInfo { id: *id, peer_urls: peer_urls.clone(), ..MemberInfo::default() };
                 (ConfChangeType::ConfChangeUpdateNode, Some(json::encode_member(&member)))
             }
         };
@@ -88,14 +88,17 @@ impl MemberChange {
     ///
     /// If its type is unknown, or its context is not a member's JSON or names another member.
     pub fn decode(change: &ConfChange) -> Result<MemberChange, ChangeError> {
-        let entry = MemberId(change.node_id.unwrap_or_default());
+        let entry = MemberId(change.node_id());
+        // The accessor `r#type()` would turn an unknown type into the first one.
         let kind = change.r#type.unwrap_or_default();
         let kind = ConfChangeType::try_from(kind).map_err(|_| ChangeError::UnknownType(kind))?;
         if kind == ConfChangeType::ConfChangeRemoveNode {
             return Ok(MemberChange::Remove(entry));
         }
-        let context = change.context.as_deref().unwrap_or_default();
-        let (member, is_promote) = json::decode(context).map_err(ChangeError::Context)?;
+        let read: json::Read =
+            serde_json::from_slice(change.context()).map_err(ChangeError::Context)?;
+        let is_promote = read.is_promote;
+        let member = MemberInfo::from(read);
         if member.id != entry {
             return Err(ChangeError::DifferentMember { entry, context: member.id });
         }

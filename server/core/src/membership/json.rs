@@ -8,6 +8,7 @@ pub use crate::config::json::{list, to_json};
 use crate::id::MemberId;
 use crate::membership::MemberInfo;
 
+/// A member in the form in which it is written.
 #[derive(Serialize)]
 struct Written<'a> {
     id: u64,
@@ -23,25 +24,46 @@ struct Written<'a> {
     is_promote: bool,
 }
 
+impl Written<'_> {
+    fn of(member: &MemberInfo) -> Written<'_> {
+        Written {
+            id: member.id.0,
+            peer_urls: if member.peer_urls.is_empty() { None } else { Some(&member.peer_urls) },
+            is_learner: member.is_learner,
+            name: &member.name,
+            client_urls: &member.client_urls,
+            is_promote: false,
+        }
+    }
+}
+
 /// Go's `omitempty` rule for booleans.
 pub(crate) fn is_false(value: &bool) -> bool {
     !value
 }
 
-#[derive(Deserialize)]
-struct Read {
-    #[serde(default)]
+/// A member as it was read. As in Go, a field that is missing or `null` has its zero value.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Read {
     id: u64,
-    #[serde(rename = "peerURLs", default, deserialize_with = "null_is_default")]
+    #[serde(rename = "peerURLs", deserialize_with = "null_is_default")]
     peer_urls: Vec<String>,
-    #[serde(rename = "isLearner", default, deserialize_with = "null_is_default")]
+    #[serde(rename = "isLearner", deserialize_with = "null_is_default")]
     is_learner: bool,
-    #[serde(default, deserialize_with = "null_is_default")]
+    #[serde(deserialize_with = "null_is_default")]
     name: String,
-    #[serde(rename = "clientURLs", default, deserialize_with = "null_is_default")]
+    #[serde(rename = "clientURLs", deserialize_with = "null_is_default")]
     client_urls: Vec<String>,
-    #[serde(rename = "isPromote", default, deserialize_with = "null_is_default")]
-    is_promote: bool,
+    #[serde(rename = "isPromote", deserialize_with = "null_is_default")]
+    pub is_promote: bool,
+}
+
+impl From<Read> for MemberInfo {
+    fn from(read: Read) -> MemberInfo {
+        let Read { id, peer_urls, is_learner, name, client_urls, .. } = read;
+        MemberInfo { id: MemberId(id), name, peer_urls, client_urls, is_learner }
+    }
 }
 
 fn null_is_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
@@ -52,7 +74,13 @@ fn null_is_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
 
 /// A member's JSON. Empty fields are omitted, except the peer URLs, which become `null`.
 pub fn encode_member(member: &MemberInfo) -> String {
-    encode(member, false)
+    to_json(&Written::of(member))
+}
+
+/// The context of the configuration change that promotes a learner.
+pub(super) fn encode_promotion(id: MemberId) -> String {
+    let member = MemberInfo { id, ..MemberInfo::default() };
+    to_json(&Written { is_promote: true, ..Written::of(&member) })
 }
 
 /// Parses a member's JSON. Unknown fields are ignored.
@@ -61,7 +89,7 @@ pub fn encode_member(member: &MemberInfo) -> String {
 ///
 /// If the text is not JSON in the shape of a member.
 pub fn decode_member(text: &[u8]) -> Result<MemberInfo, serde_json::Error> {
-    Ok(decode(text)?.0)
+    serde_json::from_slice::<Read>(text).map(MemberInfo::from)
 }
 
 /// A JSON array of members, as `GET /members` returns it, without the final newline.
@@ -77,32 +105,5 @@ pub fn encode_members<'a>(members: impl IntoIterator<Item = &'a MemberInfo>) -> 
 /// If the text is not a JSON array of members.
 pub fn decode_members(text: &[u8]) -> Result<Vec<MemberInfo>, serde_json::Error> {
     let members: Vec<Read> = serde_json::from_slice(text)?;
-    Ok(members.into_iter().map(|read| member(read).0).collect())
-}
-
-pub(super) fn encode(member: &MemberInfo, is_promote: bool) -> String {
-    to_json(&Written {
-        id: member.id.0,
-        peer_urls: Some(member.peer_urls.as_slice()).filter(|urls| !urls.is_empty()),
-        is_learner: member.is_learner,
-        name: &member.name,
-        client_urls: &member.client_urls,
-        is_promote,
-    })
-}
-
-/// Parses a member and the `isPromote` field.
-pub(super) fn decode(text: &[u8]) -> Result<(MemberInfo, bool), serde_json::Error> {
-    Ok(member(serde_json::from_slice(text)?))
-}
-
-fn member(read: Read) -> (MemberInfo, bool) {
-    let member = MemberInfo {
-        id: MemberId(read.id),
-        name: read.name,
-        peer_urls: read.peer_urls,
-        client_urls: read.client_urls,
-        is_learner: read.is_learner,
-    };
-    (member, read.is_promote)
+    Ok(members.into_iter().map(MemberInfo::from).collect())
 }

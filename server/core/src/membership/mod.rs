@@ -23,8 +23,7 @@ use crate::api::ApiError;
 use crate::exit;
 use crate::id::{ClusterId, MemberId};
 use crate::report::{Level, LogLine, Stop};
-use crate::version::CompatVersion;
-use crate::version::Version;
+use crate::version::{CompatVersion, Version};
 
 /// A member, as returned by `GET /members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -265,14 +264,13 @@ impl Membership {
                 removed_line(identity, id, self.members.remove(&id).as_ref())
             }
             MemberChange::Update { id, peer_urls } => {
-                let is_learner = self.get(id).is_some_and(|member| member.is_learner);
-                let line = identity
+                let member = self.members.get_mut(&id).expect("only a member is updated");
+                member.peer_urls = peer_urls;
+                identity
                     .line(Level::Info, "updated member")
                     .with("updated-remote-peer-id", id)
-                    .with("updated-remote-peer-urls", json::list(&peer_urls))
-                    .with("updated-remote-peer-is-learner", is_learner);
-                self.members.get_mut(&id).expect("only a member is updated").peer_urls = peer_urls;
-                line
+                    .with("updated-remote-peer-urls", json::list(&member.peer_urls))
+                    .with("updated-remote-peer-is-learner", member.is_learner)
             }
         };
         self.update_digest();
@@ -373,7 +371,8 @@ impl Membership {
 ///
 /// If this member's version is older than the cluster's.
 pub fn check_downgrade(local: CompatVersion, cluster: &Version) -> Result<(), Stop> {
-    let server = Version::parse(local.cluster_version()).expect("a constant of ours");
+    let server =
+        Version::parse(local.cluster_version()).expect("the server's own version is valid");
     if server >= *cluster {
         return Ok(());
     }

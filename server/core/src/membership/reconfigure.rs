@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 
-use super::Membership;
+use super::{Identity, MemberInfo, Membership};
 use crate::api::ApiError;
 use crate::id::MemberId;
-use crate::membership::Identity;
-use crate::membership::MemberInfo;
 use crate::report::LogLine;
 use crate::time::Monotonic;
 
-/// A peer is healthy once it has been connected for longer than this.
+/// A peer is healthy once it has been connected for longer than this: etcd's `HealthInterval`.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The local member's connections to its peers.
@@ -46,10 +44,14 @@ pub struct Refused {
     pub lines: Vec<LogLine>,
 }
 
-/// Whether a learner can be promoted: its match index is at least 90% of the leader's.
+/// Whether a learner can be promoted: its match index is at least 90% of the leader's, as in
+/// etcd.
 pub fn learner_is_ready(learner_match: u64, leader_match: u64) -> bool {
     u128::from(learner_match) * 10 >= u128::from(leader_match) * 9
 }
+
+/// The log field for the member to remove. etcd also uses it for the member to promote.
+const REMOVED_ID: &str = "requested-member-remove-id";
 
 const fn quorum(members: usize) -> usize {
     members / 2 + 1
@@ -67,19 +69,18 @@ impl Membership {
         identity: Identity,
         connectivity: Connectivity<'_>,
     ) -> Result<(), Refused> {
-        let requested = ("requested-member-add", describe(member));
+        let request =
+            Request { verb: "add", field: "requested-member-add", value: describe(member) };
         let voters: Vec<&MemberInfo> = self.voters().collect();
-        if !member.is_learner {
-            // Growing a cluster of one is how a cluster is rebuilt from a single survivor.
-            let from_one = voters.len() == 1 && started(&voters) == 1;
-            if !from_one && started(&voters) < quorum(voters.len() + 1) {
-                let first = below_quorum_line("add", &voters, quorum(voters.len() + 1), identity);
-                return Err(refuse_too_few_started("add", first, requested, identity));
-            }
+        let started = started(&voters);
+        let needed = quorum(voters.len() + 1);
+        // Growing a cluster of one is how a cluster is rebuilt from a single survivor.
+        let is_single = voters.len() == 1;
+        let is_from_survivor = is_single && started == 1;
+        if !member.is_learner && !is_from_survivor {
+            request.require_started(started, needed, identity)?;
         }
-        if voters.len() == 1
-            || connectivity.count_healthy(identity.member, &voters) >= quorum(voters.len() + 1)
-        {
+        if is_single || connectivity.count_healthy(identity.member, &voters) >= needed {
             return Ok(());
         }
         let line = LogLine::warn(
@@ -87,7 +88,7 @@ impl Membership {
              reconfigure breaks active quorum",
         )
         .with("local-member-id", identity.member)
-        .with(requested.0, requested.1)
+        .with(request.field, request.value)
         .with("error", ApiError::Unhealthy.text());
         Err(Refused { error: ApiError::Unhealthy, lines: vec![line] })
     }
@@ -107,11 +108,8 @@ impl Membership {
             return Ok(());
         }
         let rest: Vec<&MemberInfo> = self.voters().filter(|member| member.id != id).collect();
-        if started(&rest) < quorum(rest.len()) {
-            let first = below_quorum_line("remove", &rest, quorum(rest.len()), identity);
-            let requested = ("requested-member-remove-id", id.to_string());
-            return Err(refuse_too_few_started("remove", first, requested, identity));
-        }
+        let request = Request { verb: "remove", field: REMOVED_ID, value: id.to_string() };
+        request.require_started(started(&rest), quorum(rest.len()), identity)?;
         // A member that is down is not part of the active quorum.
         if id != identity.member && !connectivity.active_since.contains_key(&id) {
             return Ok(());
@@ -119,7 +117,7 @@ impl Membership {
         let voters: Vec<&MemberInfo> = self.voters().collect();
         let active = connectivity.count_healthy(identity.member, &voters);
         // As in etcd, `active - 1` members must be a quorum of the remaining voters.
-        if active >= 2 + voters.len().saturating_sub(1) / 2 {
+        if active > quorum(voters.len().saturating_sub(1)) {
             return Ok(());
         }
         let line = LogLine::warn(
@@ -140,14 +138,9 @@ impl Membership {
     /// If too few voters have started for a quorum that counts the learner.
     pub fn may_promote(&self, id: MemberId, identity: Identity) -> Result<(), Refused> {
         let voters: Vec<&MemberInfo> = self.voters().collect();
-        if started(&voters) + 1 >= quorum(voters.len() + 1) {
-            return Ok(());
-        }
-        let mut first = below_quorum_line("promote", &voters, quorum(voters.len() + 1), identity);
+        let request = Request { verb: "promote", field: REMOVED_ID, value: id.to_string() };
         // The learner counts as started.
-        first.fields[0].1 = (started(&voters) + 1).to_string();
-        let requested = ("requested-member-remove-id", id.to_string());
-        Err(refuse_too_few_started("promote", first, requested, identity))
+        request.require_started(started(&voters) + 1, quorum(voters.len() + 1), identity)
     }
 }
 
@@ -156,32 +149,40 @@ fn started(members: &[&MemberInfo]) -> usize {
     members.iter().filter(|member| !member.name.is_empty()).count()
 }
 
-fn below_quorum_line(
-    what: &str,
-    voters: &[&MemberInfo],
-    quorum: usize,
-    identity: Identity,
-) -> LogLine {
-    let text = format!("rejecting member {what}; started member will be less than quorum");
-    LogLine::warn(text)
-        .with("number-of-started-member", started(voters))
-        .with("quorum", quorum)
-        .with("cluster-id", identity.cluster)
-        .with("local-member-id", identity.member)
+/// A requested change, as etcd's log lines describe it.
+struct Request {
+    verb: &'static str,
+    /// The log field that names the member.
+    field: &'static str,
+    value: String,
 }
 
-fn refuse_too_few_started(
-    what: &str,
-    first: LogLine,
-    requested: (&'static str, String),
-    identity: Identity,
-) -> Refused {
-    let text = format!("rejecting member {what} request; not enough healthy members");
-    let second = LogLine::warn(text)
-        .with("local-member-id", identity.member)
-        .with(requested.0, requested.1)
-        .with("error", ApiError::NotEnoughStarted.text());
-    Refused { error: ApiError::NotEnoughStarted, lines: vec![first, second] }
+impl Request {
+    /// Refuses the change unless the voters that have started are a quorum afterwards.
+    fn require_started(
+        &self,
+        started: usize,
+        quorum: usize,
+        identity: Identity,
+    ) -> Result<(), Refused> {
+        if started >= quorum {
+            return Ok(());
+        }
+        let Request { verb, field, value } = self;
+        let error = ApiError::NotEnoughStarted;
+        let text = format!("rejecting member {verb}; started member will be less than quorum");
+        let cause = LogLine::warn(text)
+            .with("number-of-started-member", started)
+            .with("quorum", quorum)
+            .with("cluster-id", identity.cluster)
+            .with("local-member-id", identity.member);
+        let text = format!("rejecting member {verb} request; not enough healthy members");
+        let refusal = LogLine::warn(text)
+            .with("local-member-id", identity.member)
+            .with(field, value)
+            .with("error", error.text());
+        Err(Refused { error, lines: vec![cause, refusal] })
+    }
 }
 
 /// Formats a member like Go's `%+v`.

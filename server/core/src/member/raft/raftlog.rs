@@ -11,10 +11,8 @@ use litemap::LiteMap;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
+use crate::message::ENTRY_OVERHEAD_BYTES;
 use crate::storage::log::{EntryKind, LogEntry};
-
-/// An estimate of the encoded size of an entry without its data.
-const ENTRY_OVERHEAD_BYTES: u64 = 16;
 
 /// Snapshots for peers that need compacted entries. raft-rs asks for one when it is about to send
 /// it, and retries later if none is available.
@@ -158,12 +156,12 @@ impl Storage for RaftLog {
         let at = |index: u64| (index - self.base_index) as usize - 1;
         let slice = self.entries.range(at(low)..at(high));
         let Some(max_size) = max_size.into() else { return Ok(slice.map(to_raft_entry).collect()) };
-        let mut size = 0u64;
+        let mut size = 0;
         let mut entries = Vec::new();
         for entry in slice {
-            size = size.saturating_add(entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES);
+            size += entry.data.len() + ENTRY_OVERHEAD_BYTES;
             // raft-rs needs at least one entry, however large.
-            if size > max_size && !entries.is_empty() {
+            if size as u64 > max_size && !entries.is_empty() {
                 break;
             }
             entries.push(to_raft_entry(entry));

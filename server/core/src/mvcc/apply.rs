@@ -41,6 +41,7 @@ impl Store {
         request: &pb::PutRequest,
         lessor: &mut Lessor,
     ) -> Result<pb::PutResponse, ApiError> {
+        // As in etcd, the lease is checked first here, but last in a transaction.
         if request.lease != 0 && !lessor.exists(request.lease) {
             return Err(ApiError::LeaseNotFound);
         }
@@ -48,9 +49,7 @@ impl Store {
         if needs_previous && self.state.live(&request.key).is_none() {
             return Err(ApiError::KeyNotFound);
         }
-        let execution = self.begin();
-        self.spend(1);
-        self.execute_put(request, lessor, execution)
+        self.execute_put(request, lessor, self.begin())
     }
 
     /// Applies a delete.
@@ -63,8 +62,7 @@ impl Store {
         request: &pb::DeleteRangeRequest,
         lessor: &mut Lessor,
     ) -> Result<pb::DeleteRangeResponse, ApiError> {
-        let execution = self.begin();
-        self.execute_delete(request, lessor, execution)
+        self.execute_delete(request, lessor, self.begin())
     }
 
     /// Applies a transaction atomically.
@@ -149,7 +147,6 @@ impl Store {
                     Some(Response::ResponseRange(self.execute_range(request, execution)?))
                 }
                 Some(Request::RequestPut(request)) => {
-                    self.spend(1);
                     Some(Response::ResponsePut(self.execute_put(request, lessor, execution)?))
                 }
                 Some(Request::RequestDeleteRange(request)) => {
@@ -202,6 +199,7 @@ impl Store {
         lessor: &mut Lessor,
         execution: Execution,
     ) -> Result<pb::PutResponse, ApiError> {
+        self.spend(1);
         self.counts.puts += 1;
         let wants_previous = request.prev_kv && execution.is_answered;
         let needs_previous = wants_previous || request.ignore_value;
@@ -214,18 +212,24 @@ impl Store {
             _ => &request.value,
         };
         self.counts.put_bytes += (request.key.len() + value.len()) as u64;
-        let kept = request.ignore_lease.then(|| self.state.live(&request.key)).flatten();
-        let lease = kept.map_or(request.lease, |previous| previous.head().lease);
-        let old_lease = self.record(execution, &request.key, Some((value, lease)));
-        if old_lease != lease && old_lease != 0 && !self.state.defect.is(Defect::LeaseNeverDetached)
+        let lease = if request.ignore_lease
+            && let Some(previous) = self.state.live(&request.key)
         {
-            lessor.detach(old_lease, &request.key);
+            previous.head().lease
+        } else {
+            request.lease
+        };
+        let old_lease = self.record(execution, &request.key, Some((value, lease)));
+        if old_lease != lease {
+            if old_lease != 0 && !self.state.defect.is(Defect::LeaseNeverDetached) {
+                lessor.detach(old_lease, &request.key);
+            }
+            if lease != 0 {
+                // The copy keeps the lease from holding on to the buffer of the whole request.
+                lessor.attach(lease, &Bytes::copy_from_slice(&request.key));
+            }
         }
-        if old_lease != lease && lease != 0 {
-            let change = self.last.last().expect("the put was recorded");
-            lessor.attach(lease, &change.owned_key());
-        }
-        let prev_kv = previous.filter(|_| wants_previous);
+        let prev_kv = if wants_previous { previous } else { None };
         Ok(pb::PutResponse { header: self.state.header(), prev_kv })
     }
 
@@ -283,7 +287,9 @@ impl Store {
             };
             Change::new(revision, put.is_none(), kv)
         });
-        if let Some(moves) = self.moves.as_mut().filter(|_| lease != lease_before) {
+        if lease != lease_before
+            && let Some(moves) = &mut self.moves
+        {
             moves.push((change.owned_key(), lease_before, lease));
         }
         self.written.add(|| Written::Recorded(change.clone()));
@@ -300,8 +306,11 @@ impl Store {
     ) -> Change {
         let mut replaced = 0;
         let change = self.state.keys.append(key, |newest| {
-            replaced =
-                newest.filter(|newest| !newest.is_delete()).map_or(0, |put| put.head().digest());
+            if let Some(put) = newest
+                && !put.is_delete()
+            {
+                replaced = put.head().digest();
+            }
             make(newest)
         });
         let head = change.head();

@@ -18,7 +18,8 @@ use super::revision::{Revision, Stamp};
 use crate::proto::mvccpb::KeyValue;
 use crate::stored::{Pins, ReadError, StoredRow};
 
-/// The most bytes that one request, or one revision's events, may copy from the page cache.
+/// The most bytes that one request, or one revision's events, may copy from the page cache. The
+/// value is a chosen margin: a larger one saves trips to a worker, but lengthens a step.
 const PINNED_BYTES_MAX: usize = 2 << 20;
 
 /// A row up to this size is copied for each reader, which is cheaper than sharing one copy.
@@ -34,9 +35,22 @@ enum Layout {
     Archived(Record),
 }
 
-/// An encoded row. The header holds its decoded fields and the range of its key within the row.
+/// An encoded row, in one allocation with its decoded fields.
 #[derive(Clone)]
-struct Whole(ThinArc<(Head, Range<usize>), u8>);
+struct Whole(ThinArc<Decoded, u8>);
+
+struct Decoded {
+    head: Head,
+    /// Where the key is in the row.
+    key: Range<usize>,
+}
+
+impl Whole {
+    #[inline]
+    fn decoded(&self) -> &Decoded {
+        &self.0.header.header
+    }
+}
 
 impl AsRef<[u8]> for Whole {
     fn as_ref(&self) -> &[u8] {
@@ -78,7 +92,8 @@ impl Change {
             row_bytes: row.len(),
             value: if stamp.is_delete() { 0..0 } else { within_row(&kv.value) },
         };
-        let whole = ThinArc::from_header_and_slice((head, within_row(&kv.key)), &row);
+        let whole =
+            ThinArc::from_header_and_slice(Decoded { head, key: within_row(&kv.key) }, &row);
         Ok(Change(Layout::Whole(Whole(whole))))
     }
 
@@ -86,7 +101,7 @@ impl Change {
     #[inline]
     pub(super) fn stamp(&self) -> Stamp {
         match &self.0 {
-            Layout::Whole(whole) => whole.0.header.header.0.stamp,
+            Layout::Whole(whole) => whole.decoded().head.stamp,
             Layout::Archived(record) => record.stamp(),
         }
     }
@@ -116,7 +131,7 @@ impl Change {
     #[inline]
     pub fn key(&self) -> &[u8] {
         match &self.0 {
-            Layout::Whole(Whole(row)) => &row.slice[row.header.header.1.clone()],
+            Layout::Whole(whole) => &whole.as_ref()[whole.decoded().key.clone()],
             Layout::Archived(record) => record.key(),
         }
     }
@@ -130,7 +145,7 @@ impl Change {
     #[inline]
     pub(super) fn head(&self) -> Head {
         match &self.0 {
-            Layout::Whole(whole) => whole.0.header.header.0.clone(),
+            Layout::Whole(whole) => whole.decoded().head.clone(),
             Layout::Archived(record) => record.head(),
         }
     }
@@ -174,9 +189,9 @@ impl Change {
     pub(super) fn try_kv(&self, pins: &mut Pins) -> Option<KeyValue> {
         let Layout::Archived(record) = &self.0 else { return Some(self.kv()) };
         let head = record.head();
-        let Some(row) = record.stored_row(&head).filter(|row| row.size_bytes <= COPIED_BYTES_MAX)
-        else {
-            return self.try_pin(pins).then(|| self.kv());
+        let row = match record.stored_row(&head) {
+            Some(row) if row.size_bytes <= COPIED_BYTES_MAX => row,
+            _ => return self.try_pin(pins).then(|| self.kv()),
         };
         let mut value = Bytes::from(row.read_cached()?);
         value.truncate(head.value.end);
@@ -191,7 +206,7 @@ impl Change {
         let (key, (row, was_read)) = match &self.0 {
             Layout::Whole(whole) => {
                 let row = Bytes::from_owner(whole.clone());
-                (row.slice(whole.0.header.header.1.clone()), (row, false))
+                (row.slice(whole.decoded().key.clone()), (row, false))
             }
             Layout::Archived(record) => match record.stored_row(&head) {
                 Some(row) => (self.owned_key(), row.read()?),
@@ -246,6 +261,7 @@ impl KeyValue {
                 encode_varint(number as u64, to);
             }
         };
+        // The tags are those of `mvccpb.KeyValue`.
         field(1, WireType::LengthDelimited, self.key.len() as i64, head);
         head.extend_from_slice(&self.key);
         field(2, WireType::Varint, self.create_revision, head);

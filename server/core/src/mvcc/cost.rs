@@ -12,6 +12,8 @@ use crate::proto::etcdserverpb::compare::CompareTarget;
 use crate::proto::etcdserverpb::range_request::SortTarget;
 use crate::proto::etcdserverpb::request_op::Request;
 
+const UNIT_BYTES: u64 = 1_024;
+
 /// The cap on the units of one value, which is above etcd's default limit on a request. The work on
 /// a single value cannot be split, so counting more would gain nothing.
 const VALUE_UNITS_MAX: u64 = 2_500;
@@ -24,7 +26,7 @@ pub(super) const FILE_READ_UNITS: u64 = 1 << 20;
 
 /// The units for the bytes of one value or entry.
 pub fn units_of(bytes: usize) -> u64 {
-    (bytes as u64 / 1_024).min(VALUE_UNITS_MAX)
+    (bytes as u64 / UNIT_BYTES).min(VALUE_UNITS_MAX)
 }
 
 /// The cost of a transaction's parts so far.
@@ -39,6 +41,7 @@ impl Store {
     /// The most units that a range would spend.
     pub fn range_cost(&self, request: &pb::RangeRequest, counting: Counting) -> u64 {
         let state = &self.state;
+        // A request for an unreadable revision fails before it visits a key.
         let Ok(revision) = state.readable(request.revision) else { return 1 };
         let count = state.count(KeyRange::new(&request.key, &request.range_end), state.revision);
         // Each later change may hide a key from the walk, and outdate the census of a split leaf.
@@ -46,6 +49,7 @@ impl Store {
         let hidden = count.keys - count.live + later;
         let walked = count.keys.min((range::fetched(request) as u64).saturating_add(hidden));
         let counted = match counting {
+            // A count visits the leaves at both ends of the range, and those that are outdated.
             Counting::Range => count.keys.min(2 * FANOUT as u64 * (1 + later)),
             Counting::Chunk => 0,
         };
@@ -62,11 +66,11 @@ impl Store {
         let found = count.live.min(range::fetched(request) as u64);
         // The estimate assumes that deleted keys are spread evenly.
         let walked = if found == count.live { count.keys } else { found * count.keys / count.live };
-        let returned = found.min(if request.limit > 0 { request.limit as u64 } else { u64::MAX });
+        let returned = if request.limit > 0 { found.min(request.limit as u64) } else { found };
         let histories = range.bounds().map(|(start, end)| state.keys.range(start, end));
         let sample = histories.into_iter().flatten().take(SAMPLED_VALUES);
         let bytes = sample.map(|it| it.newest().value_bytes() as u64).max().unwrap_or(0);
-        1 + walked + if request.keys_only { 0 } else { returned * bytes / 1_024 }
+        1 + walked + if request.keys_only { 0 } else { returned * bytes / UNIT_BYTES }
     }
 
     /// Like `range_weight`, for a read-only transaction.

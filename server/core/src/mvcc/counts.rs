@@ -4,6 +4,8 @@ use std::cell::Cell;
 
 use crate::proto::etcdserverpb::TxnResponse;
 
+/// The operations since the process began. Reads borrow the store immutably, so their counters are
+/// cells.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreCounts {
     pub puts: u64,
@@ -12,6 +14,7 @@ pub(crate) struct StoreCounts {
     pub deletes: u64,
     pub ranges: Cell<u64>,
     pub txns: Cell<u64>,
+    /// The number of versions that compactions have removed.
     pub compacted: u64,
 }
 
@@ -30,18 +33,20 @@ impl StoreCounts {
     }
 
     pub fn add_range(&self) {
-        self.ranges.set(self.ranges.get() + 1);
+        self.ranges.update(|ranges| ranges + 1);
     }
 
     /// Counts a read-only transaction, all of whose operations are ranges.
     pub fn add_read(&self, txn: &TxnResponse) {
         let before = self.operations();
-        self.ranges.set(self.ranges.get() + txn.responses.len() as u64);
+        self.ranges.update(|ranges| ranges + txn.responses.len() as u64);
         self.end_txn(before);
     }
 
     /// As in etcd, a transaction counts only if it had several operations.
     pub fn end_txn(&self, operations_before: u64) {
-        self.txns.set(self.txns.get() + u64::from(self.operations() - operations_before > 1));
+        if self.operations() - operations_before > 1 {
+            self.txns.update(|txns| txns + 1);
+        }
     }
 }

@@ -22,7 +22,7 @@ pub struct CompactionHash {
 }
 
 impl CompactionHash {
-    /// The number of hashes retained.
+    /// The number of hashes retained: etcd's `hashStorageMaxSize`.
     pub const KEPT: usize = 10;
 }
 
@@ -46,6 +46,7 @@ pub(super) struct KeyHasher {
 
 impl KeyHasher {
     pub fn new(compact_revision: i64, revision: i64) -> KeyHasher {
+        // etcd's hash begins with the name of the bucket.
         let hash = crc32c::crc32c(b"key");
         KeyHasher { compact_revision, revision, hash, keep: Keep::Nothing(hash) }
     }

@@ -36,7 +36,7 @@ impl Store {
 
     /// Whether a read at a revision, or 0 for the current one, may need the database's file.
     pub fn has_stored_values_at(&self, revision: i64) -> bool {
-        self.state.log.has_archived_current() || revision > 0 && self.has_stored_values()
+        self.state.log.has_archived_current() || (revision > 0 && self.has_stored_values())
     }
 
     /// Answers a range request for one key, or returns `None` if that would wait for the disk.
@@ -71,10 +71,7 @@ impl Store {
 
     /// Pins the values that a transaction reads.
     pub fn pin_txn(&self, request: &pb::TxnRequest, is_answered: bool) -> Option<Pins> {
-        self.pin(named_revision(request), is_answered, |pinner| {
-            pinner.rereads = named_revision(request) > 0;
-            pinner.txn(request)
-        })
+        self.pin(named_revision(request), is_answered, |pinner| pinner.txn(request))
     }
 
     /// `revision` is positive if the request reads the past.
@@ -85,7 +82,8 @@ impl Store {
         is_answered: bool,
         add: impl FnOnce(&mut Pinner<'_>) -> bool,
     ) -> Option<Pins> {
-        let mut pinner = Pinner { store: self, pins: Pins::default(), is_answered, rereads: false };
+        let rereads = revision > 0;
+        let mut pinner = Pinner { store: self, pins: Pins::default(), is_answered, rereads };
         let is_pinned = !self.has_stored_values_at(revision) || add(&mut pinner);
         self.spend(units_of(pinner.pins.read_bytes()));
         is_pinned.then_some(pinner.pins)
@@ -105,13 +103,16 @@ fn named_revision(request: &pb::TxnRequest) -> i64 {
 impl Pinner<'_> {
     fn range(&mut self, request: &pb::RangeRequest) -> bool {
         let is_read = !request.keys_only || request.sort_target() == SortTarget::Value;
-        let revision = self.store.state.readable(request.revision).ok();
-        let revision = revision.filter(|_| self.is_answered && is_read && !request.count_only);
-        revision.is_none_or(|revision| self.pin_values(&request.key, &request.range_end, revision))
+        if !self.is_answered || !is_read || request.count_only {
+            return true;
+        }
+        // A range at an unreadable revision fails without reading a value.
+        let Ok(revision) = self.store.state.readable(request.revision) else { return true };
+        self.pin_values(&request.key, &request.range_end, revision)
     }
 
     fn put(&mut self, request: &pb::PutRequest) -> bool {
-        let is_read = request.ignore_value || request.prev_kv && self.is_answered;
+        let is_read = request.ignore_value || (request.prev_kv && self.is_answered);
         !is_read || self.pin_values(&request.key, b"", self.store.revision())
     }
 

@@ -90,7 +90,8 @@ impl Sort {
             let first = (0..found.len()).min_by(|a, b| order(&found[*a], &found[*b]));
             return found.swap(0, first.expect("there are more than are wanted"));
         }
-        found.select_nth_unstable_by(wanted, order).0.sort_by(order);
+        let (first, ..) = found.select_nth_unstable_by(wanted, order);
+        first.sort_by(order);
     }
 }
 
@@ -139,7 +140,7 @@ pub(super) fn range(
     let range = KeyRange::new(&request.key, &request.range_end);
     let mut response = pb::RangeResponse { header: state.header(), ..Default::default() };
 
-    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
+    let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
     let fetch = fetched(request);
     let fetched: Vec<_> = state.live_range(range, revision, units).take(fetch).collect();
     let mut found: Vec<&Change> = fetched.iter().map(|change| &**change).collect();
@@ -155,12 +156,13 @@ pub(super) fn range(
     if has_revision_filter(request) {
         found.retain(|change| passes_filters(request, change));
     }
-    sort.apply(state, &mut found, limit.unwrap_or(usize::MAX), units)?;
-    if let Some(limit) = limit.filter(|limit| *limit < found.len()) {
+    sort.apply(state, &mut found, limit, units)?;
+    if found.len() > limit {
         found.truncate(limit);
         response.more = true;
     }
-    if counting == Counting::Chunk || state.defect.is(Defect::RangeCountLimited) && response.more {
+    let is_miscounted = response.more && state.defect.is(Defect::RangeCountLimited);
+    if counting == Counting::Chunk || is_miscounted {
         response.count = found.len() as i64;
     }
     response.kvs.reserve_exact(found.len());

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::change::Change;
 use super::compaction::Compaction;
 use super::revision::{Revision, Stamp};
+use super::state::NEVER_COMPACTED;
 use super::store::Store;
 use crate::lease::Lessor;
 use crate::planted::Defect;
@@ -44,16 +45,18 @@ pub struct Restore {
 impl Restore {
     /// Starts restoring into an empty store. `finished` and `scheduled` are the `meta` bucket's
     /// `finishedCompactRev` and `scheduledCompactRev`. An unfinished compaction is resumed.
-    pub fn new(mut store: Store, finished: Option<i64>, scheduled: Option<i64>) -> Restore {
+    pub fn new(mut store: Store, mut finished: Option<i64>, mut scheduled: Option<i64>) -> Restore {
         assert_eq!(store.key_count(), 0, "only an empty store is restored into");
-        let is_forgotten = store.defect().is(Defect::CompactForgotten);
-        let [finished, scheduled] = [finished, scheduled].map(|it| it.filter(|_| !is_forgotten));
-        let finished = finished.unwrap_or(-1);
+        if store.defect().is(Defect::CompactForgotten) {
+            finished = None;
+            scheduled = None;
+        }
+        let finished = finished.unwrap_or(NEVER_COMPACTED);
         store.state.compact_revision = finished;
         store.finished_compact_revision = finished;
         Restore {
             store,
-            scheduled: scheduled.unwrap_or(-1),
+            scheduled: scheduled.unwrap_or(NEVER_COMPACTED),
             last: Revision::default(),
             leased: Vec::new(),
         }
@@ -103,6 +106,7 @@ impl Restore {
     pub fn finish(self, lessor: &mut Lessor) -> Store {
         let Restore { mut store, scheduled, last, mut leased, .. } = self;
         let finished = store.state.compact_revision;
+        // An empty store is at revision 1.
         store.state.revision = last.main.max(finished).max(1);
         // An unfinished compaction may already have removed the rows of the latest revision.
         if !store.defect().is(Defect::MvccRevFromRows) {

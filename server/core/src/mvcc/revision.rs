@@ -43,16 +43,14 @@ impl Revision {
 
     /// The revision that a key of the `key` bucket names, and whether it is a tombstone.
     pub fn from_bucket_key(key: &[u8]) -> Option<(Revision, bool)> {
-        let is_tombstone = match key.len() {
-            17 => false,
-            18 if key[17] == b't' => true,
+        let (main, rest) = key.split_first_chunk()?;
+        let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+        let is_tombstone = match mark {
+            b"" => false,
+            b"t" => true,
             _ => return None,
         };
-        if key[8] != b'_' {
-            return None;
-        }
-        let part = |from: usize| key[from..from + 8].try_into().map(i64::from_be_bytes).ok();
-        Some((Revision::new(part(0)?, part(9)?), is_tombstone))
+        Some((Revision::new(i64::from_be_bytes(*main), i64::from_be_bytes(*sub)), is_tombstone))
     }
 }
 

@@ -20,6 +20,9 @@ use crate::planted::Planted;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 
+/// The compacted revision before the first compaction, as in etcd.
+pub(super) const NEVER_COMPACTED: i64 = -1;
+
 #[derive(Clone)]
 pub(super) struct StoreState {
     pub keys: Index,
@@ -54,7 +57,7 @@ impl StoreState {
             keys: Index::default(),
             log: Log::new(),
             revision: 1,
-            compact_revision: -1,
+            compact_revision: NEVER_COMPACTED,
             hashes: Arc::default(),
             last_hash: Arc::default(),
             read_failure: OnceLock::new(),
@@ -77,7 +80,9 @@ impl StoreState {
             self.read_failure.get_or_init(|| format!("revision {revision}: {error}"));
             ApiError::Stopped
         })?;
-        *units += u64::from(was_read) * FILE_READ_UNITS;
+        if was_read {
+            *units += FILE_READ_UNITS;
+        }
         Ok(kv)
     }
 
@@ -99,7 +104,8 @@ impl StoreState {
         if newest.revision().main <= revision {
             return (!newest.is_delete()).then_some(Cow::Borrowed(newest));
         }
-        Some(self.logged(history.at(revision).filter(|it| !it.is_delete())?.revision()))
+        let stamp = history.at(revision)?;
+        if stamp.is_delete() { None } else { Some(self.logged(stamp.revision())) }
     }
 
     /// Looks up a change in the log. The revision must come from a key's history.
@@ -123,7 +129,8 @@ impl StoreState {
 
     /// Counts the keys of a range at `revision`.
     pub fn count(&self, range: KeyRange<'_>, revision: i64) -> Count {
-        range.bounds().map(|(start, end)| self.keys.count(start, end, revision)).unwrap_or_default()
+        let Some((start, end)) = range.bounds() else { return Count::default() };
+        self.keys.count(start, end, revision)
     }
 
     /// The revision that a read at `requested` sees.
@@ -159,6 +166,6 @@ impl StoreState {
 
     /// See `Store::kv_at`.
     pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
-        (revision >= self.compact_revision).then(|| self.live_at(key, revision))?
+        if revision < self.compact_revision { None } else { self.live_at(key, revision) }
     }
 }

@@ -1,11 +1,12 @@
 //! The MVCC store, to which every member applies log entries identically. This file has reads,
 //! compaction and history. Puts, deletes and transactions are in `apply`.
 
-use bytes::Bytes;
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::change::Change;
 use super::compaction::{Budget, Compaction};
@@ -13,7 +14,7 @@ use super::counts::StoreCounts;
 use super::hash::CompactionHash;
 use super::keys::KeyRange;
 use super::range::{self, Counting};
-use super::state::StoreState;
+use super::state::{NEVER_COMPACTED, StoreState};
 use super::txn;
 use super::view::View;
 use super::written::{Written, WrittenLog};
@@ -59,7 +60,7 @@ impl Store {
             state: StoreState::empty(),
             last: Vec::new(),
             compactions: VecDeque::new(),
-            finished_compact_revision: -1,
+            finished_compact_revision: NEVER_COMPACTED,
             live_digest: 0,
             trail: VecDeque::from([0]),
             written: WrittenLog::default(),

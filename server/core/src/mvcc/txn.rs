@@ -114,6 +114,7 @@ fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<b
 /// Compares the stored field with the operand. An operand for another target counts as zero.
 fn ordering(compare: &pb::Compare, kv: &KeyValue) -> Ordering {
     let Ok(target) = CompareTarget::try_from(compare.target) else {
+        // As in etcd, an unknown target compares as equal.
         return Ordering::Equal;
     };
     match (target, &compare.target_union) {
@@ -138,6 +139,7 @@ fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
         Ok(CompareResult::Greater) => ordering == Ordering::Greater,
         Ok(CompareResult::Less) => ordering == Ordering::Less,
         Ok(CompareResult::NotEqual) => ordering != Ordering::Equal,
+        // As in etcd, a comparison with an unknown operator holds.
         Err(_) => true,
     }
 }

@@ -25,17 +25,17 @@ pub(super) struct Census {
 
 impl Census {
     pub fn of(node: &IndexNode, changed: i64) -> Census {
-        let (keys, live) = match node {
+        match node {
             IndexNode::Leaf(leaf) => {
                 let live = leaf.items.iter().filter(|history| !history.newest().is_delete());
-                (leaf.items.len() as u64, live.count() as u64)
+                Census { keys: leaf.items.len() as u64, live: live.count() as u64, changed }
             }
-            IndexNode::Branch { children, .. } => {
-                let all = children.iter().map(|child| child.census);
-                all.fold((0, 0), |(keys, live), child| (keys + child.keys, live + child.live))
-            }
-        };
-        Census { keys, live, changed }
+            IndexNode::Branch { children, .. } => Census {
+                keys: children.iter().map(|child| child.census.keys).sum(),
+                live: children.iter().map(|child| child.census.live).sum(),
+                changed,
+            },
+        }
     }
 
     /// Counts the first change of a key.
@@ -109,8 +109,9 @@ impl Subtree {
                     Bound::Unbounded => children.len() - 1,
                 };
                 for (at, child) in children.iter().enumerate().take(last + 1).skip(first) {
+                    let start = if at == first { start } else { None };
                     let end = if at == last { end } else { Bound::Unbounded };
-                    child.count(start.filter(|_| at == first), end, revision, count);
+                    child.count(start, end, revision, count);
                 }
             }
         }
@@ -125,5 +126,6 @@ fn within<'a>(leaf: &'a Sorted<History>, start: Option<&[u8]>, end: Bound<&[u8]>
         Bound::Excluded(end) => below(end),
         Bound::Unbounded => leaf.items.len(),
     };
+    // A range that ends before it starts has no keys.
     leaf.items.get(start.map_or(0, below)..to).unwrap_or_default()
 }

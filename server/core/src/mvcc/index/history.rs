@@ -115,7 +115,10 @@ impl History {
     pub(in crate::mvcc) fn remove_oldest(&mut self) -> bool {
         let Some(older) = &mut self.older else { return false };
         let Older { earlier, later, .. } = Arc::make_mut(older);
-        let removed = earlier.as_mut().map_or_else(|| later.pop_front(), |it| it.pop_front());
+        let removed = match earlier {
+            Some(earlier) => earlier.pop_front(),
+            None => later.pop_front(),
+        };
         removed.expect("a list is absent rather than empty");
         earlier.take_if(|it| it.is_empty());
         if later.is_empty() {

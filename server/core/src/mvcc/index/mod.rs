@@ -28,6 +28,8 @@ use key::{IndexKey, shared_len};
 pub(super) const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
 /// A node grows by this many slots: doubling would leave a third of them empty.
 const GROWTH: usize = 8;
+/// A rough estimate of the keys that stay in the CPU's cache. It affects only speed.
+const CACHED_KEYS_MAX: usize = 1_000;
 
 #[derive(Clone, Default)]
 pub(super) struct Index {
@@ -42,7 +44,7 @@ impl Index {
 
     /// Whether the index fits in the CPU's cache, so that prefetching would only waste time.
     pub fn is_small(&self) -> bool {
-        self.len() <= 1_000
+        self.len() <= CACHED_KEYS_MAX
     }
 
     /// The number of keys that exist now.
@@ -92,7 +94,7 @@ impl Index {
             touch(&leaf.heads);
         }
         let mut found = Vec::with_capacity(cursors.len());
-        found.extend(leaves.filter_map(|(key, leaf)| leaf.items.get(leaf.rank(key).0)));
+        found.extend(leaves.filter_map(|(key, leaf)| leaf.items.get(leaf.rank(leaf.head(key)))));
         for history in &found {
             touch(history.key());
         }
@@ -304,18 +306,22 @@ impl<T: Keyed> Sorted<T> {
     /// A key's position, or else its insertion point. The insertion point is correct only if the
     /// key has the node's common prefix; `search` has no such condition.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let (from, head) = self.rank(key);
+        let head = self.head(key);
+        let from = self.rank(head);
         let ties = self.heads[from..self.items.len()].iter().take_while(|it| **it == head).count();
         let found = self.items[from..from + ties].binary_search_by(|it| it.key().cmp(key));
         found.map(|at| from + at).map_err(|at| from + at)
     }
 
-    /// The number of items whose head is less than the head of `key`, and the head of `key`.
-    fn rank(&self, key: &[u8]) -> (usize, u32) {
-        let head = head(key, self.prefix_len);
+    fn head(&self, key: &[u8]) -> u32 {
+        head(key, self.prefix_len)
+    }
+
+    /// The number of items whose head is less than `head`.
+    fn rank(&self, head: u32) -> usize {
         // A linear scan, because the cache misses of a binary search cannot overlap.
         let less = self.heads.iter().map(|other| u32::from(*other < head));
-        (less.fold(0, u32::wrapping_add) as usize, head)
+        less.fold(0, u32::wrapping_add) as usize
     }
 
     fn prefix(&self) -> Option<&[u8]> {
@@ -341,7 +347,7 @@ impl<T: Keyed> Sorted<T> {
             self.items.reserve_exact(GROWTH);
         }
         self.heads.copy_within(at..FANOUT - 1, at + 1);
-        self.heads[at] = head(key, self.prefix_len);
+        self.heads[at] = self.head(key);
         assert!(
             !has_prefix || self.heads[at.saturating_sub(1)..(at + 2).min(FANOUT)].is_sorted(),
             "heads are in the order of their keys"

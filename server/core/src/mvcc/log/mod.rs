@@ -41,8 +41,10 @@ pub(super) struct Log {
     pub removed: usize,
     /// Where the open chunk begins.
     closed: Mark,
-    /// The bound and the end of the last chunk that was archived.
-    archived: (Revision, Mark),
+    /// The bound of the last chunk that was archived.
+    archived_bound: Revision,
+    /// Where that chunk ends.
+    archived: Mark,
     /// Whether the index has ever pointed to a record.
     has_archived_current: bool,
 }
@@ -78,16 +80,16 @@ impl Chunk {
 
 impl Log {
     pub fn new() -> Log {
-        let (chunks, total, removed, closed, archived, has_archived_current) = Default::default();
         Log {
             sizes: Archiving::DEFAULT,
             era: None,
-            chunks,
-            total,
-            removed,
-            closed,
-            archived,
-            has_archived_current,
+            chunks: OrdMap::new(),
+            total: Mark::default(),
+            removed: 0,
+            closed: Mark::default(),
+            archived_bound: Revision::default(),
+            archived: Mark::default(),
+            has_archived_current: false,
         }
     }
 
@@ -108,7 +110,7 @@ impl Log {
 
     /// Whether a read of the past may need the database's file.
     pub fn has_archive(&self) -> bool {
-        self.archived.1.changes > 0
+        self.archived.changes > 0
     }
 
     /// Whether a read of the present may need the database's file.
@@ -151,9 +153,9 @@ impl Log {
         open.whole.push(change);
         open.len += 1;
         open.end = self.total;
+        let open_bytes = self.total.bytes - self.closed.bytes;
         if open.len >= self.sizes.segment_changes
-            || self.total.bytes - self.closed.bytes
-                > self.sizes.recent_bytes / CHUNKS_OF_RECENT_BYTES
+            || open_bytes > self.sizes.recent_bytes / CHUNKS_OF_RECENT_BYTES
         {
             let chunk = self.chunks.remove(&OPEN).expect("it has just taken a change");
             self.chunks.insert(revision, chunk);
@@ -164,18 +166,20 @@ impl Log {
     /// Archives some of the chunks that are due. Values that were in memory may then need a pin.
     pub fn archive(&mut self, keys: &mut Index) {
         for _ in 0..ARCHIVED_MAX / self.sizes.segment_changes {
-            let (last, start) = self.archived;
-            let is_due = self.total.changes - start.changes > self.sizes.recent_changes
-                || self.total.bytes - start.bytes > self.sizes.recent_bytes;
-            let Some(era) = self.era.as_ref().filter(|_| is_due) else { return };
-            let next = self.chunks.range((Excluded(last), Excluded(OPEN))).next();
-            // Values may leave memory only after the database has committed them.
-            let Some((&bound, chunk)) =
-                next.filter(|(bound, _)| era.places.reaches(bound.row_id()))
-            else {
+            let Some(era) = &self.era else { return };
+            let is_due = self.total.changes - self.archived.changes > self.sizes.recent_changes
+                || self.total.bytes - self.archived.bytes > self.sizes.recent_bytes;
+            if !is_due {
                 return;
-            };
-            self.archived = (bound, chunk.end);
+            }
+            let unarchived = (Excluded(self.archived_bound), Excluded(OPEN));
+            let Some((&bound, chunk)) = self.chunks.range(unarchived).next() else { return };
+            // Values may leave memory only after the database has committed them.
+            if !era.places.reaches(bound.row_id()) {
+                return;
+            }
+            self.archived_bound = bound;
+            self.archived = chunk.end;
             self.seal(bound, chunk.whole.clone(), chunk.end, keys);
         }
     }

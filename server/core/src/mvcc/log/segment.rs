@@ -82,7 +82,7 @@ impl Segment {
     pub(in crate::mvcc) fn records(&self, from: Revision) -> impl Iterator<Item = Record> {
         let offsets = successors(Some(0), |at| Some(self.span(*at).end));
         let offsets = offsets.take_while(|at| *at < self.0.slice.len());
-        let offsets = offsets.skip_while(move |at| self.stamp(*at).0.revision() < from);
+        let offsets = offsets.skip_while(move |at| self.stamp(*at).revision() < from);
         offsets.map(|at| Record { segment: self.clone(), at })
     }
 
@@ -96,33 +96,45 @@ impl Segment {
         start..start + len
     }
 
-    /// The stamp of the record at an offset, and its other bytes.
+    fn context(&self) -> &Context {
+        &self.0.header.header
+    }
+
+    /// The stamp of the record at an offset.
     #[inline]
-    fn stamp(&self, at: usize) -> (Stamp, &[u8]) {
-        let mut rest = &self.0.slice[self.span(at)];
-        let main = self.0.header.header.base + number(&mut rest) as i64;
-        let sub = number(&mut rest);
-        (Stamp::new(Revision::new(main, (sub >> 1) as i64), sub & 1 == 1), rest)
+    fn stamp(&self, at: usize) -> Stamp {
+        self.take_stamp(&mut &self.0.slice[self.span(at)])
+    }
+
+    /// Consumes the stamp at the start of a record.
+    #[inline]
+    fn take_stamp(&self, record: &mut &[u8]) -> Stamp {
+        let main = self.context().base + number(record) as i64;
+        let sub = number(record);
+        Stamp::new(Revision::new(main, (sub >> 1) as i64), sub & 1 == 1)
     }
 }
 
 impl Record {
     #[inline]
     pub(in crate::mvcc) fn stamp(&self) -> Stamp {
-        self.segment.stamp(self.at).0
+        self.segment.stamp(self.at)
     }
 
     pub(in crate::mvcc) fn key(&self) -> &[u8] {
-        self.split().1
+        let (_, key, _) = self.split();
+        key
     }
 
     /// Splits the record into its stamp, its key, and the remaining bytes.
     fn split(&self) -> (Stamp, &[u8], &[u8]) {
-        let (stamp, mut rest) = self.segment.stamp(self.at);
+        let Record { segment, at } = self;
+        let mut rest = &segment.0.slice[segment.span(*at)];
+        let stamp = segment.take_stamp(&mut rest);
         let key_field = number(&mut rest) as usize;
         let (key, rest) = match key_field & 1 {
             0 => rest.split_at(key_field >> 1),
-            _ => (&self.segment.0.header.header.keys[key_field >> 1][..], rest),
+            _ => (&segment.context().keys[key_field >> 1][..], rest),
         };
         (stamp, key, rest)
     }
@@ -131,6 +143,7 @@ impl Record {
         let (stamp, _, rest) = self.split();
         let (checksum, mut rest) = rest.split_first_chunk().expect("a record has a checksum");
         let main = stamp.revision().main;
+        // The numbers come in the order in which `Segment::of` writes them.
         let [start, len] = [(); 2].map(|()| number(&mut rest) as usize);
         let [version, created, tail, lease, bump] = [(); 5].map(|()| number(&mut rest) as i64);
         Head {
@@ -148,7 +161,7 @@ impl Record {
     /// The database row that holds the record's value, or `None` if the value is empty.
     pub(in crate::mvcc) fn stored_row(&self, head: &Head) -> Option<StoredRow> {
         (!head.value.is_empty()).then(|| StoredRow {
-            places: self.segment.0.header.header.places.clone(),
+            places: self.segment.context().places.clone(),
             id: head.stamp.revision().row_id(),
             size_bytes: head.row_bytes,
             checksum: head.checksum,

@@ -8,6 +8,8 @@ use crate::proto::etcdserverpb as pb;
 /// The active alarms, by type and member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Alarms {
+    /// Each alarm's type and member ID. The type is kept as a number, so that the alarms of a newer
+    /// etcd survive.
     active: BTreeSet<(i32, u64)>,
 }
 
@@ -31,11 +33,11 @@ impl Alarms {
     pub(super) fn apply(&mut self, request: &pb::AlarmRequest) -> Vec<pb::AlarmMember> {
         let alarm = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         let key = (request.alarm, request.member_id);
+        let is_for_all = request.alarm == pb::AlarmType::None as i32;
         match request.action() {
-            pb::alarm_request::AlarmAction::Get => self
-                .all()
-                .filter(|active| request.alarm == 0 || active.alarm == request.alarm)
-                .collect(),
+            pb::alarm_request::AlarmAction::Get => {
+                self.all().filter(|active| is_for_all || active.alarm == request.alarm).collect()
+            }
             pb::alarm_request::AlarmAction::Activate => {
                 if request.alarm() == pb::AlarmType::None {
                     return Vec::new();

@@ -77,19 +77,18 @@ impl Proposal {
     /// If the payload is neither a v3 request with an ID nor a known v2 request.
     pub fn decode(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
         // Try a v3 request, then one that is nested too deeply for `prost`, then a v2 request.
-        let read = match pb::InternalRaftRequest::decode(data.clone()) {
-            Ok(request) if request.v2.is_some() => None,
+        let (id, header, command) = match pb::InternalRaftRequest::decode(data.clone()) {
+            Ok(request) if request.v2.is_some() => return Proposal::decode_v2(data),
             Ok(mut request) => {
+                // Old entries have no header, and carry their ID in the request itself.
                 let header = request.header.take().unwrap_or_default();
                 let id = if request.id == 0 { header.id } else { request.id };
-                Some((id, header, Command::of(request)))
+                (id, header, Command::of(request))
             }
-            Err(_) => DeepTxn::decode(data)
-                .map(|(header, txn)| (header.id, header, Command::DeepTxn(txn))),
-        };
-        let Some((id, header, command)) = read else {
-            let (id, command) = Command::decode_v2(data)?;
-            return Ok(Proposal { id, caller: Caller::default(), command });
+            Err(_) => match DeepTxn::decode(data) {
+                Some((header, txn)) => (header.id, header, Command::DeepTxn(txn)),
+                None => return Proposal::decode_v2(data),
+            },
         };
         if id == 0 {
             return Err(Unreadable("applyEntryNormal, could not find a header".to_owned()));
@@ -98,7 +97,34 @@ impl Proposal {
         Ok(Proposal { id, caller, command })
     }
 
-    /// The minimum etcd version that an entry requires; see `Command::min_version`.
+    /// Decodes a v2 store request, as written by 3.4 and 3.5.
+    fn decode_v2(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
+        let never = |why: String| Unreadable(format!("unmarshal should never fail ({why})"));
+        let request =
+            v2pb::Request::decode(data.clone()).map_err(|error| never(error.to_string()))?;
+        let path = request.path();
+        let member = path
+            .strip_prefix("/0/members/")
+            .and_then(|rest| rest.strip_suffix("/attributes"))
+            .and_then(|hex| u64::from_str_radix(hex, 16).ok());
+        let command = match (request.method(), member) {
+            ("PUT", Some(id)) => {
+                let parsed: Result<OldAttributes, _> = serde_json::from_str(request.val());
+                let OldAttributes { name, client_urls } =
+                    parsed.map_err(|error| Unreadable(format!("failed to unmarshal: {error}")))?;
+                Command::Attributes(MemberId(id), pb::Attributes { name, client_urls })
+            }
+            ("PUT", None) if path == "/0/version" => {
+                Command::ClusterVersion(request.val().to_owned())
+            }
+            ("SYNC" | "QGET" | "DELETE" | "POST" | "PUT", _) => Command::NoOp,
+            (method, _) => return Err(never(format!("unknown method {method:?}"))),
+        };
+        Ok(Proposal { id: request.id(), caller: Caller::default(), command })
+    }
+
+    /// The minimum etcd version that an entry requires; see `Command::min_version`. An unreadable
+    /// entry requires none: it stops the member when it is applied.
     pub fn min_version(entry: &LogEntry) -> Option<Version> {
         match entry.kind {
             EntryKind::Normal => Proposal::decode(&entry.data).ok()?.command.min_version(),
@@ -154,32 +180,6 @@ impl Command {
         }
     }
 
-    /// Decodes a v2 store request, as written by 3.4 and 3.5.
-    fn decode_v2(data: &bytes::Bytes) -> Result<(u64, Command), Unreadable> {
-        let never = |why: String| Unreadable(format!("unmarshal should never fail ({why})"));
-        let request =
-            v2pb::Request::decode(data.clone()).map_err(|error| never(error.to_string()))?;
-        let path = request.path();
-        let member = path
-            .strip_prefix("/0/members/")
-            .and_then(|rest| rest.strip_suffix("/attributes"))
-            .and_then(|hex| u64::from_str_radix(hex, 16).ok());
-        let command = match (request.method(), member) {
-            ("PUT", Some(id)) => {
-                let parsed: Result<OldAttributes, _> = serde_json::from_str(request.val());
-                let OldAttributes { name, client_urls } =
-                    parsed.map_err(|error| Unreadable(format!("failed to unmarshal: {error}")))?;
-                Command::Attributes(MemberId(id), pb::Attributes { name, client_urls })
-            }
-            ("PUT", None) if path == "/0/version" => {
-                Command::ClusterVersion(request.val().to_owned())
-            }
-            ("SYNC" | "QGET" | "DELETE" | "POST" | "PUT", _) => Command::NoOp,
-            (method, _) => return Err(never(format!("unknown method {method:?}"))),
-        };
-        Ok((request.id(), command))
-    }
-
     fn into_request(self) -> pb::InternalRaftRequest {
         let mut request = pb::InternalRaftRequest::default();
         match self {
@@ -230,8 +230,12 @@ impl Command {
     /// A cluster never proposes commands that its version does not support.
     fn min_version(&self) -> Option<Version> {
         let Command::VersionTest(text) = self else { return None };
-        let own = Version::new(3, 6, 0);
-        Some(Version::parse(text).ok().map_or(own.clone(), |version| version.max(own)))
+        // The test entry itself exists since 3.6, whatever version it names.
+        let introduced = Version::new(3, 6, 0);
+        match Version::parse(text) {
+            Ok(named) => Some(named.max(introduced)),
+            Err(_) => Some(introduced),
+        }
     }
 }
 

@@ -70,9 +70,12 @@ impl State {
             Command::DeepTxn(_) if self.store.has_stored_values() => None,
             _ => Some(Pins::default()),
         };
+        if let Some(pins) = pins {
+            return Prepared::InStep(pins);
+        }
         // A command that will be rejected does no work, so it needs no fork.
-        if pins.is_some() || self.admits(command, by).is_err() {
-            return Prepared::InStep(pins.unwrap_or_default());
+        if self.admits(command, by).is_err() {
+            return Prepared::InStep(Pins::default());
         }
         let change = |leases: Vec<LeaseId>| Task::Change {
             lessor: self.lessor.excerpt(leases),

@@ -76,18 +76,19 @@ impl Recovered {
         let mut state = snapshot.conf_state.clone().unwrap_or_else(|| self.listed());
         let covered = entries.iter().take_while(|entry| entry.index <= self.mark.index);
         let changes = covered.filter(|entry| entry.kind == EntryKind::ConfChange);
+        // The database covers these entries, so they were decoded when they were applied.
         for change in changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
             let id = change.node_id();
-            let kind = change.r#type();
-            let is_removal = kind == ConfChangeType::ConfChangeRemoveNode;
-            let listed = self.state.membership.get(MemberId(id));
-            if kind == ConfChangeType::ConfChangeUpdateNode || !(is_removal || listed.is_some()) {
-                continue;
-            }
+            // An addition may have been rejected while another for the same member was accepted,
+            // so the member list gives the role.
+            let listed = match (change.r#type(), self.state.membership.get(MemberId(id))) {
+                (ConfChangeType::ConfChangeRemoveNode, _) => None,
+                (ConfChangeType::ConfChangeUpdateNode, _) | (_, None) => continue,
+                (_, listed) => listed,
+            };
             state.voters.retain(|known| *known != id);
             state.learners.retain(|known| *known != id);
-            // This entry may have been rejected while another for the same member was accepted.
-            match listed.filter(|_| !is_removal) {
+            match listed {
                 Some(member) if member.is_learner => state.learners.push(id),
                 Some(_) => state.voters.push(id),
                 None => {}
@@ -120,7 +121,7 @@ impl Recovered {
                     .with("cluster-version", version.short()),
             );
         }
-        let revision = self.state.store.revision().to_string();
+        let revision = self.state.store.revision();
         lines.push(LogLine::info("kvstore restored").with("current-rev", revision));
         lines
     }
@@ -206,6 +207,7 @@ impl AuthStore {
     pub fn restore(image: &DatabaseImage) -> Result<AuthStore, SchemaError> {
         let users: Vec<_> = image.users().collect::<Result<_, _>>()?;
         let roles: Vec<_> = image.roles().collect::<Result<_, _>>()?;
+        // The row is missing until the first change, and the revision starts at 1.
         let revision = image.auth_revision()?.unwrap_or(1);
         Ok(AuthStore::from_parts(image.auth_enabled()?, revision, users, roles))
     }

@@ -22,6 +22,7 @@ use crate::api::{ApiError, AuthRequest, AuthResponse, Response, check};
 use crate::auth::{AuthStore, Caller, LoggedOut, Outcome, Row, Tokens};
 use crate::config::{CompatVersion, Config};
 use crate::exit;
+use crate::id::MemberId;
 use crate::lease::{CheckpointStorage, LeaseId, Lessor, LessorConfig};
 use crate::membership::{Downgrade, Identity, MemberChange, Membership};
 use crate::mvcc::Store;
@@ -160,6 +161,7 @@ impl State {
             self.alarms.digest(),
         ];
         let auth = self.auth.digest();
+        // Rotating makes the result depend on which part has which digest. The amount is arbitrary.
         parts.iter().fold(auth, |digest: u64, part| digest.rotate_left(17) ^ part)
     }
 
@@ -196,47 +198,37 @@ impl State {
     }
 
     fn apply_allowed(&mut self, command: Command, by: &Applier<'_>) -> Applied {
-        let store = &mut self.store;
-        let lessor = &mut self.lessor;
-        Applied::answer(match command {
+        match command {
             Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::DeepTxn(_) => {
-                let answer = change_keys(store, lessor, &command, by.is_answered);
-                return Applied { answer, ..Applied::nothing() };
+                let answer =
+                    change_keys(&mut self.store, &mut self.lessor, &command, by.is_answered);
+                Applied { answer, ..Applied::nothing() }
             }
-            Command::Compact(pb::CompactionRequest { revision, physical }) => {
-                match store.compact(revision) {
-                    Ok(response) => {
-                        let next = Consequence::Compacting { is_physical: physical };
-                        return Applied::answer(Ok(Response::Compact(response))).then(next);
-                    }
-                    Err(error) => Err(error),
+            Command::Compact(request) => match self.store.compact(request.revision) {
+                Ok(response) => {
+                    let next = Consequence::Compacting { is_physical: request.physical };
+                    Applied::answer(Ok(Response::Compact(response))).then(next)
                 }
+                Err(error) => Applied::answer(Err(error)),
+            },
+            Command::LeaseGrant(grant) => {
+                Applied::answer(self.grant(&grant, by.now).map(Response::LeaseGrant))
             }
-            Command::LeaseGrant(grant) => self.grant(&grant, by.now).map(Response::LeaseGrant),
-            Command::LeaseRevoke(revoke) => self.revoke(&revoke).map(Response::LeaseRevoke),
+            Command::LeaseRevoke(revoke) => {
+                Applied::answer(self.revoke(&revoke).map(Response::LeaseRevoke))
+            }
             Command::LeaseCheckpoint(checkpoint) => {
                 self.set_checkpoints(&checkpoint, by);
-                return Applied::nothing();
+                Applied::nothing()
             }
-            Command::Auth(request) => {
-                let is_unsaved = self.store.defect().is(Defect::AuthRevokeUnsaved)
-                    && matches!(*request, AuthRequest::UserRevokeRole(_));
-                match self.auth.apply(*request, by.config.compat) {
-                    Ok(mut outcome) => {
-                        if let Some(changed) = outcome.changed.as_mut().filter(|_| is_unsaved) {
-                            changed.rows.retain(|row| !matches!(row, Row::User(_)));
-                        }
-                        return self.users_changed(outcome);
-                    }
-                    Err(error) => Err(error),
-                }
-            }
+            Command::Auth(request) => self.apply_auth(*request, by.config.compat),
             Command::VersionTest(_) if by.config.compat >= CompatVersion::V3_6 => {
-                return Applied::nothing();
+                Applied::nothing()
             }
-            Command::NoOp => return Applied::nothing(),
-            _ => return Applied::stop(exit::panic("not implemented apply")),
-        })
+            Command::NoOp => Applied::nothing(),
+            // Only a newer etcd writes the commands that are left.
+            _ => Applied::stop(exit::panic("not implemented apply")),
+        }
     }
 
     /// Issues a token that every member accepts: the proposer's random string and the log index.
@@ -251,8 +243,14 @@ impl State {
         Applied::answer(answer).then(Consequence::LoggedIn { token, user })
     }
 
-    fn users_changed(&mut self, outcome: Outcome) -> Applied {
-        let Outcome { mut response, changed } = outcome;
+    /// Applies a request of the auth service, and records the rows that it changes.
+    fn apply_auth(&mut self, request: AuthRequest, compat: CompatVersion) -> Applied {
+        let is_unsaved = self.store.defect().is(Defect::AuthRevokeUnsaved)
+            && matches!(request, AuthRequest::UserRevokeRole(_));
+        let Outcome { mut response, changed } = match self.auth.apply(request, compat) {
+            Ok(outcome) => outcome,
+            Err(error) => return Applied::answer(Err(error)),
+        };
         *response.header_mut() = self.header();
         let applied = Applied::answer(Ok(Response::Auth(response)));
         let Some(changed) = changed else { return applied };
@@ -260,6 +258,7 @@ impl State {
             let row = match row {
                 Row::Enabled => schema::auth_enabled(self.auth.is_enabled()),
                 Row::Revision => schema::auth_revision(self.auth.revision()),
+                Row::User(_) if is_unsaved => continue,
                 Row::User(name) => match self.auth.user(&name) {
                     Some(user) => schema::user_saved(user),
                     None => schema::user_deleted(name),
@@ -341,12 +340,14 @@ impl State {
 
     /// Rejects commands that an active alarm forbids, identically on every member.
     fn alarms_allow(&self, command: &Command) -> Result<(), ApiError> {
-        let is_read = matches!(command, Command::Txn(txn) if check::is_read_only(txn));
         let changes_keys = match command {
-            Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::Compact(_) => {
-                !is_read
-            }
-            Command::DeepTxn(_) | Command::LeaseGrant(_) | Command::LeaseRevoke(_) => true,
+            Command::Txn(txn) => !check::is_read_only(txn),
+            Command::Put(_)
+            | Command::DeleteRange(_)
+            | Command::Compact(_)
+            | Command::DeepTxn(_)
+            | Command::LeaseGrant(_)
+            | Command::LeaseRevoke(_) => true,
             _ => false,
         };
         if changes_keys && self.alarms.is_active(pb::AlarmType::Corrupt) {
@@ -378,7 +379,7 @@ impl State {
             if by.config.compat == CompatVersion::V3_5 {
                 let line = LogLine::warn(text)
                     .with("alarm", alarm.alarm().as_str_name())
-                    .with("from", format!("{:x}", alarm.member_id));
+                    .with("from", MemberId(alarm.member_id));
                 lines.push(line);
             }
         }
@@ -404,12 +405,10 @@ impl State {
 
     fn set_downgrade(&mut self, downgrade: Downgrade) -> Applied {
         self.record(|| schema::downgrade(&downgrade));
-        let target = downgrade.enabled.then(|| downgrade.target.clone());
+        let consequence =
+            downgrade.enabled.then(|| Consequence::Downgrading(downgrade.target.clone()));
         self.membership.set_downgrade(downgrade);
-        match target {
-            Some(target) => Applied::nothing().then(Consequence::Downgrading(target)),
-            None => Applied::nothing(),
-        }
+        Applied { consequence, ..Applied::nothing() }
     }
 
     /// Applies a membership change that passed `Membership::validate`, and returns a line to log.

@@ -70,6 +70,7 @@ impl DeepTxn {
             let mut step = |data: Bytes| match Op::decode(data.clone()).ok()?.txn {
                 Some(nested) => {
                     unread.push_back(nested);
+                    // Its position follows the finished nodes, this one and those queued before it.
                     Some(Step::Nested(nodes.len() + unread.len()))
                 }
                 None => pb::RequestOp::decode(data).ok().map(Step::Leaf),

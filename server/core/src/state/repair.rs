@@ -63,15 +63,16 @@ impl Repair {
         let entries = &record.entries[..covered];
         let conf_state = record.snapshot.conf_state.clone().unwrap_or_default();
         let is_trusted = image.has_storage_version() || config.planted.is(Defect::MemberDualStore);
-        let actual = match record.v2_members.filter(|_| !is_trusted) {
-            Some(v2_members) => {
+        let actual = match record.v2_members {
+            Some(v2_members) if !is_trusted => {
                 let learners = mark.conf_state.unwrap_or_default().learners;
                 let replay = Replay { stored: &stored, stored_learners: learners, config };
                 replay.run(v2_members, &conf_state, entries)
             }
-            None => promoted(&stored, &conf_state, entries),
+            _ => promoted(&stored, &conf_state, entries),
         };
-        Some(Repair::between(&stored, &actual)).filter(|repair| !repair.rows.is_empty())
+        let repair = Repair::between(&stored, &actual);
+        if repair.rows.is_empty() { None } else { Some(repair) }
     }
 
     fn between(stored: &Membership, actual: &Membership) -> Repair {
@@ -99,8 +100,9 @@ impl Repair {
         repair.rows.extend(unrecorded.flat_map(schema::member_removed));
         let foreign = stored.removed().filter(|id| !actual.is_removed(*id));
         repair.rows.extend(foreign.map(schema::removal_deleted));
-        let version = actual.cluster_version().filter(|it| Some(*it) != stored.cluster_version());
-        repair.rows.extend(version.map(schema::cluster_version));
+        if actual.cluster_version() != stored.cluster_version() {
+            repair.rows.extend(actual.cluster_version().map(schema::cluster_version));
+        }
         repair
     }
 }
@@ -167,7 +169,7 @@ impl Replay<'_> {
             }
             match command(entry) {
                 Some(Command::Attributes(id, attributes)) => {
-                    // The member may have been removed.
+                    // This fails only for a member that the v2 store does not list.
                     let _ =
                         actual.set_attributes(id, attributes.name, attributes.client_urls, NOBODY);
                 }
@@ -197,14 +199,24 @@ impl Replay<'_> {
 
     /// The v2 store lacks the name of a founding member until it publishes its attributes.
     fn named(&self, member: &MemberInfo) -> MemberInfo {
-        let named = self.stored.get(member.id).filter(|_| member.name.is_empty());
-        MemberInfo { name: named.unwrap_or(member).name.clone(), ..member.clone() }
+        match self.stored.get(member.id) {
+            Some(stored) if member.name.is_empty() => {
+                MemberInfo { name: stored.name.clone(), ..member.clone() }
+            }
+            _ => member.clone(),
+        }
     }
 }
 
+/// The change of members in an entry. An unreadable entry is skipped here and in `command`: the
+/// database covers it, so it had no effect.
 fn member_change(entry: &LogEntry) -> Option<MemberChange> {
-    let data = (entry.kind == EntryKind::ConfChange).then(|| entry.data.clone())?;
-    MemberChange::decode(&ConfChange::decode(data).ok()?).ok()
+    match entry.kind {
+        EntryKind::ConfChange => {
+            MemberChange::decode(&ConfChange::decode(entry.data.clone()).ok()?).ok()
+        }
+        EntryKind::Normal => None,
+    }
 }
 
 /// The member that an entry adds, and the entry's index.
@@ -214,8 +226,10 @@ fn addition(entry: &LogEntry) -> Option<(MemberId, u64)> {
 }
 
 fn command(entry: &LogEntry) -> Option<Command> {
-    let data = (entry.kind == EntryKind::Normal).then_some(&entry.data)?;
-    Some(Proposal::decode(data).ok()?.command)
+    match entry.kind {
+        EntryKind::Normal => Some(Proposal::decode(&entry.data).ok()?.command),
+        EntryKind::ConfChange => None,
+    }
 }
 
 #[cfg(test)]

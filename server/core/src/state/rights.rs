@@ -91,7 +91,9 @@ impl State {
         if self.auth.require_root(caller).is_ok() {
             return Ok(());
         }
-        self.lessor.key_set(lease).map_or(Ok(()), |keys| self.auth.may_write_all(caller, keys))
+        // An unknown lease has no keys to protect. The request itself reports it.
+        let Some(keys) = self.lessor.key_set(lease) else { return Ok(()) };
+        self.auth.may_write_all(caller, keys)
     }
 
     fn allows_auth(

@@ -46,9 +46,9 @@ impl Drop for RowCopy {
     fn drop(&mut self) {
         let mut copies = self.owner.lock();
         // Another thread may have added a new copy of the row since the last reference to this one
-        // was dropped.
-        if let Some(other) = copies.remove(&self.id).filter(|it| it.strong_count() > 0) {
-            copies.insert(self.id, other);
+        // was dropped. That copy must stay.
+        if copies.get(&self.id).is_some_and(|copy| copy.strong_count() == 0) {
+            copies.remove(&self.id);
         }
     }
 }

@@ -13,6 +13,8 @@ use super::RowId;
 
 /// The rows per block. A lookup decodes half a block on average.
 const BLOCK_ROWS: usize = 48;
+/// Enough for a usual row, so that encoding a block rarely reallocates.
+const ROW_BYTES_USUAL: usize = 8;
 /// The most changes that are applied to a decoded block before it is split and encoded again.
 const CHANGES_MAX: usize = 16 * BLOCK_ROWS;
 
@@ -53,7 +55,7 @@ impl Offsets {
 }
 
 fn encode(rows: &[(RowId, u64)]) -> Box<[u8]> {
-    let mut block = Vec::with_capacity(8 * rows.len());
+    let mut block = Vec::with_capacity(ROW_BYTES_USUAL * rows.len());
     let mut last = [0; 3];
     for &([main, sub], offset) in rows {
         for (last, number) in last.iter_mut().zip([main, sub, offset]) {
@@ -67,11 +69,13 @@ fn encode(rows: &[(RowId, u64)]) -> Box<[u8]> {
 fn decode(mut block: &[u8]) -> impl Iterator<Item = (RowId, u64)> {
     let mut last = [0; 3];
     from_fn(move || {
-        (!block.is_empty()).then(|| {
-            for last in &mut last {
-                *last ^= decode_varint(&mut block).expect("a row has three numbers");
-            }
-            ([last[0], last[1]], last[2])
-        })
+        if block.is_empty() {
+            return None;
+        }
+        for last in &mut last {
+            *last ^= decode_varint(&mut block).expect("a row has three numbers");
+        }
+        let [main, sub, offset] = last;
+        Some(([main, sub], offset))
     })
 }

@@ -67,10 +67,13 @@ pub struct Era {
 
 impl Table {
     fn find(&self, id: RowId) -> Option<Place> {
-        let inline = self.inline.get(&id).cloned().map(Place::Inline);
-        inline
-            .or_else(|| Some(Place::File(Arc::clone(&self.file), self.offsets.get(id)?)))
-            .or_else(|| self.removed.iter().find_map(|rows| rows.upgrade()?.0.get(&id).cloned()))
+        if let Some(row) = self.inline.get(&id) {
+            return Some(Place::Inline(row.clone()));
+        }
+        if let Some(offset) = self.offsets.get(id) {
+            return Some(Place::File(Arc::clone(&self.file), offset));
+        }
+        self.removed.iter().filter_map(Weak::upgrade).find_map(|rows| rows.0.get(&id).cloned())
     }
 
     fn read(
@@ -103,8 +106,13 @@ impl Table {
     }
 
     fn new(file: Box<dyn Reader>) -> Table {
-        let (offsets, inline, removed, last) = Default::default();
-        Table { file: file.into(), offsets, inline, removed, last }
+        Table {
+            file: file.into(),
+            offsets: Offsets::default(),
+            inline: BTreeMap::new(),
+            removed: Vec::new(),
+            last: RowId::default(),
+        }
     }
 }
 
@@ -137,8 +145,8 @@ impl Places {
         let eras: Vec<_> =
             lock(&self.0.eras).iter().rev().skip(1).flat_map(Weak::upgrade).collect();
         let mut table = self.write();
-        let needed = ids.iter().filter(|_| !eras.is_empty());
-        let removed = needed.filter_map(|id| Some((*id, table.find(*id)?)));
+        let needed = if eras.is_empty() { &[] } else { ids };
+        let removed = needed.iter().filter_map(|id| Some((*id, table.find(*id)?)));
         let removed = Arc::new(Removed(removed.collect()));
         for era in &eras {
             lock(&era.removed).push(Arc::clone(&removed));
@@ -174,10 +182,16 @@ impl Places {
         table.read(row, |file, offset, bytes| file.read_exact_at(offset, bytes))
     }
 
-    /// Reads a row unless that would wait, for the disk or for the database worker.
+    /// Reads a row unless that would wait, for the disk or for the database worker. A failure
+    /// also gives `None`: the blocking read that follows reports it.
     pub(super) fn read_cached(&self, row: &StoredRow) -> Option<Vec<u8>> {
-        let bytes = self.0.table.try_read().ok()?.read(row, |file, offset, bytes| {
-            file.read_cached(offset, bytes).then_some(()).ok_or(io::ErrorKind::WouldBlock.into())
+        let table = self.0.table.try_read().ok()?;
+        let bytes = table.read(row, |file, offset, bytes| {
+            if file.read_cached(offset, bytes) {
+                Ok(())
+            } else {
+                Err(io::ErrorKind::WouldBlock.into())
+            }
         });
         bytes.ok()
     }

@@ -35,6 +35,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "identity",
             "shutdown",
+            "window",
             "events",
             "work",
             "io",

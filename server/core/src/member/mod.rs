@@ -27,6 +27,7 @@ mod server;
 mod shutdown;
 mod stats;
 pub mod watch;
+mod window;
 pub mod work;
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use crate::member::io::{Note, Output, Outputs, PeerAnswer, PeerCall, PeerCallErr
 use crate::member::part::calls::{PeerResult, peer_refusal};
 use crate::member::part::waiters::{Answer, ReadWaiter};
 use crate::member::part::{Action, Calls, Facts};
+use crate::member::window::Window;
 use crate::membership::Membership;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
@@ -90,8 +91,8 @@ struct Task {
 struct Renewals {
     /// The requests that have not begun.
     queue: VecDeque<LeaseId>,
-    /// The remaining flow-control window, in bytes. Renewals pause while it is exhausted.
-    window: i64,
+    /// Renewals pause while the window is exhausted.
+    window: Window,
     /// A request is in progress.
     is_busy: bool,
 }
@@ -167,7 +168,7 @@ impl LeaseTasks {
 
     /// Opens a keep-alive stream.
     pub fn open(&mut self, stream: StreamId, window_bytes: u64) {
-        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        let window = Window::new(window_bytes);
         self.streams.insert(stream, Renewals { window, ..Renewals::default() });
     }
 
@@ -189,13 +190,16 @@ impl LeaseTasks {
     /// Grows a stream's flow-control window.
     pub fn window(&mut self, stream: StreamId, bytes: u64) -> Option<Action> {
         let renewals = self.streams.get_mut(&stream)?;
-        renewals.window = renewals.window.saturating_add_unsigned(bytes);
+        renewals.window.grow(bytes);
         Some(Action::Renew(stream))
     }
 
     /// Takes a stream's next renewal, if it may begin. The caller must `add` it or end the stream.
     pub fn next_renewal(&mut self, stream: StreamId) -> Option<LeaseId> {
-        let renewals = self.streams.get_mut(&stream).filter(|it| !it.is_busy && it.window > 0)?;
+        let renewals = self.streams.get_mut(&stream)?;
+        if renewals.is_busy || !renewals.window.is_open() {
+            return None;
+        }
         let lease = renewals.queue.pop_front()?;
         renewals.is_busy = true;
         Some(lease)
@@ -485,7 +489,7 @@ impl LeaseTasks {
         out.push(Output::StreamItem { id: stream, item, bytes });
         let renewals = self.streams.get_mut(&stream).expect("no task outlives its stream");
         assert!(renewals.is_busy, "a stream has one renewal in progress at a time");
-        renewals.window = renewals.window.saturating_sub_unsigned(bytes);
+        renewals.window.charge(bytes);
         renewals.is_busy = false;
         Action::Renew(stream)
     }

@@ -11,6 +11,7 @@ use crate::config::CompatVersion;
 use crate::id::StreamId;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::part::Action;
+use crate::member::window::Window;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::LogLine;
 use crate::storage::database::{PinId, SnapshotTask};
@@ -19,8 +20,7 @@ use crate::storage::database::{PinId, SnapshotTask};
 #[derive(Debug)]
 struct Export {
     stream: StreamId,
-    /// The remaining flow-control window, in bytes.
-    window: i64,
+    window: Window,
     /// The database is pinned.
     is_pinned: bool,
     /// A chunk is being read.
@@ -44,7 +44,7 @@ impl Exports {
 
     /// Starts an export for a client.
     pub fn open(&mut self, stream: StreamId, pin: PinId, window_bytes: u64) {
-        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        let window = Window::new(window_bytes);
         let export = Export { stream, window, is_pinned: false, is_reading: false, bytes: None };
         let replaced = self.0.insert(pin, export);
         assert!(replaced.is_none(), "each export has its own pin");
@@ -55,7 +55,7 @@ impl Exports {
         if let Some(pin) = self.pin_of(stream)
             && let Some(export) = self.0.get_mut(&pin)
         {
-            export.window = export.window.saturating_add_unsigned(bytes);
+            export.window.grow(bytes);
             self.read_next_chunk(pin, out);
         }
     }
@@ -71,7 +71,7 @@ impl Exports {
 
     fn read_next_chunk(&mut self, pin: PinId, out: &mut Outputs) {
         let export = self.0.get_mut(&pin).expect("only an open export is read");
-        if export.is_pinned && !export.is_reading && export.window > 0 {
+        if export.is_pinned && !export.is_reading && export.window.is_open() {
             export.is_reading = true;
             out.push(Output::Snapshot(SnapshotTask::Read(pin)));
         }
@@ -114,7 +114,7 @@ impl Exports {
             out.log(versioned(progress("successfully sent database snapshot to client")));
         }
         export.bytes = Some((total, chunk.remaining_bytes));
-        export.window = export.window.saturating_sub_unsigned(bytes);
+        export.window.charge(bytes);
         let item = Box::new(StreamItem::Snapshot(chunk));
         out.push(Output::StreamItem { id: stream, item, bytes });
         if is_checksum {

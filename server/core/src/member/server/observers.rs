@@ -12,6 +12,7 @@ use crate::id::StreamId;
 use crate::member::clients::lock_keys::{is_key_of, keys_of};
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::part::waiters::{ReadWaiter, Search};
+use crate::member::window::Window;
 use crate::member::work::WorkId;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::RangeRequest;
@@ -28,9 +29,8 @@ pub struct Observer {
     is_served: bool,
     /// The leader key last sent, with its create and mod revisions.
     reported: Option<(Bytes, i64, i64)>,
-    /// The remaining flow-control window, in bytes. A blocked client later gets only the latest
-    /// change.
-    window: i64,
+    /// A client whose window is exhausted later gets only the latest change.
+    window: Window,
     /// The worker's search for the leader, if one is running.
     search: Option<WorkId>,
     /// Whether the election may have changed since the running search began.
@@ -42,8 +42,7 @@ pub type Observers = BTreeMap<StreamId, Observer>;
 
 impl Server {
     pub(super) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
-        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-
+        let window = Window::new(window_bytes);
         self.concurrency.observers.insert(id, Observer { window, ..Observer::default() });
     }
 
@@ -79,8 +78,8 @@ impl Server {
     /// Grows the flow-control window. An observer that was blocked gets the current leader.
     pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
-            let was_blocked = observer.window <= 0;
-            observer.window = observer.window.saturating_add_unsigned(bytes);
+            let was_blocked = !observer.window.is_open();
+            observer.window.grow(bytes);
             if was_blocked {
                 self.observe_send(id, now, out);
             }
@@ -97,7 +96,7 @@ impl Server {
     fn observe_send(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         let Some(observer) = self.concurrency.observers.get_mut(&id) else { return };
         observer.is_outdated = observer.search.is_some();
-        if !observer.is_served || observer.window <= 0 || observer.is_outdated {
+        if !observer.is_served || !observer.window.is_open() || observer.is_outdated {
             return;
         }
         let Some(name) = observer.name.clone() else { return };
@@ -165,7 +164,7 @@ impl Server {
         let bytes = response.encoded_len() as u64;
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
             observer.reported = current;
-            observer.window = observer.window.saturating_sub_unsigned(bytes);
+            observer.window.charge(bytes);
         }
         let item = Box::new(StreamItem::Observe(response));
         out.push(Output::StreamItem { id, item, bytes });

@@ -11,6 +11,7 @@ use crate::api::{ApiError, check};
 use crate::id::StreamId;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::part::waiters::{ReadWaiter, WorkWaiter};
+use crate::member::window::Window;
 use crate::member::work::{Job, WorkId, WorkResult};
 use crate::mvcc::{Counting, units_of};
 use crate::planted::Defect;
@@ -30,8 +31,7 @@ struct RangeStream {
     sent: i64,
     /// The header as of the first read; `None` until then.
     header: Option<pb::ResponseHeader>,
-    /// The remaining flow-control window, in bytes.
-    window: i64,
+    window: Window,
     /// The work that reads the next chunk, if that was too large for a step.
     reading: Option<WorkId>,
 }
@@ -62,7 +62,7 @@ impl RangeStreams {
 impl Server {
     pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
         let rest = pb::RangeRequest::default();
-        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        let window = Window::new(window_bytes);
         let stream =
             RangeStream { rest, keys: FIRST_KEYS, sent: 0, header: None, window, reading: None };
         self.waiting.range_streams.0.insert(id, stream);
@@ -122,7 +122,7 @@ impl Server {
 
     pub(super) fn range_window(&mut self, id: StreamId, bytes: u64, out: &mut Outputs) {
         if let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
-            stream.window = stream.window.saturating_add_unsigned(bytes);
+            stream.window.grow(bytes);
             self.range_resume(id, out);
         }
     }
@@ -130,7 +130,7 @@ impl Server {
     /// Reads and sends chunks until the window is exhausted, or a worker has to read one.
     fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
         let is_due = |stream: &&RangeStream| {
-            stream.header.is_some() && stream.window > 0 && stream.reading.is_none()
+            stream.header.is_some() && stream.window.is_open() && stream.reading.is_none()
         };
         while let Some(stream) = self.waiting.range_streams.0.get(&id).filter(is_due) {
             let store = &self.state.store;
@@ -205,7 +205,7 @@ impl Server {
         } else if bytes > small * 4 {
             stream.keys = (stream.keys / 2).max(1);
         }
-        stream.window = stream.window.saturating_sub_unsigned(bytes as u64);
+        stream.window.charge(bytes as u64);
         out.spend(units_of(bytes));
         let item = Box::new(StreamItem::Range(response));
         out.push(Output::StreamItem { id, item, bytes: bytes as u64 });

@@ -263,7 +263,7 @@ impl WatchHub {
         let Some(stream) = self.streams.get_mut(&id) else {
             return;
         };
-        stream.widen(bytes);
+        stream.window.grow(bytes);
         stream.flush(&self.sender, out);
         if stream.has_window() && !stream.parked.is_empty() {
             if !std::mem::replace(&mut stream.is_thawing, true) {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::id::StreamId;
 use crate::member::events::watcher::{Slot, encoded_bytes};
 use crate::member::io::{Output, Outputs, Recipient, StreamItem};
+use crate::member::window::Window;
 use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::time::Monotonic;
 
@@ -20,15 +21,15 @@ use crate::time::Monotonic;
 pub const NO_WATCHER: i64 = -1;
 
 /// The limit on queued control responses. A client that exceeds it sends requests without reading,
-/// and its stream is ended.
+/// and its stream is ended. The value is a chosen margin, which trades the memory of such a stream
+/// against the burst of requests that a client may send.
 pub const CONTROL_MAX: usize = 65_536;
 
 /// An open stream.
 #[derive(Debug)]
 pub struct Stream {
     id: StreamId,
-    /// The flow-control window in bytes; negative if the last response overdrew it.
-    window: i64,
+    pub window: Window,
     control: VecDeque<WatchResponse>,
     /// The stream's watchers, by ID.
     pub watchers: BTreeMap<i64, Slot>,
@@ -49,9 +50,9 @@ pub struct Stream {
 impl Stream {
     /// Creates a stream without watchers.
     pub fn new(id: StreamId, window_bytes: u64, ticker: Ticker) -> Stream {
-        let mut stream = Stream {
+        Stream {
             id,
-            window: 0,
+            window: Window::new(window_bytes),
             control: VecDeque::new(),
             watchers: BTreeMap::new(),
             next_id: 0,
@@ -60,9 +61,7 @@ impl Stream {
             parked: BTreeSet::new(),
             is_thawing: false,
             ticker,
-        };
-        stream.widen(window_bytes);
-        stream
+        }
     }
 
     /// The smallest free ID that was not allocated before.
@@ -77,7 +76,7 @@ impl Stream {
 
     /// Whether the window allows sending a response.
     pub fn has_window(&self) -> bool {
-        self.window > 0
+        self.window.is_open()
     }
 
     /// The number of queued control responses.
@@ -85,23 +84,13 @@ impl Stream {
         self.control.len()
     }
 
-    /// The bytes left in the window; 0 if it is overdrawn.
-    pub fn window(&self) -> u64 {
-        u64::try_from(self.window).unwrap_or(0)
-    }
-
-    /// Grows the window by the bytes that the client consumed.
-    pub fn widen(&mut self, bytes: u64) {
-        self.window = self.window.saturating_add(i64::try_from(bytes).unwrap_or(i64::MAX));
-    }
-
     /// Charges the window for a response that is `shared_bytes` long without its watch ID.
     pub fn charge(&mut self, watch_id: i64, shared_bytes: usize) -> Recipient {
         // Protobuf omits a field that is 0. Otherwise the field takes a tag byte and a varint.
         let id_bytes = if watch_id == 0 { 0 } else { 1 + encoded_len_varint(watch_id as u64) };
-        let bytes = shared_bytes + id_bytes;
-        self.window = self.window.saturating_sub(bytes as i64);
-        Recipient { stream: self.id, watch_id, bytes: bytes as u64 }
+        let bytes = (shared_bytes + id_bytes) as u64;
+        self.window.charge(bytes);
+        Recipient { stream: self.id, watch_id, bytes }
     }
 
     /// Sends a control response, or queues it if the window is exhausted.
@@ -229,10 +218,10 @@ impl Sender {
 }
 
 fn emit(stream: &mut Stream, response: WatchResponse, out: &mut Outputs) {
-    let length = response.encoded_len();
-    stream.window = stream.window.saturating_sub(length as i64);
+    let bytes = response.encoded_len() as u64;
+    stream.window.charge(bytes);
     let item = Box::new(StreamItem::Watch(response));
-    out.push(Output::StreamItem { id: stream.id, item, bytes: length as u64 });
+    out.push(Output::StreamItem { id: stream.id, item, bytes });
 }
 
 /// Splits a response into fragments below `limit_bytes`. A single larger event is not split.

@@ -436,8 +436,8 @@ impl WatchHub {
             if revisions == self.settings.response_revisions_max {
                 self.send_found(turn, at, out);
             }
-            let window = self.streams.get(&stream).expect("a reader's stream is open").window();
-            if *turn.held(stream) >= window {
+            let window = self.streams.get(&stream).expect("a reader's stream is open").window;
+            if *turn.held(stream) >= window.bytes_left() {
                 turn.readers[at].blocked = Some(revision);
                 turn.matcher.remove(&self.watchers.get(slot).range, at);
                 return;

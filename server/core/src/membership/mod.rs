@@ -364,6 +364,11 @@ impl Membership {
     }
 }
 
+/// The version of the etcd release that a member imitates.
+pub(crate) fn server_version(compat: CompatVersion) -> Version {
+    Version::parse(compat.server_version()).expect("the server's own version is valid")
+}
+
 /// Checks that the local version is not older than the cluster's. On failure, etcd 3.5 logs a fatal
 /// error and later versions panic.
 ///

@@ -7,6 +7,7 @@
 use super::logins::Logins;
 use crate::api::{ApiError, Request};
 use crate::auth::{Caller, ROOT};
+use crate::lease::LeaseId;
 use crate::member::clients::lock_keys::keys_of;
 use crate::member::clients::streams::Owner;
 use crate::member::cluster::reconfigure::parse_urls;
@@ -23,7 +24,8 @@ pub struct Callers<'a> {
 }
 
 impl Callers<'_> {
-    /// The user that the credentials identify, even while auth is disabled.
+    /// The user that the credentials identify, even while auth is disabled. `None` if their token
+    /// is invalid, which the checks of the call itself report.
     pub fn owner_of(&self, credentials: &Credentials) -> Option<Owner> {
         let caller = self.identify(credentials).ok()?;
         Some(Owner(caller.user))
@@ -56,6 +58,7 @@ impl Callers<'_> {
             return Ok(());
         }
         match request {
+            // These are checked when they are served or applied.
             Request::Range(_)
             | Request::Put(_)
             | Request::DeleteRange(_)
@@ -156,11 +159,15 @@ impl Callers<'_> {
         }
         // An empty key means the smallest key.
         let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
-        self.state.auth.may_read(&self.caller_of(credentials)?, key, &request.range_end)
+        self.may_read_keys(credentials, key, &request.range_end)
     }
 
     /// Checks that the caller may renew a lease.
-    pub fn may_keep_alive(&self, credentials: &Credentials, lease: i64) -> Result<(), ApiError> {
+    pub fn may_keep_alive(
+        &self,
+        credentials: &Credentials,
+        lease: LeaseId,
+    ) -> Result<(), ApiError> {
         if !self.state.auth.is_enabled() {
             return Ok(());
         }

@@ -94,17 +94,18 @@ impl Logins {
         Ok(answer)
     }
 
-    /// The unguessable part of a simple token: 16 random letters, as in etcd.
+    /// The unguessable part of a simple token: random letters, as in etcd.
     fn random_token(&mut self) -> String {
+        const LENGTH: usize = 16;
         const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
         // Take six random bits, and reject values beyond the 52 letters to avoid modulo bias.
         let mut letter = || loop {
-            let drawn = (self.entropy.next_u32() >> 26) as usize;
+            let drawn = (self.entropy.next_u32() >> (u32::BITS - 6)) as usize;
             if let Some(letter) = LETTERS.get(drawn) {
                 return char::from(*letter);
             }
         };
-        (0..16).map(|_| letter()).collect()
+        (0..LENGTH).map(|_| letter()).collect()
     }
 
     /// Forgets all simple tokens.

@@ -8,12 +8,13 @@ use crate::api::ApiError;
 use crate::auth::Tokens;
 use crate::id::{RequestId, StreamId};
 use crate::member::cluster::promotions;
-use crate::member::io::{CallOptions, Credentials, Input, PeerCall};
+use crate::member::io::{Credentials, Input, PeerCall};
 use crate::member::part::Action;
 use crate::member::part::waiters::Promoter;
 use crate::time::Monotonic;
 
 /// The limit on waiters, since tokens can be forged. Further requests are checked at once.
+/// This limit and the next are chosen margins, which bound the memory that forged tokens can hold.
 const WAITING_MAX: usize = 1_000;
 
 /// The limit on inputs buffered for waiting streams.
@@ -73,22 +74,21 @@ impl TokenWaiters {
         applied: u64,
         now: Monotonic,
     ) -> Option<(u64, Monotonic)> {
-        match input {
+        let token = match input {
             Input::Request { options, .. } | Input::StreamOpen { options, .. } => {
-                let index = token_index(options).filter(|index| *index > applied)?;
-                Some((index, now.after(self.timeout)))
+                let Credentials::Token(token) = &options.credentials else { return None };
+                token
             }
-            Input::PeerCall { call: PeerCall::Promote(_, Some(token)), .. } => {
-                let index = Tokens::index(token).filter(|index| *index > applied)?;
-                Some((index, now.after(self.timeout)))
-            }
+            Input::PeerCall { call: PeerCall::Promote(_, Some(token)), .. } => token,
             Input::StreamMessage { id, .. }
             | Input::StreamWindow { id, .. }
             | Input::StreamClose(id) => {
-                self.opening(*id).map(|opening| (opening.index, opening.until))
+                return self.opening(*id).map(|opening| (opening.index, opening.until));
             }
-            _ => None,
-        }
+            _ => return None,
+        };
+        let index = Tokens::index(token)?;
+        if index > applied { Some((index, now.after(self.timeout))) } else { None }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -120,6 +120,7 @@ impl TokenWaiters {
 
     /// Takes the inputs whose index is applied or whose deadline has passed.
     pub fn take_due(&mut self, applied: u64, now: Monotonic) -> Vec<Input> {
+        // This runs after every slice of entries, and usually nothing waits.
         if self.waiting.is_empty() {
             return Vec::new();
         }
@@ -138,12 +139,5 @@ impl TokenWaiters {
             _ => None,
         };
         self.waiting.drain(..).filter_map(fail).collect()
-    }
-}
-
-fn token_index(options: &CallOptions) -> Option<u64> {
-    match &options.credentials {
-        Credentials::Token(token) => Tokens::index(token),
-        _ => None,
     }
 }

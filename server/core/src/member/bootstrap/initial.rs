@@ -105,8 +105,11 @@ impl fmt::Display for InitialCluster {
 
 /// Why a member's advertised URLs are not the ones listed for it; both lists are sorted.
 pub(super) fn mismatch(name: &str, advertised: &[String], listed: &[String], why: &str) -> String {
-    let map: Vec<String> = advertised.iter().map(|url| format!("{name}={url}")).collect();
-    let map = map.join(",");
+    let with_name = |urls: &[String]| {
+        urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
+    };
+    // As in etcd, the last two messages show the advertised URLs as `--initial-cluster`.
+    let map = with_name(advertised);
     let advertised_text = advertised.join(",");
     let missing = |urls: &[String], known: &[String]| -> Vec<String> {
         let mut missing: Vec<String> =
@@ -116,11 +119,10 @@ pub(super) fn mismatch(name: &str, advertised: &[String], listed: &[String], why
     };
     let unadvertised = missing(listed, advertised);
     if !unadvertised.is_empty() {
-        let pairs: Vec<String> = unadvertised.iter().map(|url| format!("{name}={url}")).collect();
         return format!(
             "--initial-cluster has {} but missing from \
              --initial-advertise-peer-urls={advertised_text} ({why})",
-            pairs.join(",")
+            with_name(&unadvertised)
         );
     }
     let unlisted = missing(advertised, listed);

@@ -10,8 +10,7 @@ use prost::Message;
 use crate::config::{CompatVersion, Config};
 use crate::exit;
 use crate::id::{ClusterId, MemberId};
-use crate::membership::MemberInfo;
-use crate::membership::{Identity, MemberChange};
+use crate::membership::{Identity, MemberChange, MemberInfo};
 use crate::proto::raftpb::{ConfChange, ConfChangeType};
 use crate::proto::v2pb::Metadata;
 use crate::report::{Level, LogLine, Stop};
@@ -31,9 +30,8 @@ pub fn encode_metadata(member: MemberId, cluster: ClusterId) -> Bytes {
 /// If the metadata cannot be decoded.
 pub fn restart(metadata: &[u8]) -> Result<(MemberId, ClusterId), Stop> {
     let metadata = Metadata::decode(metadata).map_err(|_| unreadable("metadata"))?;
-    let member = metadata.node_id.unwrap_or_default();
-    let cluster = metadata.cluster_id.unwrap_or_default();
-    Ok((MemberId(member), ClusterId(cluster)))
+    // A missing member ID reads as 0, with which raft refuses to start.
+    Ok((MemberId(metadata.node_id()), ClusterId(metadata.cluster_id())))
 }
 
 fn unreadable(what: &str) -> Stop {
@@ -53,7 +51,7 @@ pub struct Refusal {
 /// its vote, and mistake new entries for ones already applied. etcd starts anyway.
 pub fn refuse_lost_log(config: &Config, database: &DatabaseImage) -> Option<Refusal> {
     // Unreadable rows are reported when the database is loaded.
-    let consistent = database.consistent_index().ok().flatten().filter(|index| *index > 0)?;
+    let Ok(Some(consistent @ 1..)) = database.consistent_index() else { return None };
     let error = format!(
         "database file ({}/db index {consistent}) has no raft log in {}. Was it lost, or is it \
          elsewhere?",
@@ -138,8 +136,8 @@ pub fn force_new_cluster(
         let first = image.snapshot.index;
         let count = changes.len() as u64;
         let reason = format!(
-            "{:x} state.commit {} is out of range [{first}, {}]",
-            identity.member.0,
+            "{} state.commit {} is out of range [{first}, {}]",
+            identity.member,
             commit + count,
             last + count
         );
@@ -173,7 +171,8 @@ fn effective_ids(image: &LogImage) -> Result<BTreeSet<MemberId>, Stop> {
     for entry in image.entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange) {
         let change = ConfChange::decode(entry.data.clone());
         let change = change.map_err(|_| unreadable("configuration change"))?;
-        let id = MemberId(change.node_id.unwrap_or_default());
+        let id = MemberId(change.node_id());
+        // The accessor `r#type()` would turn an unknown type into the first one.
         match ConfChangeType::try_from(change.r#type.unwrap_or_default()) {
             Ok(ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode) => {
                 ids.insert(id);

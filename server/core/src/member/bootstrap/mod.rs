@@ -46,11 +46,10 @@ use crate::config::url::Url;
 use crate::config::{ClusterState, CompatVersion, Config};
 use crate::exit;
 use crate::id::{CallId, MemberId};
-use crate::membership::{Identity, MemberInfo, MembershipError};
+use crate::membership::{Identity, MemberInfo, MembershipError, server_version};
 use crate::planted::Defect;
 use crate::report::LogLine;
 use crate::time::Monotonic;
-use crate::version::Version;
 
 /// A bootstrap in progress.
 #[derive(Debug)]
@@ -58,6 +57,7 @@ pub struct Bootstrap {
     settings: Settings,
     phase: Phase,
     in_flight: Option<InFlight>,
+    /// The number of requests sent, which is also the ID of the last one.
     calls: u64,
 }
 
@@ -109,9 +109,10 @@ struct Joining {
     versions: Vec<PeerVersion>,
 }
 
-/// The timeout of each request in `Phase::Probe`.
+/// The timeout of each request in `Phase::Probe`. It is short, because the peers of a new cluster
+/// often do not serve yet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout of each request in `Phase::Fetch`.
+/// The timeout of each request in `Phase::Fetch`, as in etcd's `GetClusterFromRemotePeers`.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error for discovery settings that the driver has not resolved.
@@ -412,8 +413,7 @@ impl Bootstrap {
 
     /// Joins the cluster, unless its version or its number of learners rules that out.
     fn decide_join(&mut self, joining: Joining, is_downgrading: bool, out: &mut Vec<Action>) {
-        let local = Version::parse(self.settings.compat.server_version());
-        let local = local.expect("the server's own version is valid");
+        let local = server_version(self.settings.compat);
         let mut lines = Vec::new();
         let is_compatible = is_compatible(&joining.versions, &local, is_downgrading, &mut lines);
         log(lines, out);

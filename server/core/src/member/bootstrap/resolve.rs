@@ -5,15 +5,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::config::quote::{quote, quote_list};
+use crate::config::quote::{quote, quote_list, span};
 use crate::config::url::{Url, parse_ip};
 pub use crate::member::io::Resolution;
 use crate::report::{Level, LogLine};
 use crate::time::Monotonic;
 
-/// The total time for retrying host names.
+/// The total time for retrying host names, as in etcd.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The pause after a failed lookup, as in etcd.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a comparison got.
@@ -184,5 +185,5 @@ fn line(level: Level, text: &str, url: &Url) -> LogLine {
 }
 
 fn failure(text: &str, url: &Url, error: &str) -> LogLine {
-    line(Level::Warn, text, url).with("retry-interval", "1s").with("error", error)
+    line(Level::Warn, text, url).with("retry-interval", span(RETRY_INTERVAL)).with("error", error)
 }

@@ -21,7 +21,7 @@ use crate::state::State;
 /// The largest quota that etcd recommends. A larger one only causes a warning.
 const MAX_BYTES: u64 = 8 * 1024 * 1024 * 1024;
 
-/// The quota in bytes, if there is one.
+/// The quota in bytes, or `None` if a negative setting disables it.
 pub fn limit(config: &Config) -> Option<u64> {
     u64::try_from(config.quota_or_default()).ok()
 }
@@ -74,7 +74,7 @@ pub fn has_space(cost: u64, config: &Config, database: &DatabaseQueue) -> bool {
 
 /// The log line for an applied entry that exceeded the quota.
 pub fn exceeded_line(config: &Config) -> LogLine {
-    let bytes = limit(config).unwrap_or_default();
+    let bytes = limit(config).expect("only a quota that exists is exceeded");
     LogLine::warn("message exceeded backend quota; raising alarm")
         .with("quota-size-bytes", bytes)
         .with("quota-size", size(bytes))

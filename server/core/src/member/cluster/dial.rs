@@ -4,7 +4,7 @@
 use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::member::io::{DialRefusal, PeerHeader};
-use crate::membership::Identity;
+use crate::membership::{Identity, server_version};
 use crate::report::LogLine;
 use crate::version::Version;
 
@@ -66,10 +66,6 @@ fn version(text: &str) -> Option<Version> {
     Version::parse(text).ok().map(|version| version.major_minor())
 }
 
-fn server_version(compat: CompatVersion) -> Version {
-    Version::parse(compat.server_version()).expect("the server's own version is valid")
-}
-
 /// The line that the refusing side logs, if any.
 pub fn refusal_line(
     local: Local<'_>,
@@ -87,14 +83,15 @@ pub fn refusal_line(
         warn(text)
             .with("local-member-cluster-id", cluster)
             .with("local-member-server-version", local.compat.server_version())
-            .with("local-member-server-minimum-cluster-version", "3.0.0")
+            .with("local-member-server-minimum-cluster-version", Version::MIN_CLUSTER)
             .with("remote-peer-server-name", header.from)
             .with("remote-peer-server-version", &header.version)
             .with("remote-peer-server-minimum-cluster-version", &header.min_cluster_version)
     };
     Some(match refusal {
         DialRefusal::IncompatibleVersion => {
-            let is_low = version(&header.version).is_none_or(|v| v < Version::MIN_CLUSTER);
+            let is_low =
+                version(&header.version).is_none_or(|remote| remote < Version::MIN_CLUSTER);
             let from = header.from;
             let remote = &header.version;
             let who = if is_low { "remote" } else { "local" };
@@ -110,6 +107,7 @@ pub fn refusal_line(
             stream("failed to find remote peer in cluster").with("cluster-id", cluster)
         }
         DialRefusal::ToMismatch => {
+            // A header that names no receiver is logged with an empty field.
             let to = header.to.map(|to| to.to_string()).unwrap_or_default();
             stream("ignored streaming request; ID mismatch")
                 .with("remote-peer-id-header", to)

@@ -26,10 +26,12 @@ use crate::state::Command;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-const CANCEL_FAILED: &str = "failed to cancel downgrade";
-
-/// The server and cluster versions that a member reports; `None` if it could not be asked.
-type ReportedVersions = Option<(String, String)>;
+/// The versions that a member reports.
+#[derive(Debug)]
+struct Reported {
+    server: String,
+    cluster: String,
+}
 
 /// The leader's check for a completed downgrade. One poll runs at a time.
 #[derive(Debug, Default)]
@@ -37,7 +39,8 @@ pub struct DowngradeMonitor {
     next_at: Option<Monotonic>,
     /// The unanswered calls of the current poll.
     calls: LiteMap<CallId, MemberId>,
-    reported: LiteMap<MemberId, ReportedVersions>,
+    /// The answers of the current poll; `None` for a member that could not be asked.
+    reported: LiteMap<MemberId, Option<Reported>>,
 }
 
 impl DowngradeMonitor {
@@ -59,8 +62,10 @@ impl DowngradeMonitor {
             return None;
         }
         self.next_at = Some(facts.now.after(period));
-        let cluster = membership.cluster_version().map(Version::to_string);
-        let own = (facts.compat.server_version().to_owned(), cluster.unwrap_or_default());
+        let own = Reported {
+            server: facts.compat.server_version().to_owned(),
+            cluster: membership.cluster_version().map_or_else(String::new, Version::to_string),
+        };
         let (asked, unreachable) = ask_versions(facts, membership, calls, out);
         self.calls = asked;
         self.reported.clear();
@@ -82,7 +87,9 @@ impl DowngradeMonitor {
     ) -> Option<Action> {
         let peer = self.calls.remove(&call)?;
         let reported = match result {
-            Ok(PeerAnswer::Version { server, cluster }) => Some((server.clone(), cluster.clone())),
+            Ok(PeerAnswer::Version { server, cluster }) => {
+                Some(Reported { server: server.clone(), cluster: cluster.clone() })
+            }
             _ => None,
         };
         let earlier = self.reported.insert(peer, reported);
@@ -97,16 +104,18 @@ impl DowngradeMonitor {
         membership: &Membership,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let target = membership.downgrade().target.clone();
         if !self.calls.is_empty() || self.reported.is_empty() {
             return None;
         }
         let reported = std::mem::take(&mut self.reported);
-        let target_version = Version::parse(&target).ok()?;
+        let target = &membership.downgrade().target;
+        // The target is empty if the downgrade was canceled during the poll.
+        let Ok(target_version) = Version::parse(target) else { return None };
         // etcd 3.5 only requires that all members report the lowered cluster version.
         let uses_cluster_version = facts.compat == CompatVersion::V3_5;
         for (member, reported) in reported {
-            let (server, cluster) = reported?;
+            // A member that did not answer may still run the newer version.
+            let Reported { server, cluster } = reported?;
             let text = if uses_cluster_version { &cluster } else { &server };
             let version = match Version::parse(text) {
                 Ok(version) if uses_cluster_version => version,
@@ -140,7 +149,6 @@ impl DowngradeMonitor {
 pub fn request(
     id: RequestId,
     request: &pb::DowngradeRequest,
-
     out: &mut Outputs,
 ) -> Result<Action, ApiError> {
     let pending = match DowngradeAction::try_from(request.action) {
@@ -194,7 +202,7 @@ pub fn failed(
         PendingDowngrade::Enable(id, _) => Some(Action::Reply(id, Err(rejected(error, out)))),
         PendingDowngrade::Cancel(Some(id)) if !is_lenient => Some(Action::Reply(id, Err(error))),
         PendingDowngrade::Cancel(_) => {
-            out.log(LogLine::warn(CANCEL_FAILED).with("error", error.text()));
+            out.log(LogLine::warn("failed to cancel downgrade").with("error", error.text()));
             succeeded(pending, facts, membership)
         }
     }

@@ -22,16 +22,10 @@ pub struct PeerTable {
 }
 
 impl PeerTable {
-    /// Removes a peer.
     fn remove(&mut self, peer: MemberId) {
         self.disconnects.remove(&peer);
         self.known.remove(&peer);
         self.active_since.remove(&peer);
-    }
-
-    /// Whether the transport knows this peer.
-    fn has(&self, peer: MemberId) -> bool {
-        self.known.contains(&peer)
     }
 
     /// All peers.
@@ -93,7 +87,7 @@ impl PeerTable {
             let id = member.id;
             let urls = member.peer_urls.clone();
             let is_moved = before.get(id).is_none_or(|known| known.peer_urls != urls);
-            if !self.has(id) {
+            if !self.known.contains(&id) {
                 changes.push(PeerChange::Add { id, urls });
             } else if is_moved {
                 changes.push(PeerChange::Update { id, urls });
@@ -132,7 +126,7 @@ impl PeerTable {
             identity: facts.identity,
             compat: facts.compat,
             is_removed: &|member| membership.is_removed(member),
-            is_peer: &|member| self.has(member),
+            is_peer: &|member| self.known.contains(&member),
         };
         let result = check_dial(local, header);
         if let Err(refusal) = result
@@ -142,7 +136,7 @@ impl PeerTable {
         }
         // Register an unknown sender so that it can be answered. Otherwise a member that lacks the
         // entries which add its peers could never receive them.
-        let is_unknown = !self.has(header.from) && header.from != facts.id();
+        let is_unknown = !self.known.contains(&header.from) && header.from != facts.id();
         let is_reached = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
         let is_removed = membership.is_removed(header.from);
         if is_unknown && is_reached && !is_removed && !header.peer_urls.is_empty() {

@@ -13,13 +13,11 @@ use crate::member::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
 use crate::member::part::calls::{PeerResult, peer_refusal};
 use crate::member::part::waiters::Promoter;
 use crate::member::part::{Action, Calls, Facts};
-use crate::membership::{MemberInfo, Membership};
+use crate::membership::{MemberInfo, Membership, MembershipError};
 use crate::proto::etcdserverpb as pb;
 use crate::time::Monotonic;
 
-/// The peer protocol's text for `ApiError::NotLearner`.
-const NOT_LEARNER: &str = "membership: can only promote a learner member";
-
+/// The pause between two attempts. It is chosen to equal etcd's pause between forwarded renewals.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A forwarded request to promote a learner.
@@ -107,8 +105,12 @@ impl Promotions {
         let leader = facts.leader.filter(|leader| *leader != facts.id());
         let question = PeerCall::Promote(promotion.learner, promotion.token.clone());
         let call = leader.and_then(|id| calls.call_member(membership.get(id)?, question, out));
-        promotion.call = call.or(promotion.call);
-        promotion.retry_at = call.is_none().then(|| facts.now.after(RETRY_PAUSE));
+        if call.is_some() {
+            promotion.call = call;
+            promotion.retry_at = None;
+        } else {
+            promotion.retry_at = Some(facts.now.after(RETRY_PAUSE));
+        }
         self.0.insert(id, promotion);
         None
     }
@@ -124,11 +126,14 @@ impl Promotions {
         let answer = match result {
             Ok(PeerAnswer::Promoted(members)) => Ok(members.clone()),
             Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
-            Err(PeerCallError::Refused { body, .. }) if body == NOT_LEARNER => {
+            // etcd gives the next two refusals the same status, so only their texts differ.
+            Err(PeerCallError::Refused { body, .. })
+                if *body == MembershipError::NotLearner.to_string() =>
+            {
                 Err(ApiError::NotLearner)
             }
             Err(PeerCallError::Refused { body, .. })
-                if ApiError::from_text(body) == Some(ApiError::LearnerNotReady) =>
+                if body == ApiError::LearnerNotReady.text() =>
             {
                 Err(ApiError::LearnerNotReady)
             }
@@ -138,7 +143,10 @@ impl Promotions {
             }
         };
         self.0.remove(&id);
-        Some(answer.map_or_else(|error| refuse(id, error), |members| promoted(id, members, facts)))
+        Some(match answer {
+            Ok(members) => promoted(id, members, facts),
+            Err(error) => refuse(id, error),
+        })
     }
 }
 
@@ -168,9 +176,9 @@ pub fn refuse(promoter: Promoter, error: ApiError) -> Action {
         _ => 412,
     };
     let text = match error {
-        ApiError::MemberNotFound => "membership: ID not found",
-        ApiError::NotLearner => NOT_LEARNER,
-        other => other.text(),
+        ApiError::MemberNotFound => MembershipError::IdNotFound.to_string(),
+        ApiError::NotLearner => MembershipError::NotLearner.to_string(),
+        other => other.to_string(),
     };
-    Action::Emit(peer_refusal(id, status, text))
+    Action::Emit(peer_refusal(id, status, &text))
 }

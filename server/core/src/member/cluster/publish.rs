@@ -90,8 +90,8 @@ impl Publish {
 
     /// Proposes the attributes again if a retry is due.
     pub fn timer(&mut self, facts: &Facts, config: &Config) -> Option<Action> {
-        self.retry_at.take_if(|at| *at <= facts.now)?;
-        Some(self.propose(facts, config))
+        let is_due = self.retry_at.take_if(|at| *at <= facts.now).is_some();
+        is_due.then(|| self.propose(facts, config))
     }
 }
 

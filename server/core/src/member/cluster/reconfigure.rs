@@ -30,7 +30,6 @@ impl Reconfigure<'_> {
         &self,
         id: RequestId,
         request: pb::MemberAddRequest,
-
         out: &mut Outputs,
     ) -> Result<Action, ApiError> {
         let peer_urls = parse_urls(&request.peer_ur_ls)?;
@@ -59,7 +58,6 @@ impl Reconfigure<'_> {
         &self,
         id: RequestId,
         request: &pb::MemberRemoveRequest,
-
         out: &mut Outputs,
     ) -> Result<Action, ApiError> {
         let member = MemberId(request.id);
@@ -90,13 +88,13 @@ impl Reconfigure<'_> {
         member: MemberId,
         waiter: ProposalWaiter,
         matched: impl Fn(MemberId) -> Option<u64>,
-
         out: &mut Outputs,
     ) -> Result<Action, ApiError> {
         let info = self.membership.get(member).ok_or(ApiError::MemberNotFound)?;
         if !info.is_learner {
             return Err(ApiError::NotLearner);
         }
+        // Raft has matched nothing for a member whose progress it does not track.
         let leader_match = matched(self.identity.member).unwrap_or_default();
         let mut learner_match = matched(member).unwrap_or_default();
         if self.config.planted.is(Defect::MemberPromoteUnstarted) && learner_match == 0 {

@@ -4,8 +4,7 @@
 //!
 //! Only a new cluster version can make the two differ, so no timer runs while they agree.
 
-use std::time::Duration;
-
+use super::versions::INTERVAL;
 use crate::config::CompatVersion;
 use crate::member::io::Outputs;
 use crate::member::part::Facts;
@@ -15,8 +14,6 @@ use crate::storage::database::BucketChange;
 use crate::storage::schema;
 use crate::time::Monotonic;
 use crate::version::Version;
-
-const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The stored version, and the time of the next check.
 #[derive(Debug, Default)]
@@ -39,8 +36,10 @@ impl StorageVersion {
     /// The storage version. If none is recorded, a stored term implies 3.5, the first to write one.
     /// `term` is the term of the last entry that the database includes.
     pub fn current(&self, term: u64) -> Option<Version> {
-        let unwritten = || (term > 0).then_some(schema::UNWRITTEN_VERSION);
-        self.stored.clone().or_else(unwritten)
+        match &self.stored {
+            None if term > 0 => Some(schema::UNWRITTEN_VERSION),
+            stored => stored.clone(),
+        }
     }
 
     /// Adopts a loaded database's version, and schedules a check if it needs migration.

@@ -11,13 +11,13 @@ use crate::id::{CallId, MemberId};
 use crate::member::io::{Outputs, PeerAnswer, PeerCall};
 use crate::member::part::calls::PeerResult;
 use crate::member::part::{Action, Calls, Facts};
-use crate::membership::Membership;
+use crate::membership::{Membership, server_version};
 use crate::state::Command;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-/// The time between two polls, as in etcd.
-const INTERVAL: Duration = Duration::from_secs(4);
+/// The time between two checks of a version: etcd's `monitorVersionInterval`.
+pub(super) const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The monitor's state. One poll runs at a time.
 #[derive(Debug, Default)]
@@ -61,13 +61,9 @@ impl VersionMonitor {
         }
         self.is_due = false;
         self.next_at = Some(facts.now.after(INTERVAL));
-        let own = Version::parse(facts.compat.server_version());
-        self.answers = Some(own.into_iter().collect());
         let (calls, unreachable) = ask_versions(facts, membership, calls, out);
         self.calls = calls;
-        if !unreachable.is_empty() {
-            self.answers = None;
-        }
+        self.answers = unreachable.is_empty().then(|| vec![server_version(facts.compat)]);
         self.decide(facts, membership)
     }
 
@@ -97,47 +93,39 @@ impl VersionMonitor {
             return None;
         }
         let lowest = self.answers.take().and_then(|answers| answers.into_iter().min());
-        let downgrade = membership.downgrade();
-        let target = match (membership.cluster_version(), lowest) {
-            // etcd 3.5 follows the lowest member version, up or one minor version down.
-            (Some(version), Some(lowest)) if facts.compat == CompatVersion::V3_5 => {
-                let lowest = lowest.major_minor();
-                if *version >= lowest && lowest.next_minor() != *version {
-                    return None;
-                }
-                lowest
-            }
-            // A downgrade lowers the version by one step, while the lowest member still runs the
-            // current one.
-            (Some(version), Some(lowest)) if downgrade.enabled => {
-                match Version::parse(&downgrade.target) {
-                    Ok(target)
-                        if target.next_minor() == *version
-                            && target.next_minor() == lowest.major_minor() =>
-                    {
-                        target.major_minor()
-                    }
-                    _ => return None,
-                }
-            }
-            // A new cluster gets a version even if some member did not answer.
-            (None, lowest) => lowest.unwrap_or(Version::MIN_CLUSTER).major_minor(),
-            (Some(version), Some(lowest)) if *version < lowest.major_minor() => {
-                lowest.major_minor()
-            }
-            _ => return None,
-        };
-        if membership.cluster_version() == Some(&target) {
-            return None;
-        }
+        let value = next_cluster_version(lowest, facts.compat, membership)?.to_string();
         // No waiter is needed: if the proposal is lost, the next poll repeats it.
         if facts.compat == CompatVersion::V3_5 {
-            let path = "/0/version".to_owned();
-            let value = target.to_string();
-            Some(Action::SubmitV2 { path, value, waiter: None })
+            Some(Action::SubmitV2 { path: "/0/version".to_owned(), value, waiter: None })
         } else {
-            Some(Action::Submit(Command::ClusterVersion(target.to_string()), None))
+            Some(Action::Submit(Command::ClusterVersion(value), None))
         }
+    }
+}
+
+/// The version to which the cluster must change, if any. `lowest` is the lowest version of its
+/// members, or `None` if one of them did not answer.
+fn next_cluster_version(
+    lowest: Option<Version>,
+    compat: CompatVersion,
+    membership: &Membership,
+) -> Option<Version> {
+    let Some(current) = membership.cluster_version() else {
+        // A new cluster gets a version even if some member did not answer.
+        return Some(lowest.unwrap_or(Version::MIN_CLUSTER).major_minor());
+    };
+    let lowest = lowest?.major_minor();
+    let downgrade = membership.downgrade();
+    if compat == CompatVersion::V3_5 {
+        // etcd 3.5 follows the lowest member version, up or one minor version down.
+        (*current < lowest || lowest.next_minor() == *current).then_some(lowest)
+    } else if downgrade.enabled {
+        // A downgrade lowers the version by one step, while the lowest member still runs the
+        // current one. The target was validated when the downgrade was enabled.
+        let target = Version::parse(&downgrade.target).ok()?;
+        (target.next_minor() == *current && lowest == *current).then_some(target.major_minor())
+    } else {
+        (*current < lowest).then_some(lowest)
     }
 }
 

@@ -142,8 +142,10 @@ impl Watcher {
     /// The previous version of a changed key, if the watcher asked for it. It is absent if
     /// compacted, and for a new key, even one that the same transaction has deleted.
     fn previous<'h>(&self, change: &Change, history: &'h impl Changes) -> Option<Cow<'h, Change>> {
-        let has_one = self.wants_prev_kv && !change.is_create();
-        has_one.then(|| history.kv_at(change.key(), change.revision().main - 1))?
+        if !self.wants_prev_kv || change.is_create() {
+            return None;
+        }
+        history.kv_at(change.key(), change.revision().main - 1)
     }
 
     /// The changes whose values go into the event for a change.

@@ -10,7 +10,7 @@ use crate::proto::etcdserverpb as pb;
 use crate::state::Command;
 use crate::time::Monotonic;
 
-/// The maximum number of leases in one checkpoint entry.
+/// The maximum number of leases in one checkpoint entry: etcd's `maxLeaseCheckpointBatchSize`.
 const CHECKPOINTS_MAX: usize = 1_000;
 
 /// The scan for expired leases.
@@ -75,7 +75,10 @@ impl LeaseScan {
 
     /// When the next scan is due; `None` if no lease can expire or a read index is awaited.
     fn scan_at(&self, lessor: &Lessor) -> Option<Monotonic> {
-        lessor.next_expiry().filter(|_| !self.is_confirming).map(|expiry| expiry.max(self.next))
+        if self.is_confirming {
+            return None;
+        }
+        lessor.next_expiry().map(|expiry| expiry.max(self.next))
     }
 
     pub fn next_deadline(&self, lessor: &Lessor) -> Option<Monotonic> {

@@ -26,9 +26,10 @@ use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::time::Monotonic;
 
-/// How long the leader waits for the commit index to be applied before the request fails.
+/// How long the leader waits for the commit index to be applied before the request fails: etcd's
+/// `applyTimeout`.
 const APPLY_WAIT: Duration = Duration::from_secs(1);
-/// The pause before a task is retried.
+/// The pause before a task is retried, as in etcd's `LeaseRenew`.
 const CALL_PAUSE: Duration = Duration::from_millis(50);
 /// The pause between two listings of a lease with many keys, so that each gets a step of its own.
 const LISTING_PAUSE: Duration = Duration::from_millis(1);
@@ -437,13 +438,15 @@ impl LeaseTasks {
             |task: &Task| matches!(task.stage, LeaseStage::Calling(id, _) if id == call);
         let (&id, task) = self.tasks.iter().find(|(_, task)| is_caller(task))?;
         assert!(!matches!(task.requester, Requester::Peer(_)), "a request is forwarded only once");
-        let outcome = match result {
-            Ok(PeerAnswer::LeaseKeepAlive(response)) => Outcome::Renewed(response.ttl),
-            Ok(PeerAnswer::LeaseTimeToLive(mut response)) => {
+        let outcome = match (task.question, result) {
+            (LeaseRequest::Renew, Ok(PeerAnswer::LeaseKeepAlive(response))) => {
+                Outcome::Renewed(response.ttl)
+            }
+            (LeaseRequest::TimeToLive { .. }, Ok(PeerAnswer::LeaseTimeToLive(mut response))) => {
                 response.header = Some(facts.header());
                 Outcome::TimeToLive(response)
             }
-            Err(PeerCallError::Refused { status: 404, .. }) => match task.question {
+            (question, Err(PeerCallError::Refused { status: 404, .. })) => match question {
                 LeaseRequest::Renew => Outcome::Renewed(0),
                 LeaseRequest::TimeToLive { .. } => {
                     Outcome::TimeToLive(not_found(task.lease, facts))
@@ -479,7 +482,7 @@ impl LeaseTasks {
     ) -> Action {
         let ttl = match outcome {
             Outcome::Renewed(ttl) => ttl,
-            Outcome::TimeToLive(_) => 0,
+            Outcome::TimeToLive(_) => unreachable!("a stream only renews leases"),
             Outcome::Failed(error) => return Action::EndStream(stream, Err(error.into())),
         };
         let response =
@@ -528,7 +531,7 @@ impl Outcome {
         let response = match self {
             Outcome::TimeToLive(response) => response,
             Outcome::Failed(error) => return Err(error),
-            Outcome::Renewed(_) => return Err(ApiError::UnknownMethod),
+            Outcome::Renewed(_) => unreachable!("a unary request renews no lease"),
         };
         if auth.require_root(caller).is_err() {
             response.keys.iter().try_for_each(|key| auth.may_read(caller, key, b""))?;

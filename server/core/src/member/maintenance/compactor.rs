@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::api::ApiError;
-use crate::config::{AutoCompaction, quote};
+use crate::config::AutoCompaction;
+use crate::config::quote::span;
 use crate::member::io::Outputs;
 use crate::member::part::waiters::ProposalWaiter;
 use crate::member::part::{Action, Facts};
@@ -18,7 +19,7 @@ use crate::state::Command;
 use crate::time::Monotonic;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-/// How many samples are taken per period, or per hour if the period is longer.
+/// How many samples are taken per period, or per hour if the period is longer, as in etcd.
 const SAMPLES: u32 = 10;
 /// The resolution of etcd's timers.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
@@ -93,7 +94,7 @@ impl Compactor {
         if self.mode == AutoCompaction::Off || now < until {
             return None;
         }
-        let target = self.target(revision, now).filter(|_| is_leader);
+        let target = if is_leader { self.target(revision, now) } else { None };
         match target {
             Some(revision) => {
                 self.state = CompactorState::Compacting { revision, since: now };
@@ -163,7 +164,7 @@ impl Compactor {
 
     /// Handles the result of an automatic compaction. `Compacted` counts as success.
     pub fn compacted(&mut self, result: Result<(), ApiError>, facts: &Facts, out: &mut Outputs) {
-        let is_done = matches!(result, Ok(_) | Err(ApiError::Compacted));
+        let is_done = matches!(result, Ok(()) | Err(ApiError::Compacted));
         let (revision, since) = self.ended(is_done, facts.revision, facts.now);
         let line = match result {
             Err(error) if !is_done => self
@@ -176,10 +177,6 @@ impl Compactor {
         };
         out.log(line);
     }
-}
-
-fn span(duration: Duration) -> String {
-    quote::duration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]

@@ -25,8 +25,10 @@ struct Export {
     is_pinned: bool,
     /// A chunk is being read.
     is_reading: bool,
-    /// The database's total and unsent bytes; unknown before the first chunk.
-    bytes: Option<(u64, u64)>,
+    /// The database's size, which the first chunk reveals.
+    total_bytes: Option<u64>,
+    /// The whole database is sent. One more chunk follows, with its SHA-256 checksum.
+    awaits_checksum: bool,
 }
 
 /// All exports in progress.
@@ -45,7 +47,14 @@ impl Exports {
     /// Starts an export for a client.
     pub fn open(&mut self, stream: StreamId, pin: PinId, window_bytes: u64) {
         let window = Window::new(window_bytes);
-        let export = Export { stream, window, is_pinned: false, is_reading: false, bytes: None };
+        let export = Export {
+            stream,
+            window,
+            is_pinned: false,
+            is_reading: false,
+            total_bytes: None,
+            awaits_checksum: false,
+        };
         let replaced = self.0.insert(pin, export);
         assert!(replaced.is_none(), "each export has its own pin");
     }
@@ -98,22 +107,22 @@ impl Exports {
             }
         };
         let bytes = chunk.blob.len() as u64;
-        let total = export.bytes.map_or(bytes + chunk.remaining_bytes, |(total, _)| total);
-        // One more chunk follows the last byte of the database. It holds the SHA-256 checksum.
-        let is_checksum = export.bytes.is_some_and(|(_, left)| left == 0);
+        let is_first = export.total_bytes.is_none();
+        let is_checksum = export.awaits_checksum;
+        let total = *export.total_bytes.get_or_insert(bytes + chunk.remaining_bytes);
         let progress = |text: &str| LogLine::info(text).with("total-bytes", total);
         let versioned = |line: LogLine| match compat {
             CompatVersion::V3_5 => line,
             _ => line.with("storage-version", &chunk.version),
         };
-        if export.bytes.is_none() {
+        if is_first {
             out.log(versioned(progress("sending database snapshot to client")));
         } else if is_checksum {
             let line = progress("sending database sha256 checksum to client");
             out.log(line.with("checksum-size", bytes));
             out.log(versioned(progress("successfully sent database snapshot to client")));
         }
-        export.bytes = Some((total, chunk.remaining_bytes));
+        export.awaits_checksum = chunk.remaining_bytes == 0;
         export.window.charge(bytes);
         let item = Box::new(StreamItem::Snapshot(chunk));
         out.push(Output::StreamItem { id: stream, item, bytes });

@@ -17,14 +17,14 @@ use self::exports::Exports;
 use self::removal::Removal;
 use self::transfer::Transfers;
 use super::io::{Output, Outputs};
-use crate::config::Config;
+use crate::config::{Config, quote};
 use crate::membership::Identity;
 use crate::report::LogLine;
 use crate::state::Recovered;
 use crate::storage::database::SnapshotTask;
 use crate::time::Monotonic;
 
-/// How often excess snapshots and log segments are purged.
+/// How often excess snapshots and log segments are purged: etcd's `purgeFileInterval`.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of the maintenance part.
@@ -84,7 +84,7 @@ impl Maintenance {
                 .with("dir", &**dir)
                 .with("suffix", suffix)
                 .with("max", max)
-                .with("interval", format!("{}s", PURGE_INTERVAL.as_secs()));
+                .with("interval", quote::span(PURGE_INTERVAL));
             out.log(line);
         }
         self.purge_at = Some(now);

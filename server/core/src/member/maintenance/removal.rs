@@ -91,7 +91,9 @@ impl Removal {
             if facts.compat >= CompatVersion::V3_7 {
                 line = line.with("number-of-keys-compacted", keys);
             }
-            line.fields.extend(hash.map(|it| ("hash", it.hash.to_string())));
+            if let Some(hash) = hash {
+                line = line.with("hash", hash.hash);
+            }
             let line = line
                 .with("current-db-size-bytes", database.total_bytes)
                 .with("current-db-size", size(database.total_bytes))

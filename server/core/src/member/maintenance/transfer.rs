@@ -77,7 +77,7 @@ impl Transfers {
             };
             match (transfer.request, result) {
                 (Some(id), result) => actions.push(Action::Reply(id, result)),
-                (None, Err(error)) => actions.push(Action::Emit(failure(&error))),
+                (None, Err(error)) => actions.push(Action::Emit(failure(error))),
                 (None, Ok(_)) => {}
             }
         }
@@ -86,7 +86,7 @@ impl Transfers {
 }
 
 /// The line for a transfer that no client waits for.
-fn failure(error: &ApiError) -> Output {
+fn failure(error: ApiError) -> Output {
     Output::LogLine(LogLine::warn("leadership transfer failed").with("error", error.text()))
 }
 
@@ -128,7 +128,7 @@ pub fn successor(
         peers.active_since().iter().filter(|(peer, _)| may_be_learner || is_voter(**peer));
     let longest = eligible.min_by_key(|(_, since)| **since).map(|(peer, _)| *peer);
     if longest.is_none() {
-        out.push(failure(&ApiError::Unhealthy));
+        out.push(failure(ApiError::Unhealthy));
     }
     longest
 }

@@ -49,10 +49,11 @@ struct Round {
 impl CompactCheck {
     /// An interval of `None` disables the check.
     pub fn new(interval: Option<Duration>, now: Monotonic) -> CompactCheck {
-        let stage = interval.map_or(CompactCheckStage::Off, |interval| {
-            CompactCheckStage::Waiting(now.after(interval))
-        });
-        CompactCheck { interval: interval.unwrap_or_default(), stage, checked: 0 }
+        let (interval, stage) = match interval {
+            Some(interval) => (interval, CompactCheckStage::Waiting(now.after(interval))),
+            None => (Duration::ZERO, CompactCheckStage::Off),
+        };
+        CompactCheck { interval, stage, checked: 0 }
     }
 
     /// Begins a check if one is due.
@@ -137,16 +138,14 @@ impl CompactCheck {
             return Vec::new();
         }
         let Round { current, survey, rest, count } = round;
-        let peers = survey.hashes();
-        match compare_hashes(current, &peers, facts, out) {
+        match compare_hashes(current, &survey.hashes, facts, out) {
             Verdict::Incomplete => self.next_hash(rest, count, facts, membership, calls, out),
             Verdict::Agreed => {
                 self.checked = self.checked.max(current.revision);
                 self.finish(count, facts, out);
             }
-            Verdict::Differs { wrong, has_quorum } => {
+            Verdict::Differs(blamed) => {
                 self.finish(count, facts, out);
-                let blamed = if has_quorum { wrong } else { vec![MemberId(0)] };
                 return blamed.into_iter().map(|member| raise_corrupt(member, facts)).collect();
             }
         }
@@ -161,8 +160,9 @@ enum Verdict {
     Agreed,
     /// The returned hashes match, but some are missing.
     Incomplete,
-    /// These members differ from a quorum. Without a quorum, the corrupt member is unknown.
-    Differs { wrong: Vec<MemberId>, has_quorum: bool },
+    /// These members differ from a quorum. Without a quorum the corrupt member is unknown, and
+    /// etcd blames the ID 0.
+    Differs(Vec<MemberId>),
 }
 
 /// The log line for a hash without mismatches. Some peers may not have responded.
@@ -229,7 +229,11 @@ fn compare_hashes(
                 .with("quorum-exist", has_quorum),
         );
     }
-    Verdict::Differs { wrong: groups.into_values().flatten().collect(), has_quorum }
+    Verdict::Differs(if has_quorum {
+        groups.into_values().flatten().collect()
+    } else {
+        vec![MemberId(0)]
+    })
 }
 
 fn skipped_line(facts: &Facts, peer: &PeerHash, peers: usize, reason: String) -> LogLine {

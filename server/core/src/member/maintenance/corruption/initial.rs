@@ -46,11 +46,10 @@ impl InitialCheck {
         next_call: CallId,
         out: &mut Outputs,
     ) -> InitialCheck {
-        let nanos = i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX);
         out.log(
             LogLine::info("starting initial corruption check")
                 .with("local-member-id", identity.member)
-                .with("timeout", quote::duration(nanos)),
+                .with("timeout", quote::span(timeout)),
         );
         let own = view.hash_kv(0).expect("the newest revision has a hash");
         let survey = PeerPoll::new(own.hash_revision, identity, members);
@@ -91,21 +90,22 @@ impl InitialCheck {
     /// revision fails the check.
     fn conclude(&self, out: &mut Outputs) -> Progress {
         let mut is_different = false;
-        for peer in self.survey.results() {
-            let (text, differs) = match &peer.answer {
+        for peer in &self.survey.hashes {
+            let text = match &peer.answer {
                 Ok(answer) if answer.hash == self.own.hash => continue,
                 Ok(answer) if answer.compact_revision == self.own.compact_revision => {
-                    ("found different hash values from remote peer", true)
+                    is_different = true;
+                    "found different hash values from remote peer"
                 }
-                Ok(_) => ("found different compact revision values from remote peer", false),
-                Err(NoHash::Future) => ("cannot fetch hash from slow remote peer", false),
+                Ok(_) => "found different compact revision values from remote peer",
+                Err(NoHash::Future) => "cannot fetch hash from slow remote peer",
                 Err(NoHash::Compacted) => {
-                    ("cannot fetch hash from remote peer; local member is behind", false)
+                    "cannot fetch hash from remote peer; local member is behind"
                 }
-                Err(NoHash::OtherCluster) => ("cluster ID mismatch", false),
+                Err(NoHash::OtherCluster) => "cluster ID mismatch",
+                // The poll has already logged the failure.
                 Err(NoHash::Failed(_)) => continue,
             };
-            is_different |= differs;
             out.log(self.line(text, peer));
         }
         let id = self.identity.member;

@@ -55,11 +55,10 @@ impl PeriodicCheck {
 
     /// The line to log at startup, if the check is enabled.
     pub fn line(&self, member: MemberId) -> Option<LogLine> {
-        let nanos = i64::try_from(self.interval.as_nanos()).unwrap_or(i64::MAX);
         self.next_at.map(|_| {
             LogLine::info("enabled corruption checking")
                 .with("local-member-id", member)
-                .with("interval", quote::duration(nanos))
+                .with("interval", quote::span(self.interval))
         })
     }
 
@@ -120,7 +119,7 @@ impl PeriodicCheck {
             self.stage = Stage::Peers(own, survey);
             return None;
         }
-        self.stage = Stage::Confirming(own, survey.hashes());
+        self.stage = Stage::Confirming(own, survey.hashes);
         Some(Action::Read(ReadWaiter::CorruptionCheck))
     }
 

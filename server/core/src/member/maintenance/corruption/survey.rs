@@ -46,7 +46,7 @@ impl NoHash {
         match self {
             NoHash::Compacted => ApiError::Compacted.text(),
             NoHash::Future => ApiError::FutureRevision.text(),
-            NoHash::OtherCluster => "etcdserver: cluster ID mismatch",
+            NoHash::OtherCluster => ApiError::ClusterIdMismatch.text(),
             NoHash::Failed(error) => error,
         }
     }
@@ -71,12 +71,13 @@ impl PeerHash {
 pub(super) struct PeerPoll {
     revision: i64,
     identity: Identity,
+    /// The members to ask, each with its peer URLs.
     members: Vec<(MemberId, Vec<String>)>,
     /// An index into the current member's URLs.
     url: usize,
     call: Option<CallId>,
     /// The results so far. Their number is the index of the member that is being asked.
-    hashes: Vec<PeerHash>,
+    pub hashes: Vec<PeerHash>,
 }
 
 impl PeerPoll {
@@ -136,16 +137,6 @@ impl PeerPoll {
             self.url = 0;
         }
         Some(line)
-    }
-
-    /// The results so far.
-    pub fn results(&self) -> &[PeerHash] {
-        &self.hashes
-    }
-
-    /// The results, in polling order.
-    pub fn hashes(self) -> Vec<PeerHash> {
-        self.hashes
     }
 
     /// Sends the next request. Returns false when the poll is complete.

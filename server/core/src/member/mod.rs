@@ -58,6 +58,9 @@ use io::{Input, Output, Outputs, PeerAnswer, PeerCallError};
 use maintenance::corruption::{InitialCheck, Progress};
 use server::{Database, Server, Start};
 
+/// The exit code that a shell reports for a process that SIGTERM has killed: 128 plus the signal.
+const KILLED_BY_SIGTERM: u8 = 143;
+
 /// The contents of a member's disk at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DiskImage {
@@ -142,8 +145,8 @@ impl Member {
         match input {
             Input::Shutdown => {
                 // Signal handlers are installed at readiness; until then a signal kills the
-                // process. 143 is the shell's exit code for SIGTERM.
-                let stop = Stop { exit_code: 143, reason: "terminated".to_owned() };
+                // process.
+                let stop = Stop { exit_code: KILLED_BY_SIGTERM, reason: "terminated".to_owned() };
                 self.stop(stop, out);
             }
             // Peer listeners are open, but their handler serves only after bootstrap.
@@ -169,6 +172,7 @@ impl Member {
             }
             Input::Resolved(result) => self.boot_event(Event::Resolved(*result), now, out),
             Input::Deadline => self.boot_event(Event::Deadline, now, out),
+            // Nothing else concerns a member that has no raft and no clients yet.
             _ => {}
         }
     }
@@ -222,10 +226,10 @@ impl Member {
 
     /// Creates the log or restarts from it, as the bootstrap has decided.
     fn decided(&mut self, decision: Decision, log: Option<LogImage>, now: Now, out: &mut Outputs) {
-        let next_call = match &self.phase {
-            Phase::Booting(bootstrap) => bootstrap.next_call(),
-            _ => CallId(1),
+        let Phase::Booting(bootstrap) = &self.phase else {
+            unreachable!("only a bootstrap decides")
         };
+        let next_call = bootstrap.next_call();
         match decision {
             Decision::New { id, cluster, members } => {
                 let identity = Identity { cluster, member: id };

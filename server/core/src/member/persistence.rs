@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::io::{Output, Outputs};
 use super::raft::consensus::Consensus;
 use crate::config::Config;
+use crate::message::SnapshotMark;
 use crate::planted::{Defect, Planted, Stash};
 use crate::state::State;
 use crate::storage::database::{
@@ -23,7 +24,8 @@ use crate::storage::database::{
 use crate::storage::schema;
 use crate::time::Monotonic;
 
-/// The backlog at which applying pauses.
+/// The backlog at which applying pauses. The limits are chosen margins: higher ones ride out a
+/// longer stall of the disk, and take more memory.
 const BACKLOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const BACKLOG_CHANGES_MAX: usize = 100_000;
 /// Deleted rows have a limit of their own, because a commit also holds their pages in memory.
@@ -83,14 +85,23 @@ impl Load {
     }
 }
 
+/// A write that is not yet durable.
+#[derive(Debug)]
+struct InFlight {
+    number: DatabaseNumber,
+    consistent_index: u64,
+    load: Load,
+}
+
 /// The batch of changed rows that is being collected, and the writes that are not yet durable.
 #[derive(Debug, Default)]
 pub(super) struct DatabaseQueue {
     defect: Planted,
     batch_interval: Duration,
     batch_limit: usize,
-    /// Index and term of the last entry that the replicated state includes.
-    consistent: (u64, u64),
+    /// The index of the last entry that the replicated state includes.
+    consistent_index: u64,
+    consistent_term: u64,
     /// The consistent index of the last write issued.
     written: u64,
     /// The consistent index of the last receipt.
@@ -111,8 +122,7 @@ pub(super) struct DatabaseQueue {
     claimed_ahead: Stash<(u64, u64)>,
     /// The number of the last write issued.
     last_number: u64,
-    /// The number, consistent index and size of each write that is not yet durable.
-    in_flight: VecDeque<(DatabaseNumber, u64, Load)>,
+    in_flight: VecDeque<InFlight>,
     /// The database's size as of the last receipt.
     size: DatabaseSize,
     reclaim: Option<Reclaim>,
@@ -120,26 +130,19 @@ pub(super) struct DatabaseQueue {
 
 impl DatabaseQueue {
     /// Creates the queue from the database's position and size at startup.
-    pub fn new(config: &Config, consistent: (u64, u64), size: DatabaseSize) -> DatabaseQueue {
-        let mut persistence = DatabaseQueue {
+    pub fn new(config: &Config, mark: &SnapshotMark, size: DatabaseSize) -> DatabaseQueue {
+        let mut queue = DatabaseQueue {
             defect: config.planted,
             batch_interval: config.backend_batch_interval,
             batch_limit: config.backend_batch_limit,
-            size,
             ..DatabaseQueue::default()
         };
-        persistence.set_consistent(consistent);
-        persistence
-    }
-
-    fn set_consistent(&mut self, consistent: (u64, u64)) {
-        self.consistent = consistent;
-        self.written = consistent.0;
-        self.durable = consistent.0;
+        queue.replaced(mark, size);
+        queue
     }
 
     /// Resets the queue after the database was replaced, discarding unwritten changes.
-    pub fn replaced(&mut self, consistent: (u64, u64), size: DatabaseSize) {
+    pub fn replaced(&mut self, mark: &SnapshotMark, size: DatabaseSize) {
         self.size = size;
         self.reclaim = None;
         self.collected.clear();
@@ -148,12 +151,14 @@ impl DatabaseQueue {
         self.conf_changed = false;
         self.is_urgent = false;
         self.in_flight.clear();
-        self.set_consistent(consistent);
+        self.advance(mark.index, mark.term);
+        self.written = mark.index;
+        self.durable = mark.index;
     }
 
     /// The term of the last entry that the state includes.
     pub fn consistent_term(&self) -> u64 {
-        self.consistent.1
+        self.consistent_term
     }
 
     /// Planted defect: the next write records a consistent index that is not yet durable in the
@@ -165,7 +170,7 @@ impl DatabaseQueue {
 
     /// Index of the last entry that the state includes. Replaying entries up to it has no effect.
     pub fn consistent_index(&self) -> u64 {
-        self.consistent.0
+        self.consistent_index
     }
 
     /// The last index that the database is known to cover.
@@ -180,7 +185,8 @@ impl DatabaseQueue {
 
     /// Advances the consistent index after an entry was applied.
     pub fn advance(&mut self, index: u64, term: u64) {
-        self.consistent = (index, term);
+        self.consistent_index = index;
+        self.consistent_term = term;
     }
 
     /// Includes raft's configuration in the next write.
@@ -211,8 +217,8 @@ impl DatabaseQueue {
     /// The size of all changes that are not yet durable.
     fn backlog(&self) -> Load {
         let mut backlog = self.load;
-        for (.., load) in &self.in_flight {
-            backlog.add(*load);
+        for write in &self.in_flight {
+            backlog.add(write.load);
         }
         backlog
     }
@@ -254,7 +260,7 @@ impl DatabaseQueue {
     /// whose copied leaves must fit into the spare space.
     pub fn accepts_removals(&self) -> bool {
         let fits = |reclaim: Reclaim| self.backlog().copied_bytes <= reclaim.spare_bytes;
-        self.in_flight.is_empty() || !self.is_full() && self.reclaim.is_none_or(fits)
+        self.in_flight.is_empty() || (!self.is_full() && self.reclaim.is_none_or(fits))
     }
 
     /// Whether the batch must be written now. Starts the batch timer if there are new changes.
@@ -276,11 +282,11 @@ impl DatabaseQueue {
     /// Handles a receipt for durable writes.
     pub fn received(&mut self, receipt: DatabaseReceipt) {
         assert!(receipt.up_to().0 <= self.last_number, "only an issued write becomes durable");
-        while let Some(&(number, index, _)) = self.in_flight.front()
+        while let Some(&InFlight { number, consistent_index, .. }) = self.in_flight.front()
             && number <= receipt.up_to()
         {
             assert!(
-                number < receipt.up_to() || index == receipt.consistent_index(),
+                number < receipt.up_to() || consistent_index == receipt.consistent_index(),
                 "a receipt confirms the consistent index that was written"
             );
             self.in_flight.pop_front();
@@ -312,24 +318,24 @@ impl DatabaseQueue {
 
     /// Writes everything that the database lacks, even if that is only the consistent index.
     pub fn write_changes(&mut self, consensus: &Consensus, out: &mut Outputs) {
-        let is_partial = self.defect.is(Defect::ApplyCiBeforeData);
-        self.write_up_to(is_partial, consensus, out);
+        self.write(Defect::ApplyCiBeforeData, consensus, out);
     }
 
     /// Like `write_changes`, before a defragmentation.
     pub fn write_before_copy(&mut self, consensus: &Consensus, out: &mut Outputs) {
-        let is_partial = self.defect.is(Defect::BackendDefragCi);
-        self.write_up_to(is_partial, consensus, out);
+        self.write(Defect::BackendDefragCi, consensus, out);
     }
 
-    /// `is_partial`: a planted defect withholds the last entry's changes.
-    fn write_up_to(&mut self, is_partial: bool, consensus: &Consensus, out: &mut Outputs) {
+    /// Issues the batch. If the defect `withholding` is planted, the last entry's changes stay
+    /// behind.
+    fn write(&mut self, withholding: Defect, consensus: &Consensus, out: &mut Outputs) {
         let conf_state = self.conf_changed.then(|| consensus.conf_state());
         let defect = self.defect;
         // Planted defects break the two invariants that are asserted below.
         let may_fall = defect.is(Defect::WalCiAhead);
         let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
-        let consistent = self.consistent.max(self.claimed_ahead.read(|it| *it));
+        let consistent =
+            (self.consistent_index, self.consistent_term).max(self.claimed_ahead.read(|it| *it));
         let (index, term) = consistent;
         if self.collected.is_empty() && index <= self.written && conf_state.is_none() {
             return;
@@ -346,13 +352,13 @@ impl DatabaseQueue {
             load.changes == self.collected.len() || withholds,
             "the backlog counts every collected row"
         );
-        self.in_flight.push_back((number, index, load));
+        self.in_flight.push_back(InFlight { number, consistent_index: index, load });
         // The next batch will be about as large, plus the rows for the index, term and
         // configuration.
         let usual = self.collected.len().min(self.batch_limit);
         let empty = Vec::with_capacity(usual + 3);
         let mut changes = std::mem::replace(&mut self.collected, empty);
-        if is_partial {
+        if defect.is(withholding) {
             self.collected = changes.split_off(self.last_entry_at.min(changes.len()));
             self.last_entry_at = 0;
         }

@@ -37,10 +37,12 @@ impl AppliedPosition {
     }
 
     pub fn skip_to(&mut self, snapshot: &SnapshotMark) {
-        (self.index, self.term) = (snapshot.index, snapshot.term);
+        self.index = snapshot.index;
+        self.term = snapshot.term;
     }
 
     pub fn advance(&mut self, entry: &Entry) {
-        (self.index, self.term) = (entry.index, entry.term);
+        self.index = entry.index;
+        self.term = entry.term;
     }
 }

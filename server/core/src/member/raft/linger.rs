@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::time::Monotonic;
 
-/// No round lingers after a batch with fewer readers than this.
+/// No round lingers after a batch with fewer readers than this. This value and the next two are
+/// chosen margins, which trade the latency of a single read for throughput.
 const BATCH_MIN: usize = 8;
 /// The longest time that a round lingers.
 const LINGER_MAX: Duration = Duration::from_millis(1);

@@ -16,6 +16,7 @@ use crate::planted::{Defect, Planted, Stash};
 use crate::report::LogLine;
 use crate::time::{Monotonic, Wall};
 
+/// How long a read index request waits before it is sent again: etcd's `readIndexRetryTime`.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Readers by number, in arrival order.
@@ -155,7 +156,9 @@ impl<W> Reads<W> {
         let Some(round) = self.round.take_if(is_applied) else { return Vec::new() };
         // A sole voter confirms a round in the step that starts it, so lingering would save
         // nothing.
-        if let Some(linger) = self.linger.as_mut().filter(|_| round.started < now) {
+        if round.started < now
+            && let Some(linger) = &mut self.linger
+        {
             linger.served(round.batch.len(), self.waiting.len(), now);
         }
         self.end_round(ReadAction::Serve { batch: round.batch, started: round.started }, now)

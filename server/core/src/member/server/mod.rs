@@ -197,7 +197,7 @@ impl Start {
         let origin = Origin {
             hard_state: self.hard_state,
             snapshot: &self.snapshot,
-            conf_state: Some(&conf_state),
+            conf_state,
             entries: std::mem::take(&mut self.entries),
             next_number: self.next_number,
         };
@@ -229,7 +229,6 @@ impl Server {
             return Err(exit::fatal(reason));
         }
         let consensus = start.consensus(&config, &recovered, timeouts, now.monotonic)?;
-        let consistent = (recovered.mark.index, recovered.mark.term);
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
         let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);
         let repeats_ids = config.planted.is(Defect::LeaseIdsRepeat);
@@ -240,7 +239,7 @@ impl Server {
             lease_ids: RequestIds::new(start.identity.member, ids_since),
             consensus,
             state: State::new(&config),
-            persistence: DatabaseQueue::new(&config, consistent, start.database.size),
+            persistence: DatabaseQueue::new(&config, &recovered.mark, start.database.size),
             snapshots: Snapshots::new(start.snapshot.index),
             hub,
             waiting: Waiting::new(&config),
@@ -253,7 +252,7 @@ impl Server {
             leases: LeaseTasks::new(&config),
             applied: AppliedPosition::new(
                 &start.snapshot,
-                start.hard_state.commit.max(consistent.0),
+                start.hard_state.commit.max(recovered.mark.index),
             ),
             large_entry: None,
             leadership: Leadership::new(now.monotonic),

@@ -402,9 +402,10 @@ impl Server {
         let applied = self.applied.index();
         out.log(LogLine::info("applied incoming Raft snapshot").with("snapshot-index", mark.index));
         out.log(log_line("applying snapshot", &self.snapshots, applied));
-        let consistent = (recovered.mark.index, recovered.mark.term);
-        out.log(LogLine::info("restored mvcc store").with("consistent-index", consistent.0));
-        self.persistence.replaced(consistent, recovered.size);
+        out.log(
+            LogLine::info("restored mvcc store").with("consistent-index", recovered.mark.index),
+        );
+        self.persistence.replaced(&recovered.mark, recovered.size);
         self.applied.skip_to(mark);
         self.abandon_large_entry();
         self.snapshots.saving = None;

@@ -60,7 +60,7 @@ const MAX_INFLIGHT: usize = 512;
 /// Replaces `MAX_INFLIGHT` under a planted defect.
 const TOO_MANY_INFLIGHT: usize = 1 << 14;
 
-/// Slower syncs are logged.
+/// Slower syncs are logged: etcd's `warnSyncDuration`.
 const SYNC_WARNING: Duration = Duration::from_secs(1);
 
 /// Why raft cannot go on with this log.
@@ -101,6 +101,13 @@ struct Behind {
     messages: Vec<(MemberId, RaftMessage)>,
 }
 
+/// The part of the hard state that must be synced whenever it changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Ballot {
+    term: u64,
+    vote: u64,
+}
+
 /// The changes in raft since the last `pump`.
 #[derive(Debug, Default)]
 pub(in crate::member) struct Changes {
@@ -114,8 +121,8 @@ pub(in crate::member) struct Origin<'a> {
     pub hard_state: HardState,
     /// The snapshot that the entries follow.
     pub snapshot: &'a SnapshotMark,
-    /// The member's raft configuration; `None` if it is rebuilt from the log.
-    pub conf_state: Option<&'a raftpb::ConfState>,
+    /// The member's raft configuration. It is empty if the log's entries rebuild it.
+    pub conf_state: raftpb::ConfState,
     pub entries: Vec<LogEntry>,
     /// The number of the next log write.
     pub next_number: u64,
@@ -182,16 +189,16 @@ impl Consensus {
         mut entropy: ChaCha8Rng,
         now: Monotonic,
     ) -> Result<Consensus, Fatal> {
-        let base = (origin.snapshot.index, origin.snapshot.term);
+        let SnapshotMark { index, term, .. } = *origin.snapshot;
         validity::check_origin(id, &origin)?;
         let log = RaftLog::new(
             to_raft_hard_state(origin.hard_state),
-            origin.conf_state.cloned().map(conf_state_from_raftpb).unwrap_or_default(),
-            base,
+            conf_state_from_raftpb(origin.conf_state),
+            (index, term),
             origin.entries,
         );
         let election_ticks = (config.election_timeout_ms / config.heartbeat_interval_ms) as usize;
-        let settings = raft_config(config, id, election_ticks, base.0);
+        let settings = raft_config(config, id, election_ticks, index);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&settings, log, &logger)
             .map_err(|error| Fatal(format!("raft cannot start: {error}")))?;
@@ -199,6 +206,7 @@ impl Consensus {
         // Members that start together would tick together, and so split their votes more often.
         let phase = tick_interval / PHASES * (1 + entropy.next_u32() % PHASES);
         let mut consensus = Consensus {
+            // No term is that high, so the first timeout is always drawn.
             drawn_for: (u64::MAX, StateRole::Follower),
             node,
             entropy,
@@ -278,8 +286,8 @@ impl Consensus {
 
     /// How long the oldest outstanding write has been running, excluding the time it was queued.
     fn syncing_for(&self, now: Monotonic) -> Duration {
-        let began = self.outstanding.front().map(|write| write.since.max(self.synced_at));
-        began.map_or(Duration::ZERO, |began| now.since(began))
+        let Some(write) = self.outstanding.front() else { return Duration::ZERO };
+        now.since(write.since.max(self.synced_at))
     }
 
     /// Only the current sync counts, so a leader sends between two slow syncs, as in etcd.
@@ -363,27 +371,19 @@ impl Consensus {
     fn check_fatal(&self, message: &eraftpb::Message) -> Result<(), Fatal> {
         let raft = &self.node.raft;
         let last_index = raft.raft_log.last_index();
-        let out_of_range = |commit: u64| {
-            Fatal(format!(
-                "tocommit({commit}) is out of range [lastIndex({last_index})]. \
-                 Was the raft log corrupted, truncated, or lost?"
-            ))
+        let commit = match message.msg_type {
+            MessageType::MsgHeartbeat => message.commit,
+            // raft-rs gives a missing entry the term 0, so such an append matches any log.
+            MessageType::MsgAppend if message.log_term == 0 => message.commit.min(message.index),
+            _ => return Ok(()),
         };
-        match message.msg_type {
-            MessageType::MsgHeartbeat
-                if message.term >= raft.term && message.commit > last_index =>
-            {
-                Err(out_of_range(message.commit))
-            }
-            MessageType::MsgAppend
-                if message.term >= raft.term
-                    && message.log_term == 0
-                    && message.commit.min(message.index) > last_index =>
-            {
-                Err(out_of_range(message.commit.min(message.index)))
-            }
-            _ => Ok(()),
+        if message.term < raft.term || commit <= last_index {
+            return Ok(());
         }
+        Err(Fatal(format!(
+            "tocommit({commit}) is out of range [lastIndex({last_index})]. \
+             Was the raft log corrupted, truncated, or lost?"
+        )))
     }
 
     /// Appends entries, or forwards them to the leader in one message, fire and forget.
@@ -532,12 +532,12 @@ impl Consensus {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             changes.soft_state |= ready.ss().is_some();
-            if ready.ss().is_some() || ready.hs().is_some_and(|_| ready.must_sync()) {
+            if ready.ss().is_some() || (ready.hs().is_some() && ready.must_sync()) {
                 out.push(Output::Note(self.role_note()));
             }
             self.collect_read_states(&mut ready, &mut changes.read_states);
-            let ballot @ (staged_term, _) = self.ballot();
-            if self.is_leader() && self.term() > staged_term {
+            let ballot = self.ballot();
+            if self.is_leader() && self.term() > ballot.term {
                 self.term_write = LogNumber(self.next_number);
             }
             // A leader's messages may be sent before its own write is durable.
@@ -590,6 +590,7 @@ impl Consensus {
             if let Some(thrifty) = &mut self.thrifty {
                 thrifty.confirmed();
             }
+            // A context of another length answers no request of this member.
             if let Ok(context) = state.request_ctx.as_slice().try_into() {
                 states.push(ReadState { context: u64::from_be_bytes(context), index: state.index });
             }
@@ -629,13 +630,13 @@ impl Consensus {
     }
 
     /// The last staged term and vote.
-    fn ballot(&self) -> (u64, u64) {
+    fn ballot(&self) -> Ballot {
         let state = self.node.store().hard_state();
-        (state.term, state.vote)
+        Ballot { term: state.term, vote: state.vote }
     }
 
     /// Planted defect: a follower does not sync entries unless its term or vote changed too.
-    fn skips_sync(&self, before: (u64, u64)) -> bool {
+    fn skips_sync(&self, before: Ballot) -> bool {
         self.defect.is(Defect::WalSkipFsyncFollower) && !self.is_leader() && self.ballot() == before
     }
 
@@ -766,7 +767,7 @@ impl Consensus {
 
     pub fn leader(&self) -> Option<MemberId> {
         let leader = self.node.raft.leader_id;
-        (leader != 0).then_some(MemberId(leader))
+        (leader != raft::INVALID_ID).then_some(MemberId(leader))
     }
 
     pub fn term(&self) -> u64 {
@@ -779,8 +780,10 @@ impl Consensus {
 
     /// The largest number of appends in flight to any peer; 0 on a non-leader.
     pub fn appends_in_flight(&self) -> usize {
-        let raft = &self.node.raft;
-        let peers = raft.prs().iter().filter(|_| self.is_leader());
+        if !self.is_leader() {
+            return 0;
+        }
+        let peers = self.node.raft.prs().iter();
         peers.map(|(_, progress)| progress.ins.count()).max().unwrap_or_default()
     }
 

@@ -11,8 +11,8 @@ impl Consensus {
     /// Whether a leader answers reads without asking a quorum whether it still leads.
     pub(super) fn confirms_alone(&self) -> bool {
         let is_settled = || self.node.raft.commit_to_current_term();
-        self.defect.is(Defect::ReadLeaseNoCheckquorum) && is_settled()
-            || self.defect.is(Defect::ReadNoTermCommit) && !is_settled()
+        (self.defect.is(Defect::ReadLeaseNoCheckquorum) && is_settled())
+            || (self.defect.is(Defect::ReadNoTermCommit) && !is_settled())
     }
 
     /// Alters raft's state before its readies are taken.
@@ -33,7 +33,9 @@ impl Consensus {
             let log = &mut raft.raft_log;
             let is_old = |index: &u64| log.term(*index).is_ok_and(|entry_term| entry_term < term);
             let old = (log.committed..=log.last_index()).take_while(is_old).last();
-            log.commit_to(old.unwrap_or(0));
+            if let Some(index) = old {
+                log.commit_to(index);
+            }
         }
     }
 

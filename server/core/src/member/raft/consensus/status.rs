@@ -32,8 +32,7 @@ pub struct RaftStatus {
 impl Consensus {
     pub fn status(&self) -> RaftStatus {
         let raft = &self.node.raft;
-        let members = raft.prs().iter().filter(|_| self.is_leader());
-        let progress = members.map(|(member, progress)| RaftProgress {
+        let progress = raft.prs().iter().map(|(member, progress)| RaftProgress {
             member: MemberId(*member),
             matched: progress.matched,
             next: progress.next_idx,
@@ -43,7 +42,8 @@ impl Consensus {
                 ProgressState::Snapshot => "StateSnapshot",
             },
         });
-        let mut progress: Vec<RaftProgress> = progress.collect();
+        let mut progress: Vec<RaftProgress> =
+            if self.is_leader() { progress.collect() } else { Vec::new() };
         progress.sort_by_key(|progress| progress.member);
         let transferee = raft.lead_transferee.map(MemberId);
         RaftStatus { view: self.view(), progress, transferee }

@@ -15,7 +15,7 @@ fn elected() -> Consensus {
     let origin = Origin {
         hard_state: HardState::default(),
         snapshot: &SnapshotMark { index: 0, term: 0, conf_state: None },
-        conf_state: Some(&members),
+        conf_state: members,
         entries: Vec::new(),
         next_number: 1,
     };

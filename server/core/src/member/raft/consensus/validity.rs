@@ -64,8 +64,8 @@ impl Consensus {
     fn is_contiguous(&self, append: &Message) -> bool {
         let follows = |(entry, index): (&Entry, u64)| entry.index == index && entry.term > 0;
         let is_past_end = append.log_term == 0 && append.index > self.node.store().last();
-        append.entries.is_empty()
-            || !is_past_end && append.entries.iter().zip(append.index + 1..).all(follows)
+        let are_consecutive = append.entries.iter().zip(append.index + 1..).all(follows);
+        append.entries.is_empty() || (!is_past_end && are_consecutive)
     }
 }
 
@@ -78,5 +78,5 @@ fn is_simple(state: &ConfState) -> bool {
     ids.dedup();
     let is_single =
         state.voters_outgoing.is_empty() && state.learners_next.is_empty() && !state.auto_leave;
-    is_single && !state.voters.is_empty() && ids.len() == count && ids[0] != 0
+    is_single && !state.voters.is_empty() && ids.len() == count && ids[0] != raft::INVALID_ID
 }

@@ -198,7 +198,7 @@ impl Member {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.phase {
             Phase::Booting(bootstrap) => bootstrap.next_deadline(),
-            Phase::Running(running) => Some(running.pace.next_deadline()),
+            Phase::Running(running) => Some(running.schedule.next_deadline()),
             Phase::Creating(_) | Phase::Forcing(_) | Phase::Checking(..) | Phase::Stopped => None,
         }
     }
@@ -415,7 +415,7 @@ impl Member {
     /// Stops the member if the last step requested it.
     fn after_running(&mut self, out: &mut Outputs) {
         if let Phase::Running(running) = &mut self.phase
-            && let Some(stop) = running.ending.take()
+            && let Some(stop) = running.shutdown.take()
         {
             self.stop(stop, out);
         }

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use super::Member;
-
 use crate::time::Monotonic;
 
 /// Statistics of a running member.

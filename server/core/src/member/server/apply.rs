@@ -92,7 +92,8 @@ impl Server {
             revision: self.state.store.revision(),
             digest: self.state.digest(),
         }));
-        if have_users_changed || !had_auth && self.state.auth.is_enabled() {
+        let has_enabled_auth = !had_auth && self.state.auth.is_enabled();
+        if have_users_changed || has_enabled_auth {
             self.reauthorize_streams(out);
         }
         // One revision's events cannot be split over steps, so their cost is exempt from the
@@ -120,7 +121,7 @@ impl Server {
 
     /// Stops as etcd does when it panics.
     pub(super) fn panic(&mut self, reason: String) {
-        self.ending.stop(exit::panic(reason));
+        self.shutdown.stop(exit::panic(reason));
     }
 
     /// Applies the empty first entry of a term, which shows that the leader's log is committed.
@@ -131,7 +132,7 @@ impl Server {
         }
         self.read_actions(action, now, out);
         // A leader may commit its own removal together with the first entry of its term.
-        if self.consensus.is_leader() && !self.ending.is_removed() {
+        if self.consensus.is_leader() && !self.shutdown.is_removed() {
             let extend = Duration::from_millis(self.config.election_timeout_ms);
             self.state.lessor.promote(now.monotonic, extend);
             self.cluster.versions.check_now();
@@ -141,7 +142,7 @@ impl Server {
     fn apply_normal(&mut self, entry: &Entry, now: Now, out: &mut Outputs) {
         let Proposal { id, caller, mut command } = match Proposal::decode(&entry.data) {
             Ok(proposal) => proposal,
-            Err(error) => return self.ending.stop(error.into()),
+            Err(error) => return self.shutdown.stop(error.into()),
         };
         if matches!(command, Command::NoOp) {
             self.check_v2_request(entry, out);
@@ -217,7 +218,7 @@ impl Server {
             Ok(line) => out.extend_lines(line),
             Err(error) => {
                 out.log(LogLine::fatal("illegal v2store content").with("error", error));
-                self.ending.stop(exit::fatal("illegal v2store content"));
+                self.shutdown.stop(exit::fatal("illegal v2store content"));
             }
         }
     }
@@ -276,7 +277,7 @@ impl Server {
     /// Carries out a command's side effects on this member.
     fn apply_consequence(&mut self, consequence: Consequence, now: Monotonic, out: &mut Outputs) {
         match consequence {
-            Consequence::Stop(stop) => self.ending.stop(stop),
+            Consequence::Stop(stop) => self.shutdown.stop(stop),
             Consequence::Compacting { is_physical } => {
                 self.maintenance.removal.begin(&self.state.store, now, out);
                 self.begin_removal();
@@ -347,7 +348,7 @@ impl Server {
                 let action = self.logins.logged_in(login, answer, header, auth, now, out);
                 self.perform(action, now, out);
             }
-            ProposalWaiter::ContenderStep(purpose) => self.step_done(purpose, answer, now, out),
+            ProposalWaiter::ContenderStep(step) => self.step_done(step, answer, now, out),
             ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
         }
     }
@@ -416,6 +417,7 @@ impl Server {
             Some(waiter @ ProposalWaiter::PeerPromote(_)) => {
                 self.finish(waiter, Ok(None), now, out)
             }
+            // No other kind of waiter proposes a change of members.
             _ => {}
         }
     }
@@ -423,7 +425,7 @@ impl Server {
     /// Handles this member's removal. It lingers for a second so that peers learn of it, then
     /// stops.
     fn removed(&mut self, now: Now, out: &mut Outputs) {
-        if self.ending.mark_removed(now.monotonic) {
+        if self.shutdown.mark_removed(now.monotonic) {
             // Raft keeps a removed member as leader, but its successor would not learn of lease
             // renewals served here. So this member stops renewing, although etcd continues.
             self.state.lessor.demote();

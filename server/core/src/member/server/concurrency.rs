@@ -31,7 +31,8 @@ use crate::time::Now;
 use pb::request_op::Request as Op;
 use pb::response_op::Response as OpResponse;
 
-/// The TTL of the lease granted to a client that supplies none.
+/// The TTL of the lease granted to a client that supplies none: the default of a session in etcd's
+/// client.
 const TTL_SECONDS: i64 = 60;
 
 /// The lock or election that a client contends for.
@@ -89,9 +90,11 @@ impl Server {
         let lease = if needs_lease { self.lease_ids.next_lease_id() } else { lease };
         // The key ends with the lease ID as Go's `%x` prints it, with a sign.
         let hex = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
-        let key = [&keys_of(&name).0, hex.as_bytes()].concat().into();
+        let (prefix, _) = keys_of(&name);
+        let key = [&prefix, hex.as_bytes()].concat().into();
         let contender = Contender {
             credentials: credentials.clone(),
+            // With an invalid token the contender is anonymous, and its first step is refused.
             owner: self.callers().owner_of(credentials).unwrap_or_default(),
             primitive,
             name,
@@ -181,6 +184,7 @@ impl Server {
                 let response = v3electionpb::ResignResponse { header: txn.header };
                 self.reply(client, Ok(Response::Resign(response)), out);
             }
+            // The comparison of an update or a proclamation failed, so the key is gone.
             _ => self.contender_fail(client, ApiError::ElectionNotLeader, out),
         }
     }
@@ -273,17 +277,18 @@ impl Server {
             return self.check_predecessor(client, now, out);
         }
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        // Planted defect: a contender waits only once, although older keys remain.
         let skips = contender.behind.is_some() && self.config.planted.is(Defect::LockSkipsOlder);
-        match before.filter(|_| !skips) {
-            Some(KeyValue { key, .. }) => {
+        match before {
+            Some(KeyValue { key, .. }) if !skips => {
                 contender.behind = Some(key.clone());
                 contender.is_delayed = true;
                 self.concurrency.waiting.insert((key, client));
             }
-            None if contender.is_delayed => {
+            _ if contender.is_delayed => {
                 self.register_read(ReadWaiter::Contender(client), now, out)
             }
-            None => self.win(client, out),
+            _ => self.win(client, out),
         }
     }
 

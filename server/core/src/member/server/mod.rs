@@ -71,8 +71,8 @@ pub(super) struct Server {
     /// Generates the IDs of proposals and of read index requests.
     ids: RequestIds,
     lease_ids: RequestIds,
-    pub pace: Schedule,
-    pub ending: Shutdown,
+    pub schedule: Schedule,
+    pub shutdown: Shutdown,
 
     // Raft, the replicated state and its persistence.
     pub consensus: Consensus,
@@ -206,9 +206,11 @@ impl Start {
     }
 }
 
-/// The maximum number of entries applied in one step.
+/// The maximum number of entries applied in one step. The value is a chosen margin, which trades
+/// throughput for the delay of other inputs.
 const APPLY_SLICE: usize = 1_000;
 /// A leader that has not ticked for more heartbeat intervals than this may have been deposed.
+/// etcd's `ensureLeadership` has the same threshold.
 const MISSED_TICKS_MAX: u32 = 3;
 
 impl Server {
@@ -233,7 +235,7 @@ impl Server {
         let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);
         let repeats_ids = config.planted.is(Defect::LeaseIdsRepeat);
         let ids_since = if repeats_ids { Wall::default() } else { now.wall };
-        let mut running = Server {
+        let mut server = Server {
             identity: start.identity,
             ids: RequestIds::new(start.identity.member, now.wall).skipping(ids.next_u64()),
             lease_ids: RequestIds::new(start.identity.member, ids_since),
@@ -256,14 +258,14 @@ impl Server {
             ),
             large_entry: None,
             leadership: Leadership::new(now.monotonic),
-            ending: Shutdown::default(),
-            pace: Schedule::default(),
+            shutdown: Shutdown::default(),
+            schedule: Schedule::default(),
             expiry: LeaseScan::default(),
             config,
         };
-        running.adopt(recovered, now, out);
-        running.begin(&start.remotes, now, out);
-        Ok(running)
+        server.adopt(recovered, now, out);
+        server.begin(&start.remotes, now, out);
+        Ok(server)
     }
 
     /// Runs the one-time startup work. `remotes` are the peers that the log does not list yet.
@@ -280,7 +282,7 @@ impl Server {
         self.perform(action, now, out);
         self.maintenance.begin_purging(&self.config, now.monotonic, out);
         self.settle(now, out);
-        self.pace.wake_at = self.next_timer();
+        self.schedule.wake_at = self.next_timer();
     }
 
     /// The only member of a cluster need not wait for an election timeout before it campaigns.
@@ -326,28 +328,28 @@ impl Server {
 
     /// Handles an input when more are ready, batching requests.
     pub fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
-        if !matches!(input, Input::Request { .. }) || self.pace.wake_at <= now.monotonic {
+        if !matches!(input, Input::Request { .. }) || self.schedule.wake_at <= now.monotonic {
             return self.step(now, input, out);
         }
-        self.pace.is_gathering = true;
+        self.schedule.is_gathering = true;
         self.process(now, input, out);
     }
 
     /// Handles an input, after handing any gathered requests to raft.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         // Flush gathered requests first, before this input can change the leader.
-        if std::mem::take(&mut self.pace.is_gathering) {
+        if std::mem::take(&mut self.schedule.is_gathering) {
             self.start_reads(now, out);
             self.settle(now, out);
         }
-        if self.ending.stop_reason().is_none() {
+        if self.shutdown.stop_reason().is_none() {
             self.process(now, input, out);
         }
     }
 
     /// Requests a read index for waiting readers, unless more are being gathered.
     fn start_reads(&mut self, now: Now, out: &mut Outputs) {
-        if !self.pace.is_gathering {
+        if !self.schedule.is_gathering {
             let action = self.waiting.reads.start(now.monotonic);
             self.read_actions(action, now, out);
         }
@@ -366,18 +368,18 @@ impl Server {
         } else {
             self.accept(now, input, out);
         }
-        if self.pace.is_gathering
-            && self.ending.stop_reason().is_none()
+        if self.schedule.is_gathering
+            && self.shutdown.stop_reason().is_none()
             && !self.consensus.has_ready()
         {
             // The step that ends the gathering is due at once, and settles the whole batch.
             return;
         }
-        if self.pace.wake_at <= now.monotonic {
+        if self.schedule.wake_at <= now.monotonic {
             self.timers(now, out);
         }
         self.settle(now, out);
-        self.pace.wake_at = self.next_timer();
+        self.schedule.wake_at = self.next_timer();
     }
 
     /// Dispatches an input that does not have to wait for its token.
@@ -456,7 +458,7 @@ impl Server {
         }
         self.admit_waiters(now, out);
         self.part_timers(now, out);
-        if self.ending.has_lingered(now.monotonic) {
+        if self.shutdown.has_lingered(now.monotonic) {
             self.stop_removed(out);
         }
     }
@@ -489,7 +491,7 @@ impl Server {
     /// left or the step's budget is spent.
     fn settle(&mut self, now: Now, out: &mut Outputs) {
         let mut slice = APPLY_SLICE;
-        while self.ending.stop_reason().is_none() {
+        while self.shutdown.stop_reason().is_none() {
             self.pump(now, out);
             if self.consensus.has_ready() {
                 // Serving readers started another round, whose request must not wait for a tick.
@@ -505,7 +507,7 @@ impl Server {
             }
             slice -= self.apply_slice(slice, now, out);
         }
-        if self.ending.stop_reason().is_none() {
+        if self.shutdown.stop_reason().is_none() {
             self.take_snapshots(now, out);
             if self.persistence.poll_due(now.monotonic) {
                 self.persistence.write_changes(&self.consensus, out);
@@ -554,7 +556,7 @@ impl Server {
         for id in self.hub.take_ended() {
             self.streams.remove(id);
         }
-        if let Some(stop) = self.ending.stop_reason() {
+        if let Some(stop) = self.shutdown.stop_reason() {
             if stop.exit_code == 0 {
                 self.persistence.write_changes(&self.consensus, out);
             }
@@ -567,7 +569,7 @@ impl Server {
         let mut count = 0;
         while count < limit
             && out.has_budget()
-            && self.ending.stop_reason().is_none()
+            && self.shutdown.stop_reason().is_none()
             && !self.awaits_large_entry()
             && !self.awaits_removal()
             && let Some(entry) = self.consensus.next_to_apply()
@@ -653,9 +655,9 @@ impl Server {
         let defect = self.config.planted;
         // Planted defects: the command runs without a user.
         let is_nobody = defect.is(Defect::AuthRevokeDenied)
-            || defect.is(Defect::AuthLeaseVersion) && self.config.compat == CompatVersion::V3_5;
+            || (defect.is(Defect::AuthLeaseVersion) && self.config.compat == CompatVersion::V3_5);
         let credentials = if is_nobody { Credentials::None } else { Credentials::Process };
-        let caller = self.callers().caller_of(&credentials).unwrap_or_default();
+        let caller = self.callers().caller_of(&credentials).expect("only a token can be invalid");
         Proposal { id: self.ids.next_id(), caller, command }
     }
 
@@ -679,7 +681,7 @@ impl Server {
     }
 
     fn may_propose(&self) -> bool {
-        self.consensus.leader().is_some() && !self.pace.is_gathering
+        self.consensus.leader().is_some() && !self.schedule.is_gathering
     }
 
     /// Hands proposals to raft. If raft drops them, their waiters fail.
@@ -715,15 +717,14 @@ impl Server {
                 self.perform_all(actions, now, out);
             }
             ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
-            ProposalWaiter::ContenderStep(purpose) => {
-                self.contender_fail(purpose.client(), error, out)
-            }
+            ProposalWaiter::ContenderStep(step) => self.contender_fail(step.client(), error, out),
             ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
         }
     }
 
     /// Chooses among etcd's timeout errors (contract-cluster.md, section 4.6).
     fn timeout_error(&self, since: Monotonic) -> ApiError {
+        // etcd assumes that an election begins at most two election timeouts before it ends.
         let election = Duration::from_millis(2 * self.config.election_timeout_ms);
         if self.leadership.was_elected_within(since, election) {
             return ApiError::TimeoutLeaderFailure;

@@ -27,8 +27,8 @@ pub struct Observer {
     name: Option<Bytes>,
     /// Whether the observer's read index has been applied.
     is_served: bool,
-    /// The leader key last sent, with its create and mod revisions.
-    reported: Option<(Bytes, i64, i64)>,
+    /// The leader key last sent, without its value.
+    reported: Option<KeyValue>,
     /// A client whose window is exhausted later gets only the latest change.
     window: Window,
     /// The worker's search for the leader, if one is running.
@@ -102,7 +102,9 @@ impl Server {
         let Some(name) = observer.name.clone() else { return };
         // The leader cannot change while its key exists, so reading that one key is enough.
         let work = match observer.reported.clone() {
-            Some((key, created, _)) if self.still_exists(&key, created) => {
+            Some(KeyValue { key, create_revision, .. })
+                if self.still_exists(&key, create_revision) =>
+            {
                 let request = RangeRequest { key, ..RangeRequest::default() };
                 self.select(Search::Observer(id), request, now, out)
             }
@@ -144,12 +146,13 @@ impl Server {
     ) {
         let observer = &self.concurrency.observers[&id];
         let name = observer.name.as_ref().expect("only a named election is searched");
-        let current = Some((kv.key.clone(), kv.create_revision, kv.mod_revision));
-        let is_same_leader =
-            matches!(observer.reported, Some((_, created, _)) if created == kv.create_revision);
-        if observer.reported == current
-            || is_same_leader && self.config.planted.is(Defect::ElectionProclaimUnseen)
-        {
+        let current = Some(KeyValue { key: kv.key.clone(), value: Bytes::new(), ..kv });
+        let is_same_leader = observer
+            .reported
+            .as_ref()
+            .is_some_and(|last| last.create_revision == kv.create_revision);
+        let is_unseen = is_same_leader && self.config.planted.is(Defect::ElectionProclaimUnseen);
+        if observer.reported == current || is_unseen {
             return;
         }
         // The token must be valid for each new leader.

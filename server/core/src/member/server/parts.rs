@@ -124,6 +124,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(waiter) = waiter else {
+            // A dropped entry is lost like any other, and nobody waits to be told.
             let _ = self.consensus.propose([(kind, data.into())]);
             return;
         };
@@ -194,8 +195,10 @@ impl Server {
     /// applied, so it is skipped when the next entry itself waits for the removal.
     pub(super) fn removal_deadline(&self) -> Option<Monotonic> {
         let at = self.maintenance.removal.next_deadline(&self.state.store)?;
-        let at = if self.awaits_removal() { Monotonic::ZERO } else { at };
-        (self.persistence.accepts_removals() && self.large_entry.is_none()).then_some(at)
+        if self.large_entry.is_some() || !self.persistence.accepts_removals() {
+            return None;
+        }
+        Some(if self.awaits_removal() { Monotonic::ZERO } else { at })
     }
 
     /// Limits the database's growth while the store has a compaction to finish.
@@ -356,16 +359,16 @@ impl Server {
     pub(super) fn transfer_timers(&mut self, now: Now, out: &mut Outputs) {
         let actions = self.maintenance.transfers.timer(&self.facts(now));
         self.perform_all(actions, now, out);
-        let Some(leaves_by) = self.ending.leaves_by() else { return };
+        let Some(leaves_by) = self.shutdown.leaves_by() else { return };
         if !self.maintenance.transfers.delays_stop() || now.monotonic >= leaves_by {
-            self.ending.stop(exit::clean("received signal"));
+            self.shutdown.stop(exit::clean("received signal"));
         }
     }
 
     /// Stops gracefully. A leader hands over its leadership first.
     pub(super) fn shutdown(&mut self, now: Now, out: &mut Outputs) {
         let facts = &self.facts(now);
-        if !self.ending.leave_by(facts.now.after(facts.request_timeout)) {
+        if !self.shutdown.leave_by(facts.now.after(facts.request_timeout)) {
             return;
         }
         out.log(LogLine::info("closing etcd server"));

@@ -1,6 +1,8 @@
 //! Inputs from peers: raft messages, changes of connectivity, and requests on the peer port
 //! (contract-cluster.md, sections 5.1 to 5.3).
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::Server;
@@ -27,7 +29,7 @@ impl Server {
     pub(super) fn dial_refused(&mut self, peer: MemberId, refusal: DialRefusal, out: &mut Outputs) {
         self.cluster.peers.mark_inactive(peer, out);
         out.extend_lines(refused_line(self.identity, peer, refusal));
-        if refusal == DialRefusal::Removed && !self.ending.is_removed() {
+        if refusal == DialRefusal::Removed && !self.shutdown.is_removed() {
             self.removed_lines(out);
             self.stop_removed(out);
         }
@@ -41,11 +43,11 @@ impl Server {
     /// Stops a removed member. Before readiness this counts as a failed start.
     pub(super) fn stop_removed(&mut self, out: &mut Outputs) {
         if self.cluster.publish.is_ready() {
-            return self.ending.stop(exit::clean(REMOVED));
+            return self.shutdown.stop(exit::clean(REMOVED));
         }
         let reason = "server is stopping";
         out.log(LogLine::fatal("listener failed").with("error", reason));
-        self.ending.stop(exit::fatal(reason));
+        self.shutdown.stop(exit::fatal(reason));
     }
 
     /// Records that a peer is reachable. Shortly after startup, a second reachable peer shortens
@@ -98,8 +100,8 @@ impl Server {
 
     /// The log line for fast-forwarding the first election.
     pub(super) fn fast_forward_line(&self, text: &str, ticks: usize) -> LogLine {
-        let tick_nanos = self.config.heartbeat_interval_ms as i64 * 1_000_000;
-        let duration = |ticks: usize| quote::duration(ticks as i64 * tick_nanos);
+        let tick = Duration::from_millis(self.config.heartbeat_interval_ms);
+        let duration = |ticks: usize| quote::span(tick * ticks as u32);
         LogLine::info(text)
             .with("local-member-id", self.id())
             .with("forward-ticks", ticks)
@@ -183,7 +185,7 @@ impl Server {
                 let result = Ok(PeerAnswer::HashKv(response));
                 out.push(Output::PeerAnswer { id, result });
             }
-            Ok(_) => out.push(peer_refusal(id, 500, "unexpected result")),
+            Ok(other) => unreachable!("a hash has no result like {other:?}"),
             // The peer path answers without the API's prefix.
             Err(error) => {
                 out.push(peer_refusal(id, 400, error.text().trim_start_matches("etcdserver: ")))

@@ -18,7 +18,8 @@ use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::time::Now;
 
-/// The number of keys in the first chunk. It doubles while chunks stay small.
+/// The number of keys in the first chunk. It doubles while chunks stay small, so it is chosen low
+/// in case the values are large.
 const FIRST_KEYS: i64 = 10;
 
 #[derive(Debug)]
@@ -92,7 +93,8 @@ impl Server {
         }
         let is_serializable = request.serializable;
         // Even without a sort order, a sort target would sort each chunk separately.
-        stream.rest = pb::RangeRequest { sort_target: 0, ..request };
+        stream.rest =
+            pb::RangeRequest { sort_target: pb::range_request::SortTarget::Key as i32, ..request };
         if is_serializable {
             self.range_begin(id, out);
         } else {
@@ -112,9 +114,8 @@ impl Server {
             stream.rest.revision = header.revision;
         }
         stream.header = Some(header);
-        let key = stream.rest.key.clone();
-        let end = stream.rest.range_end.clone();
-        match self.callers().may_read_keys(credentials, &key, &end) {
+        let pb::RangeRequest { key, range_end, .. } = stream.rest.clone();
+        match self.callers().may_read_keys(credentials, &key, &range_end) {
             Ok(()) => self.range_resume(id, out),
             Err(error) => self.range_fail(id, error, out),
         }
@@ -178,7 +179,8 @@ impl Server {
         let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
         let left = stream.rest.limit;
         let keys = chunk.kvs.len() as i64;
-        let is_last = !chunk.more || left > 0 && keys >= left;
+        let has_reached_limit = left > 0 && keys >= left;
+        let is_last = !chunk.more || has_reached_limit;
         // Only the last chunk carries the header, `more` and the total count.
         let response = if is_last {
             pb::RangeResponse { header: stream.header, count: stream.sent + chunk.count, ..chunk }

@@ -25,8 +25,12 @@ use crate::storage::database::DatabaseTask;
 use crate::storage::log::EntryKind;
 use crate::time::{Monotonic, Now, Wall};
 
-/// Committed entries may be this far ahead of applied ones before new proposals are refused.
+/// Committed entries may be this far ahead of applied ones before new proposals are refused: etcd's
+/// `maxGapBetweenApplyAndCommitIndex`.
 const APPLY_GAP_MAX: u64 = 5_000;
+
+/// An estimate of what it costs to check one operation of a transaction, in keys visited.
+const OPERATION_CHECK_UNITS: u64 = 16;
 
 impl Server {
     /// Admits, authorizes and dispatches a client request.
@@ -38,11 +42,10 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        // Charge for the work that is done even if the request is refused. Checking an operation is
-        // as slow as visiting 16 keys.
+        // Charge for the work that is done even if the request is refused.
         let units = match &request {
             Request::LeaseLeases(_) => self.state.lessor.key_sets().len() as u64,
-            Request::Txn(txn) => 16 * check::operations(txn),
+            Request::Txn(txn) => OPERATION_CHECK_UNITS * check::operations(txn),
             _ => 0,
         };
         out.spend(units);
@@ -63,7 +66,7 @@ impl Server {
 
     /// Refuses a request that the member cannot serve in its current state.
     fn admit(&self, request: &Request, options: &CallOptions) -> Result<(), ApiError> {
-        if self.ending.leaves_by().is_some() {
+        if self.shutdown.leaves_by().is_some() {
             return Err(ApiError::Stopped);
         }
         // The remaining checks apply only to clients. A health check must also work on a learner.
@@ -230,6 +233,7 @@ impl Server {
                 self.transfer(Some(id), to, now, out);
                 return Ok(());
             }
+            // `route` and `route_concurrency` take all other requests.
             _ => return Err(ApiError::UnknownMethod),
         };
         self.perform(action, now, out);
@@ -358,12 +362,11 @@ impl Server {
             raft_applied_index: self.applied.index(),
             errors,
             is_learner: self.is_learner(),
-            storage_version: self
-                .cluster
-                .storage
-                .current(self.persistence.consistent_term())
-                .filter(|_| is_since_3_6)
-                .map_or_else(String::new, |version| version.to_string()),
+            storage_version: match self.cluster.storage.current(self.persistence.consistent_term())
+            {
+                Some(version) if is_since_3_6 => version.to_string(),
+                _ => String::new(),
+            },
             db_size_quota: if is_since_3_6 { quota } else { 0 },
             downgrade_info: is_since_3_6.then(|| pb::DowngradeInfo {
                 enabled: downgrade.enabled,

@@ -1,7 +1,6 @@
 //! Routes the results of read indexes and of jobs to their waiters, and answers clients.
 
 use super::Server;
-
 use crate::api::{ApiError, CallError, Response};
 use crate::config::CompatVersion;
 use crate::exit;
@@ -28,6 +27,7 @@ impl Server {
         result: Result<Response, ApiError>,
         out: &mut Outputs,
     ) {
+        // Planted defect: an error loses its gRPC code.
         let is_lost = self.config.planted.is(Defect::ApiLostCode);
         let error = |error| if is_lost { CallError::Relayed(error) } else { CallError::Api(error) };
         self.answer(id, result.map_err(error), out);
@@ -46,6 +46,7 @@ impl Server {
 
     /// Drops a canceled request. It may still take effect.
     pub(super) fn cancel(&mut self, id: RequestId, now: Now, out: &mut Outputs) {
+        // Planted defect: a canceled read stays queued.
         let is_kept = self.config.planted.is(Defect::ReadKept)
             && matches!(self.waiting.pending_requests.reason(id), Some(WaitReason::Read(_)));
         if !is_kept {
@@ -115,7 +116,7 @@ impl Server {
         let store = &self.state.store;
         let is_cheap = range.range_end.is_empty()
             && (out.has_budget() || !store.has_stored_values_at(range.revision));
-        let result = is_cheap.then(|| store.try_get(&range)).flatten();
+        let result = if is_cheap { store.try_get(&range) } else { None };
         out.spend(store.take_units());
         let Some(result) = result else {
             store.counts.add_range();
@@ -134,7 +135,7 @@ impl Server {
     fn serve_txn(&mut self, id: RequestId, txn: pb::TxnRequest, out: &mut Outputs) {
         let store = &self.state.store;
         let is_cheap = out.affords(store.txn_cost(&txn, SLICE_BUDGET));
-        let pins = is_cheap.then(|| store.pin_txn(&txn, true)).flatten();
+        let pins = if is_cheap { store.pin_txn(&txn, true) } else { None };
         // The pins keep the values in memory until the read ends.
         let result = pins.map(|_pins| store.read_txn(&txn));
         out.spend(store.take_units());
@@ -222,7 +223,7 @@ impl Server {
         if let Some(error) = done.read_failure {
             let text = "failed to read a value from the database";
             out.log(LogLine::fatal(text).with("error", &*error));
-            return self.ending.stop(exit::fatal(format!("{text}: {error}")));
+            return self.shutdown.stop(exit::fatal(format!("{text}: {error}")));
         }
         let Some(waiter) = self.waiting.work.take(done.id) else {
             if let Ok(result) = done.result {

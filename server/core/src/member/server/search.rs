@@ -17,6 +17,9 @@ use crate::proto::mvccpb::KeyValue;
 use crate::stored::Pins;
 use crate::time::Now;
 
+/// A search is too expensive for a step, or the value that it finds is not in memory.
+struct NeedsWorker;
+
 impl Server {
     /// Searches the keys under `name`, and passes the result to the request or stream that needs
     /// it. Returns a `WorkId` if a worker runs the search, so that the result comes later.
@@ -46,7 +49,7 @@ impl Server {
     ) -> Option<WorkId> {
         let found = self.search_now(&request, out);
         out.spend(self.state.store.take_units());
-        let Some(found) = found else {
+        let Ok(found) = found else {
             let job = Job::Range(request, Counting::Chunk);
             let work = self.hand_out(WorkWaiter::Search(search), job, out);
             self.waiting.pending_requests.enter(search.client(), WaitReason::Work(work));
@@ -56,25 +59,28 @@ impl Server {
         None
     }
 
-    /// Runs `request` within the step. The inner option is the key that it selects. The outer one
-    /// is `None` if the search is too expensive or the value is not in memory.
-    fn search_now(&self, request: &pb::RangeRequest, out: &Outputs) -> Option<Option<KeyValue>> {
+    /// Runs `request` within the step. Returns the key that it selects, if there is one.
+    fn search_now(
+        &self,
+        request: &pb::RangeRequest,
+        out: &Outputs,
+    ) -> Result<Option<KeyValue>, NeedsWorker> {
         let store = &self.state.store;
         let is_cheap = || {
             out.has_budget()
                 && store.range_cost(request, Counting::Chunk) <= self.config.step_keys_max as u64
         };
         if !request.range_end.is_empty() && !is_cheap() {
-            return None;
+            return Err(NeedsWorker);
         }
         let keys = store.range(&pb::RangeRequest { keys_only: true, ..request.clone() });
         match keys.expect("the current revision is not compacted").kvs.pop() {
             Some(kv) if !request.keys_only => {
                 let put = store.kv_at(&kv.key, store.revision()).expect("the key exists");
                 let mut pins = Pins::default();
-                put.try_pin(&mut pins).then(|| Some(put.kv()))
+                if put.try_pin(&mut pins) { Ok(Some(put.kv())) } else { Err(NeedsWorker) }
             }
-            found => Some(found),
+            found => Ok(found),
         }
     }
 

@@ -26,11 +26,14 @@ use crate::storage::snap::MembersImage;
 use crate::time::{Monotonic, Now};
 use crate::version::Version;
 
-/// Entries applied between compactions of the in-memory log, since etcd 3.6.
+/// Entries applied between compactions of the in-memory log, since etcd 3.6: its
+/// `memorySnapshotCount`.
 const COMPACT_AFTER: u64 = 100;
-/// How long the log is retained after a snapshot was delivered, so that the peer can catch up.
+/// How long the log is retained after a snapshot was delivered, so that the peer can catch up:
+/// etcd's `releaseDelayAfterSnapshot`.
 const HOLD_AFTER_SEND: Duration = Duration::from_secs(30);
-/// How long the database stays pinned while raft has not sent the offered snapshot.
+/// How long the database stays pinned while raft has not sent the offered snapshot. This limit and
+/// the next are chosen margins: they only keep a lost transfer from holding the log forever.
 const OFFER_LIMIT: Duration = Duration::from_secs(30);
 /// How long the transfer of a snapshot may take.
 const SEND_LIMIT: Duration = Duration::from_secs(600);
@@ -221,6 +224,7 @@ impl Server {
         // After a crash, the member replays the entries that are not durable in its database.
         let covered = index.min(self.persistence.durable_index());
         let kept = self.config.snapshot_catchup_entries;
+        // As in etcd, the first entry is discarded even if the log is shorter than `kept`.
         if let Some(index) = self.consensus.compact_log(covered.saturating_sub(kept).max(1)) {
             let level = match self.config.compat {
                 CompatVersion::V3_5 => Level::Info,
@@ -242,7 +246,7 @@ impl Server {
                 self.consensus.report_snapshot(to, false);
                 continue;
             };
-            let pin = self.snapshots.pins.get_mut(&id).expect("found above");
+            let pin = self.snapshots.pins.get_mut(&id).expect("`pin_for` has just found it");
             pin.is_sent = true;
             pin.until = now.monotonic.after(SEND_LIMIT);
             if let Some(mark) = message.snapshot() {
@@ -434,7 +438,7 @@ impl Server {
         if let Some(version) = self.state.membership.cluster_version()
             && let Err(stop) = check_downgrade(self.config.compat, version)
         {
-            self.ending.stop(stop);
+            self.shutdown.stop(stop);
         }
         let term = self.persistence.consistent_term();
         let membership = &self.state.membership;

@@ -9,14 +9,18 @@ use super::Server;
 use crate::api::{ApiError, CallError};
 use crate::config::CompatVersion;
 use crate::id::StreamId;
-use crate::member::auth::callers::as_status;
+use crate::member::auth::callers::{Callers, as_status};
 use crate::member::clients::streams::OpenStream;
-use crate::member::io::{CallOptions, Credentials, Output, Outputs, StreamKind, StreamMessage};
+use crate::member::io::{CallOptions, Output, Outputs, StreamKind, StreamMessage};
 use crate::member::part::waiters::WorkWaiter;
 use crate::member::work::SLICE_BUDGET;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::time::Now;
+
+/// Streams that require a leader end after this many election timeouts without one: etcd's
+/// `maxNoLeaderCnt`.
+const LEADERLESS_TIMEOUTS_MAX: u64 = 3;
 
 impl Server {
     /// Opens a client's stream, or ends it at once if the member cannot serve it.
@@ -29,18 +33,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let refusal = if self.state.membership.cluster_version().is_none() {
-            Some(ApiError::NotCapable)
-        } else if self.is_learner() && kind != StreamKind::Snapshot {
-            Some(ApiError::NotSupportedForLearner)
-        } else if options.require_leader && self.consensus.leader().is_none() {
-            Some(ApiError::NoLeader)
-        } else if kind == StreamKind::Range && self.config.compat < CompatVersion::V3_7 {
-            Some(ApiError::NotCapable)
-        } else {
-            self.may_open(kind, &options.credentials, now, out).err()
-        };
-        if let Some(error) = refusal {
+        if let Err(error) = self.may_open(kind, options, now, out) {
             return out.push(Output::StreamEnd { id, result: Err(error.into()) });
         }
         match kind {
@@ -59,6 +52,7 @@ impl Server {
         }
         let require_leader = options.require_leader;
         let credentials = options.credentials.clone();
+        // A stream with an unknown token is anonymous until `stream_message` finds its owner.
         let owner = self.callers().owner_of(&credentials).unwrap_or_default();
         self.streams.open.insert(id, OpenStream { kind, require_leader, credentials, owner });
     }
@@ -109,21 +103,32 @@ impl Server {
         }
     }
 
-    /// A snapshot stream requires root. Other streams are authorized per message.
+    /// Checks that the member can serve a new stream. A snapshot stream requires root, and other
+    /// streams are authorized per message.
     fn may_open(
         &mut self,
         kind: StreamKind,
-        credentials: &Credentials,
+        options: &CallOptions,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
-        self.logins.touch(credentials, &self.state.auth, now, out);
-        match kind {
-            StreamKind::Snapshot => {
-                self.state.auth.require_root(&self.callers().caller_of(credentials)?)
-            }
-            _ => Ok(()),
+        if self.state.membership.cluster_version().is_none() {
+            return Err(ApiError::NotCapable);
         }
+        if self.is_learner() && kind != StreamKind::Snapshot {
+            return Err(ApiError::NotSupportedForLearner);
+        }
+        if options.require_leader && self.consensus.leader().is_none() {
+            return Err(ApiError::NoLeader);
+        }
+        if kind == StreamKind::Range && self.config.compat < CompatVersion::V3_7 {
+            return Err(ApiError::NotCapable);
+        }
+        self.logins.touch(&options.credentials, &self.state.auth, now, out);
+        if kind == StreamKind::Snapshot {
+            self.state.auth.require_root(&self.callers().caller_of(&options.credentials)?)?;
+        }
+        Ok(())
     }
 
     /// Routes a client's message to the service of its stream.
@@ -134,20 +139,18 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(stream) = self.streams.open.get(&id) else { return };
-        self.logins.touch(&stream.credentials, &self.state.auth, now, out);
-        // This member may have learned of the token only after the stream was opened.
-        let owner = self.callers().owner_of(&stream.credentials);
         let Some(stream) = self.streams.open.get_mut(&id) else { return };
-        if let Some(owner) = owner {
+        self.logins.touch(&stream.credentials, &self.state.auth, now, out);
+        let callers = Callers { logins: &self.logins, state: &self.state };
+        // This member may have learned of the token only after the stream was opened.
+        if let Some(owner) = callers.owner_of(&stream.credentials) {
             stream.owner = owner;
         }
-        let stream = &self.streams.open[&id];
         match (stream.kind, message) {
             (StreamKind::Watch, StreamMessage::Watch(request)) => {
                 let allowed = match &request.request_union {
                     Some(RequestUnion::CreateRequest(create)) => {
-                        self.callers().may_watch(&stream.credentials, create)
+                        callers.may_watch(&stream.credentials, create)
                     }
                     _ => Ok(()),
                 };
@@ -162,7 +165,7 @@ impl Server {
                 self.perform_all(actions, now, out);
             }
             (StreamKind::Observe, StreamMessage::Observe(request)) => {
-                match self.callers().may_observe(&stream.credentials, &request.name) {
+                match callers.may_observe(&stream.credentials, &request.name) {
                     Ok(()) => self.observe(id, request.name, now, out),
                     Err(error) => self.observe_fail(id, error, out),
                 }
@@ -215,7 +218,7 @@ impl Server {
     }
 
     /// Lets watchers catch up, and ends streams that require a leader when there has been none for
-    /// three election timeouts.
+    /// too long.
     pub(super) fn stream_timers(&mut self, now: Now, out: &mut Outputs) {
         if self.hub.next_deadline().is_some_and(|at| at <= now.monotonic) && out.has_budget() {
             let spent = self.hub.tick(&self.state.store, now.monotonic, SLICE_BUDGET, out);
@@ -224,7 +227,8 @@ impl Server {
                 self.hand_out(WorkWaiter::Watchers, job, out);
             }
         }
-        let timeout = Duration::from_millis(3 * self.config.election_timeout_ms);
+        let timeout =
+            Duration::from_millis(LEADERLESS_TIMEOUTS_MAX * self.config.election_timeout_ms);
         let is_leaderless = self.leadership.is_leaderless_for(timeout, now.monotonic);
         if !is_leaderless || self.config.planted.is(Defect::WatchNoRequireLeader) {
             return;

@@ -60,7 +60,8 @@ impl WatchHub {
 
     /// The job for the watchers that wait at a large revision.
     pub(super) fn large_revision(&self, revision: i64) -> LargeRevision {
-        let waiting = self.waiting.from(revision, self.settings.sync_watchers_max).into_iter();
+        let waiting =
+            self.waiting.at_or_after(revision, self.settings.sync_watchers_max).into_iter();
         let watchers = waiting.take_while(|&(next, _)| next == revision);
         let watchers = watchers.map(|(_, slot)| (slot, self.watchers.get(slot).clone())).collect();
         LargeRevision { revision, watchers, events_max: self.settings.step_keys_max }

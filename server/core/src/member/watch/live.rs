@@ -36,10 +36,13 @@ impl WatchHub {
         if self.notified + 1 < history.compact_revision() {
             return self.on_snapshot_installed(history, now);
         }
-        let last = history.last_changes();
         if self.synced.len() == 0 {
-            // There are no watchers to notify.
-        } else if last.first().is_some_and(|first| first.revision().main == self.notified + 1) {
+            self.notified = revision;
+            return;
+        }
+        // Usually only the last revision is new, and its changes need no lookup.
+        let last = history.last_changes();
+        if last.first().is_some_and(|first| first.revision().main == self.notified + 1) {
             self.send_revision(revision, last, history, now, out);
         } else {
             let mut changes = history.events(self.notified + 1).peekable();
@@ -159,8 +162,9 @@ impl WatchHub {
     /// Unsyncs a watcher that cannot be sent `revision` now.
     pub(super) fn fall_behind(&mut self, slot: Slot, revision: i64, now: Monotonic) {
         self.detach(slot);
+        // Planted defect: the watcher skips the revision.
         let is_lost = self.settings.defect.is(Defect::WatchVictimLost);
-        self.watchers.get_mut(slot).next = revision + i64::from(is_lost);
+        self.watchers.get_mut(slot).next = if is_lost { revision + 1 } else { revision };
         self.settle(slot, now);
     }
 }

@@ -8,7 +8,8 @@ use crate::member::work::{Job, WorkResult};
 use crate::stored::Pins;
 use crate::time::Monotonic;
 
-/// A job loads the rows of one revision, and then the rows of later ones up to this total size.
+/// A job loads the rows of one revision, and then the rows of later ones up to this total size. The
+/// value is a chosen margin, which trades pinned memory for fewer jobs.
 pub const LOADED_BYTES: usize = 4 << 20;
 
 /// The state of the hub's one job. Each `i64` is the revision that the job is for.
@@ -33,12 +34,16 @@ impl WatchHub {
     /// Takes the job that the last `tick` asked for. It must run on the history that this `tick`
     /// saw. Unsynced watchers wait until `job_done` is called.
     pub fn take_job(&mut self) -> Option<Job> {
-        let Load::Wanted(revision, _) = self.load else { return None };
-        let Load::Wanted(_, job) = std::mem::replace(&mut self.load, Load::Running(revision))
-        else {
-            unreachable!("the state was checked above")
-        };
-        Some(*job)
+        match std::mem::replace(&mut self.load, Load::None) {
+            Load::Wanted(revision, job) => {
+                self.load = Load::Running(revision);
+                Some(*job)
+            }
+            other => {
+                self.load = other;
+                None
+            }
+        }
     }
 
     /// Handles the result of the job, and lets unsynced watchers continue.

@@ -13,10 +13,11 @@
 //! Not here: authorization, which the member decides (see `refuse` and `cancel_refused`), and
 //! whether a stream needs a leader.
 
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::RngCore;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::RngCore;
 
 use crate::api::ApiError;
 use crate::config::{Config, STEP_KEYS_MAX};
@@ -48,10 +49,11 @@ use matcher::Matcher;
 use stream::{NO_WATCHER, Overflow, Sender, Stream, Ticker};
 use sync::Waiting;
 
-/// By how much a response may exceed the request size limit before it is fragmented.
+/// By how much a response may exceed the request size limit before it is fragmented: etcd's
+/// `grpcOverheadBytes`.
 const FRAGMENT_MARGIN: usize = 512 * 1024;
 
-/// The shortest interval between progress ticks.
+/// The shortest interval between progress ticks: etcd's `minWatchProgressInterval`.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The part of the store's interface that watchers use.
@@ -356,6 +358,7 @@ impl WatchHub {
         if self.settings.defect.is(Defect::WatchRestoreSilent) {
             return;
         }
+        // Planted defects: a watcher forgets how far it was notified, or its future start.
         let forgets = self.settings.defect.is(Defect::WatchRestoreMinrev);
         let forgets_start = self.settings.defect.is(Defect::WatchRestoreFutureRev);
         self.synced = Matcher::new(self.matcher_seed);

@@ -2,7 +2,7 @@
 //! a stream, have received everything up to a revision. They are sent only for synced watchers that
 //! have reached their start revision, and on the same path as events.
 
-use super::stream::{NO_WATCHER, Stream};
+use super::stream::NO_WATCHER;
 use super::{WatchHub, revision_header};
 use crate::id::StreamId;
 use crate::member::events::watcher::{Slot, SyncState, Watcher};
@@ -60,13 +60,12 @@ impl WatchHub {
     fn tick_stream(&mut self, id: StreamId, budget: u64, out: &mut Outputs) -> u64 {
         let stream = self.streams.get_mut(&id).expect("an open stream");
         let from = stream.ticker.resume.take().unwrap_or(i64::MIN);
+        // No stream has more watchers than a `usize` counts.
         let limit = budget.try_into().unwrap_or(usize::MAX);
-        let slots: Vec<(i64, Slot)> =
-            stream.watchers.range(from..).take(limit).map(|(&id, &slot)| (id, slot)).collect();
-        if let Some(&(last, _)) = slots.last() {
-            stream.ticker.resume = watcher_after(stream, last);
-        }
-        for &(_, slot) in &slots {
+        let mut rest = stream.watchers.range(from..);
+        let slots: Vec<Slot> = rest.by_ref().take(limit).map(|(_, &slot)| slot).collect();
+        stream.ticker.resume = rest.next().map(|(&id, _)| id);
+        for &slot in &slots {
             let watcher = self.watchers.get_mut(slot);
             let was_idle = std::mem::replace(&mut watcher.is_idle, true);
             if watcher.progress_notify
@@ -84,12 +83,6 @@ impl WatchHub {
 /// Whether a watcher is synced up to revision `notified` and has reached its start revision.
 fn is_up_to_date(watcher: &Watcher, notified: i64) -> bool {
     watcher.sync_state == SyncState::Synced && watcher.progress_from() <= notified
-}
-
-/// The smallest watcher ID on the stream that is above `id`.
-fn watcher_after(stream: &Stream, id: i64) -> Option<i64> {
-    let above = (std::ops::Bound::Excluded(id), std::ops::Bound::Unbounded);
-    stream.watchers.range(above).next().map(|(&id, _)| id)
 }
 
 fn progress(watch_id: i64, revision: i64) -> WatchResponse {

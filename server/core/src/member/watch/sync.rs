@@ -65,7 +65,7 @@ impl Waiting {
     }
 
     /// Up to `count` watchers whose next revision is at least `revision`, in revision order.
-    pub fn from(&self, revision: i64, count: usize) -> Vec<(i64, Slot)> {
+    pub fn at_or_after(&self, revision: i64, count: usize) -> Vec<(i64, Slot)> {
         self.by_next.range((revision, Slot::MIN)..).take(count).copied().collect()
     }
 }
@@ -151,6 +151,7 @@ impl WatchHub {
         if self.settings.defect.is(Defect::WatchCompactFullChan) {
             self.skip_compacted(history.compact_revision());
         }
+        // Half of the budget is left for turns, so that requeueing cannot starve them.
         let mut spent = self.thaw(now, budget / 2);
         // A running job may take its watchers past a compaction that came after it.
         while spent < budget
@@ -167,7 +168,7 @@ impl WatchHub {
         if let Load::Done(revision, _) = self.load
             && spent < budget
         {
-            if let Some(&(_, slot)) = self.waiting.from(revision, 1).first() {
+            if let Some(&(_, slot)) = self.waiting.at_or_after(revision, 1).first() {
                 let (units, readers) = self.take_turn(slot, history, now, budget - spent, out);
                 spent += units;
                 watchers = readers;
@@ -208,12 +209,15 @@ impl WatchHub {
                 let Some(stream) = self.streams.get_mut(&id) else {
                     break;
                 };
-                let Some(&(_, slot)) = stream.parked.first().filter(|_| stream.has_window()) else {
+                if stream.has_window()
+                    && let Some(&(_, slot)) = stream.parked.first()
+                {
+                    self.detach(slot);
+                    self.settle(slot, now);
+                } else {
                     stream.is_thawing = false;
                     break;
-                };
-                self.detach(slot);
-                self.settle(slot, now);
+                }
             }
             if self.streams.get(&id).is_some_and(|stream| stream.is_thawing) {
                 self.thawing.push_back(id);
@@ -261,7 +265,7 @@ impl WatchHub {
         assert!(from >= history.compact_revision(), "a turn reads no compacted history");
         let mut turn = Turn::new(self.matcher_seed);
         let first = (from, head);
-        let others = self.waiting.from(from, self.settings.sync_watchers_max);
+        let others = self.waiting.at_or_after(from, self.settings.sync_watchers_max);
         let others = others.into_iter().filter(|other| *other != first);
         let others = others.take(self.settings.sync_watchers_max - 1);
         let mut joining = std::iter::once(first).chain(others).peekable();

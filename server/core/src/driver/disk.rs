@@ -441,7 +441,9 @@ impl DiskQueue {
     /// The number of queued jobs and log writes, excluding writes the member does not wait for.
     pub fn awaited(&self) -> usize {
         let awaited = self.log.iter().map(|job| match job {
-            LogJob::Write { staged, .. } => staged.iter().filter(|it| it.is_awaited()).count(),
+            LogJob::Write { staged, .. } => {
+                staged.iter().filter(|write| write.is_awaited()).count()
+            }
             _ => 1,
         });
         awaited.sum::<usize>() + self.database.len()

@@ -230,7 +230,7 @@ impl<C: Copy + PartialEq> Peers<C> {
     fn add(&mut self, id: MemberId, urls: Vec<String>) {
         assert!(!self.knows(id), "a peer is added once");
         // Posts can outlast a peer's removal, and end after it was added again.
-        let posts = self.posts.values().filter(|it| it.peer == id && it.snapshot.is_none());
+        let posts = self.posts.values().filter(|post| post.peer == id && post.snapshot.is_none());
         let posting = posts.count() as u32;
         self.peers.push(Peer {
             id,
@@ -356,12 +356,12 @@ impl<C: Copy + PartialEq> Peers<C> {
     pub fn broken(&mut self, conn: C, read_for: Duration, out: &mut Vec<PeerAction<C>>) {
         for peer in &mut self.peers {
             let id = peer.id;
-            if let Some(kind) = peer.readers.iter().position(|it| *it == Reader::Up(conn)) {
+            if let Some(kind) = peer.readers.iter().position(|reader| *reader == Reader::Up(conn)) {
                 out.push(Stream::ALL[kind].log(LogLine::warn(LOST), READER, id));
                 self.dial(id, Stream::ALL[kind], REDIAL.saturating_sub(read_for), out);
                 return self.lost(id, false, out);
             }
-            if let Some(kind) = peer.writers.iter().position(|it| *it == Some(conn)) {
+            if let Some(kind) = peer.writers.iter().position(|writer| *writer == Some(conn)) {
                 out.push(Stream::ALL[kind].log(LogLine::warn(LOST), WRITER, id));
                 peer.writers[kind] = None;
                 return self.lost(id, false, out);

@@ -64,8 +64,8 @@ mod tests {
     #[test]
     fn busy_connections_get_equal_weight_and_keep_their_own_order() {
         let mut turns = Turns::default();
-        (0..3).for_each(|it| turns.push(Some(1), 30, it));
-        (10..16).for_each(|it| turns.push(Some(2), 10, it));
+        (0..3).for_each(|item| turns.push(Some(1), 30, item));
+        (10..16).for_each(|item| turns.push(Some(2), 10, item));
         let order: Vec<i32> = std::iter::from_fn(|| turns.pop()).collect();
         assert_eq!(order, [0, 10, 11, 12, 1, 13, 14, 15, 2]);
         assert!(turns.ends.is_empty());

@@ -164,7 +164,7 @@ impl DatabaseQueue {
     /// Planted defect: the next write records a consistent index that is not yet durable in the
     /// log.
     pub fn run_ahead(&mut self, consistent: (u64, u64)) {
-        self.claimed_ahead.update(|it| *it = consistent);
+        self.claimed_ahead.update(|claimed| *claimed = consistent);
         self.is_urgent = true;
     }
 
@@ -253,7 +253,9 @@ impl DatabaseQueue {
 
     /// Whether an entry of this size must wait for the pages that a compaction is freeing.
     pub fn awaits_removal(&self, bytes: u64) -> bool {
-        self.reclaim.is_some_and(|it| self.needed_bytes() + bytes > it.start_bytes + it.spare_bytes)
+        self.reclaim.is_some_and(|reclaim| {
+            self.needed_bytes() + bytes > reclaim.start_bytes + reclaim.spare_bytes
+        })
     }
 
     /// Whether more removals may join the backlog. The whole backlog may become a single commit,
@@ -293,7 +295,7 @@ impl DatabaseQueue {
             // The size is taken inside the loop, so that a late receipt for a database that has
             // been replaced does not change it.
             self.size = receipt.size();
-            self.reclaim.take_if(|it| it.last_write == Some(number));
+            self.reclaim.take_if(|reclaim| reclaim.last_write == Some(number));
         }
         self.durable = self.durable.max(receipt.consistent_index());
     }
@@ -334,8 +336,8 @@ impl DatabaseQueue {
         // Planted defects break the two invariants that are asserted below.
         let may_fall = defect.is(Defect::WalCiAhead);
         let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
-        let consistent =
-            (self.consistent_index, self.consistent_term).max(self.claimed_ahead.read(|it| *it));
+        let consistent = (self.consistent_index, self.consistent_term)
+            .max(self.claimed_ahead.read(|claimed| *claimed));
         let (index, term) = consistent;
         if self.collected.is_empty() && index <= self.written && conf_state.is_none() {
             return;

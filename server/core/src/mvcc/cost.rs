@@ -69,13 +69,14 @@ impl Store {
         let returned = if request.limit > 0 { found.min(request.limit as u64) } else { found };
         let histories = range.bounds().map(|(start, end)| state.keys.range(start, end));
         let sample = histories.into_iter().flatten().take(SAMPLED_VALUES);
-        let bytes = sample.map(|it| it.newest().value_bytes() as u64).max().unwrap_or(0);
+        let bytes = sample.map(|history| history.newest().value_bytes() as u64).max().unwrap_or(0);
         1 + walked + if request.keys_only { 0 } else { returned * bytes / UNIT_BYTES }
     }
 
     /// Like `range_weight`, for a read-only transaction.
     pub fn txn_weight(&self, request: &pb::TxnRequest) -> u64 {
-        let compared = request.compare.iter().map(|it| self.visited(&it.key, &it.range_end, 0));
+        let compared =
+            request.compare.iter().map(|compare| self.visited(&compare.key, &compare.range_end, 0));
         let ops = request.success.iter().chain(&request.failure).map(|op| match &op.request {
             Some(Request::RequestRange(range)) => self.range_weight(range),
             Some(Request::RequestTxn(nested)) => self.txn_weight(nested),

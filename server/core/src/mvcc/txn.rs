@@ -104,7 +104,11 @@ fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<b
         }
         range => {
             let mut found = state.live_range(range, state.revision, units).peekable();
-            if found.peek().is_none() { missing() } else { all(found.map(|it| present(&it))) }
+            if found.peek().is_none() {
+                missing()
+            } else {
+                all(found.map(|change| present(&change)))
+            }
         }
     };
     *units += read_units;

@@ -187,7 +187,9 @@ impl Bootstrap {
         match (&self.in_flight, &self.phase) {
             (Some(in_flight), _) => Some(in_flight.deadline),
             (None, Phase::Advertise(comparison)) => Some(comparison.deadline()),
-            (None, Phase::Match(it)) => it.comparison.as_ref().map(Comparison::deadline),
+            (None, Phase::Match(matching)) => {
+                matching.comparison.as_ref().map(Comparison::deadline)
+            }
             (None, _) => None,
         }
     }

@@ -76,7 +76,11 @@ impl Promotions {
 
     /// The promotions that need another `attempt`.
     pub fn due(&self, now: Monotonic) -> Vec<Promoter> {
-        self.0.iter().filter(|(_, it)| it.deadline() <= now).map(|(id, _)| *id).collect()
+        self.0
+            .iter()
+            .filter(|(_, promotion)| promotion.deadline() <= now)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Asks the leader for a promotion, unless it has timed out.
@@ -122,7 +126,8 @@ impl Promotions {
         result: &PeerResult,
         facts: &Facts,
     ) -> Option<Action> {
-        let (&id, promotion) = self.0.iter_mut().find(|(_, it)| it.call == Some(call))?;
+        let (&id, promotion) =
+            self.0.iter_mut().find(|(_, promotion)| promotion.call == Some(call))?;
         let answer = match result {
             Ok(PeerAnswer::Promoted(members)) => Ok(members.clone()),
             Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),

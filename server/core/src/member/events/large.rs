@@ -26,7 +26,8 @@ impl LargeRevision {
     /// If a value cannot be read from the database's file.
     pub fn read(self, history: &impl Changes) -> Result<LargeEvents, ReadError> {
         let changes = history.events(self.revision);
-        let all: Vec<_> = changes.take_while(|it| it.revision().main == self.revision).collect();
+        let all: Vec<_> =
+            changes.take_while(|change| change.revision().main == self.revision).collect();
         let mut changes: Vec<&Change> = all.iter().map(|change| &**change).collect();
         changes.sort_by_key(|change| change.key());
         let mut served = Vec::new();
@@ -34,20 +35,22 @@ impl LargeRevision {
         for (slot, watcher) in self.watchers {
             let range = &watcher.range;
             let (first_key, _) = range.fields();
-            let rest = &changes[changes.partition_point(|it| it.key() < first_key)..];
-            let within = rest[..rest.partition_point(|it| range.contains(it.key()))].iter();
+            let rest = &changes[changes.partition_point(|change| change.key() < first_key)..];
+            let within = rest[..rest.partition_point(|change| range.contains(change.key()))].iter();
             // A watcher that matches at most one change is cheap, so it is served despite the
             // limit.
             if count >= self.events_max && within.len() > 1 {
                 continue;
             }
-            let mut wanted: Vec<&Change> = within.copied().filter(|it| watcher.wants(it)).collect();
+            let mut wanted: Vec<&Change> =
+                within.copied().filter(|change| watcher.wants(change)).collect();
             wanted.sort_by_key(|change| change.revision());
             let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
-            let rows: Vec<_> = sources.filter_map(|it| it.stored_row()).collect();
+            let rows: Vec<_> = sources.filter_map(|source| source.stored_row()).collect();
             // The pins keep the values in memory while the events are built.
             let _pins = Pins::load(&rows)?;
-            let events: Vec<Event> = wanted.iter().map(|it| watcher.event(it, history)).collect();
+            let events: Vec<Event> =
+                wanted.iter().map(|change| watcher.event(change, history)).collect();
             count += events.len();
             served.push((slot, watcher, events));
         }

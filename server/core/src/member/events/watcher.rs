@@ -160,7 +160,7 @@ impl Watcher {
     /// The event for a change whose `sources` are pinned.
     pub fn event(&self, change: &Change, history: &impl Changes) -> Event {
         let kind = if change.is_delete() { EventType::Delete } else { EventType::Put };
-        let prev_kv = self.previous(change, history).map(|it| it.kv());
+        let prev_kv = self.previous(change, history).map(|previous| previous.kv());
         Event { r#type: kind as i32, kv: Some(change.kv()), prev_kv }
     }
 }

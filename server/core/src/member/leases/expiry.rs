@@ -63,7 +63,7 @@ impl LeaseScan {
         out.spend(expired.len() as u64);
         self.expired += expired.len() as u64;
         if facts.defect.is(Defect::LeaseStaleRevoke) && facts.is_doubtful {
-            self.stale.update(|it| it.extend(&expired));
+            self.stale.update(|stale| stale.extend(&expired));
         }
         expired.into_iter().map(revoke).collect()
     }

@@ -82,7 +82,7 @@ impl Removal {
             self.begun.pop_front_if(|(revision, _)| *revision <= finished)
         {
             let took = facts.now.since(began);
-            let hash = store.compaction_hashes().iter().find(|it| it.revision == revision);
+            let hash = store.compaction_hashes().iter().find(|hash| hash.revision == revision);
             let mut line = LogLine::info("finished scheduled compaction")
                 .with("compact-revision", revision)
                 .with("took", span(took));

@@ -63,7 +63,10 @@ impl Transfers {
     pub fn timer(&mut self, facts: &Facts) -> Vec<Action> {
         let mut actions = Vec::new();
         let leader = facts.leader;
-        for transfer in self.0.extract_if(.., |it| leader == Some(it.to) || facts.now >= it.until) {
+        for transfer in self
+            .0
+            .extract_if(.., |transfer| leader == Some(transfer.to) || facts.now >= transfer.until)
+        {
             let result = if leader == Some(transfer.to) {
                 let took = quote::span(facts.now.since(transfer.began));
                 let line = LogLine::info("leadership transfer finished")

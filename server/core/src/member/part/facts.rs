@@ -70,6 +70,7 @@ pub fn completed(answer: Answer, own: pb::ResponseHeader) -> Result<Response, Ap
         Response::Auth(response) => response.header_mut(),
         _ => return Ok(response),
     };
-    *header = Some(pb::ResponseHeader { revision: header.map_or(0, |it| it.revision), ..own });
+    *header =
+        Some(pb::ResponseHeader { revision: header.map_or(0, |header| header.revision), ..own });
     Ok(response)
 }

@@ -110,7 +110,7 @@ impl<W> Proposals<W> {
 
     /// Whether a waiter has proposed the entry with this ID and content.
     pub fn has(&self, id: u64, data: &[u8]) -> bool {
-        self.waiting.get(&id).is_some_and(|it| it.held.is_none() && it.data == data)
+        self.waiting.get(&id).is_some_and(|waiting| waiting.held.is_none() && waiting.data == data)
     }
 
     /// Removes the waiter that has proposed this entry, and now gets its result.

@@ -259,7 +259,7 @@ impl Server {
         let name = contender.name.clone();
         let created = contender.created;
         if self.search(Search::Predecessor(client, created), &name, now, out).is_some() {
-            self.concurrency.all.entry(client).and_modify(|it| it.is_delayed = true);
+            self.concurrency.all.entry(client).and_modify(|contender| contender.is_delayed = true);
         }
     }
 

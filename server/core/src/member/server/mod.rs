@@ -686,7 +686,8 @@ impl Server {
 
     /// Hands proposals to raft. If raft drops them, their waiters fail.
     fn send_proposals(&mut self, batch: &mut [Unsent], now: Now, out: &mut Outputs) {
-        let entries = batch.iter_mut().map(|it| (it.kind, std::mem::take(&mut it.data)));
+        let entries =
+            batch.iter_mut().map(|unsent| (unsent.kind, std::mem::take(&mut unsent.data)));
         if self.consensus.propose(entries).is_err() {
             for unsent in batch {
                 if let Some(waiter) = self.waiting.proposals.give_up(unsent.id) {

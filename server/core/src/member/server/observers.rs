@@ -87,7 +87,9 @@ impl Server {
     }
 
     pub(super) fn observe_close(&mut self, id: StreamId) {
-        if let Some(work) = self.concurrency.observers.remove(&id).and_then(|it| it.search) {
+        if let Some(work) =
+            self.concurrency.observers.remove(&id).and_then(|observer| observer.search)
+        {
             self.waiting.work.take(work);
         }
     }
@@ -111,7 +113,10 @@ impl Server {
             _ => self.search(Search::Observer(id), &name, now, out),
         };
         if let Some(work) = work {
-            self.concurrency.observers.entry(id).and_modify(|it| it.search = Some(work));
+            self.concurrency
+                .observers
+                .entry(id)
+                .and_modify(|observer| observer.search = Some(work));
         }
     }
 

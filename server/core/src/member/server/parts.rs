@@ -214,7 +214,9 @@ impl Server {
     /// not wait, since the removal waits for the fork. Under the NOSPACE alarm, puts fail and so
     /// need no pages.
     pub(super) fn awaits_removal(&self) -> bool {
-        self.consensus.next_to_apply_bytes().is_some_and(|it| self.persistence.awaits_removal(it))
+        self.consensus
+            .next_to_apply_bytes()
+            .is_some_and(|bytes| self.persistence.awaits_removal(bytes))
             && self.large_entry.is_none()
             && !self.state.alarms.is_active(AlarmType::Nospace)
     }

@@ -144,7 +144,11 @@ impl Server {
                 store.counts.add_range();
                 let job = Job::Range(request, counting);
                 let work = self.hand_out(WorkWaiter::RangeStream(id), job, out);
-                self.waiting.range_streams.0.entry(id).and_modify(|it| it.reading = Some(work));
+                self.waiting
+                    .range_streams
+                    .0
+                    .entry(id)
+                    .and_modify(|stream| stream.reading = Some(work));
             }
         }
     }
@@ -223,7 +227,9 @@ impl Server {
     }
 
     pub(super) fn range_close(&mut self, id: StreamId) {
-        if let Some(work) = self.waiting.range_streams.0.remove(&id).and_then(|it| it.reading) {
+        if let Some(work) =
+            self.waiting.range_streams.0.remove(&id).and_then(|stream| stream.reading)
+        {
             self.waiting.work.take(work);
         }
     }

@@ -219,14 +219,18 @@ impl Server {
                 self.promote(Promoter::Client(id), MemberId(request.id), token, now, out);
                 return Ok(());
             }
-            Request::MemberList(it) if it.linearizable => Action::Read(ReadWaiter::MemberList(id)),
+            Request::MemberList(list) if list.linearizable => {
+                Action::Read(ReadWaiter::MemberList(id))
+            }
             Request::MemberList(_) => member_list(id, facts, membership),
             Request::Status(_) => Action::Reply(id, Ok(Response::Status(Box::new(self.status())))),
             Request::Defragment(_) => {
                 self.maintenance.tasks.start(id, DatabaseTask::Defragment, out)
             }
             Request::Hash(_) => self.maintenance.tasks.start(id, DatabaseTask::Hash, out),
-            Request::HashKv(it) => Action::Work(WorkWaiter::Client(id), Job::HashKv(it.revision)),
+            Request::HashKv(request) => {
+                Action::Work(WorkWaiter::Client(id), Job::HashKv(request.revision))
+            }
             Request::MoveLeader(request) => {
                 let to = MemberId(request.target_id);
                 transfer::may_move_leader(to, facts, membership)?;
@@ -325,7 +329,7 @@ impl Server {
         let since = now.wall.unix_nanos() - now.monotonic.since(requested_at).as_nanos() as i64;
         let timeout = self.config.election_timeout_ms as i64 * 1_000_000;
         let until = Wall::from_unix_nanos(since + timeout);
-        self.waiting.reads.leased_until.update(|it| *it = until);
+        self.waiting.reads.leased_until.update(|leased_until| *leased_until = until);
     }
 
     /// Queues a reader for the next read index.

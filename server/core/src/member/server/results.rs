@@ -127,7 +127,11 @@ impl Server {
             );
         };
         let header = Some(self.header(store.revision()));
-        self.reply(id, result.map(|it| Response::Range(pb::RangeResponse { header, ..it })), out);
+        self.reply(
+            id,
+            result.map(|range| Response::Range(pb::RangeResponse { header, ..range })),
+            out,
+        );
     }
 
     /// Answers a read-only transaction within the step if it is cheap and its values are in memory.
@@ -143,7 +147,7 @@ impl Server {
             return self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
         };
         let header = Some(self.header(store.revision()));
-        self.reply(id, result.map(|it| Response::Txn(pb::TxnResponse { header, ..it })), out);
+        self.reply(id, result.map(|txn| Response::Txn(pb::TxnResponse { header, ..txn })), out);
     }
 
     /// Tells a reader that it has no read index, or lacks permission.
@@ -233,7 +237,9 @@ impl Server {
         };
         let result = done.result;
         match waiter {
-            WorkWaiter::Client(id) => self.reply(id, result.map(|it| self.work_response(it)), out),
+            WorkWaiter::Client(id) => {
+                self.reply(id, result.map(|result| self.work_response(result)), out)
+            }
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, result, out),
             WorkWaiter::CorruptionCheck => {
                 let facts = &self.facts(now);

@@ -80,9 +80,9 @@ impl WatchHub {
             self.synced.find(change.key(), |slot| matches.push(Match { slot, change_at }));
         }
         out.spend((changes.len() + matches.len()) as u64);
-        matches.retain(|it| self.watchers.get(it.slot).wants(&changes[it.change_at]));
+        matches.retain(|found| self.watchers.get(found.slot).wants(&changes[found.change_at]));
         // A stable sort keeps each watcher's changes in order.
-        matches.sort_by_key(|it| it.slot);
+        matches.sort_by_key(|found| found.slot);
         // A run holds all matches of one watcher.
         let runs: Vec<_> = matches.chunk_by(|one, other| one.slot == other.slot).collect();
         // Planted defect: watchers reuse an event that was built for another format.
@@ -95,7 +95,10 @@ impl WatchHub {
             let watcher = self.watchers.get(first[0].slot);
             let is_alike = |run: &&&[Match]| {
                 watcher.has_format_of(self.watchers.get(run[0].slot))
-                    && run.iter().map(|it| it.change_at).eq(first.iter().map(|it| it.change_at))
+                    && run
+                        .iter()
+                        .map(|found| found.change_at)
+                        .eq(first.iter().map(|found| found.change_at))
             };
             let group;
             (group, rest) = rest.split_at(rest.iter().take_while(is_alike).count());

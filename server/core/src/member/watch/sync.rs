@@ -285,12 +285,16 @@ impl WatchHub {
                 break revision - 1;
             }
             of_revision.clear();
-            let all = std::iter::from_fn(|| changes.next_if(|it| it.revision().main == revision));
+            let all =
+                std::iter::from_fn(|| changes.next_if(|change| change.revision().main == revision));
             of_revision.extend(all.take(self.settings.step_keys_max + 1));
             // A large revision, or one with values that are not in memory, ends the turn and needs
             // a job.
-            is_large =
-                self.is_large(of_revision.iter().map(|it| &**it), &turn.matcher, UNSYNCED_FACTOR);
+            is_large = self.is_large(
+                of_revision.iter().map(|change| &**change),
+                &turn.matcher,
+                UNSYNCED_FACTOR,
+            );
             if is_large {
                 turn.units += of_revision.len() as u64;
                 break revision - 1;
@@ -345,11 +349,12 @@ impl WatchHub {
             let mut neediest: Option<&Watcher> = None;
             turn.matcher.find(change.key(), |reader| {
                 let watcher = self.watchers.get(turn.readers[reader].slot);
-                if watcher.wants(change) && neediest.is_none_or(|it| !it.wants_prev_kv) {
+                if watcher.wants(change) && neediest.is_none_or(|other| !other.wants_prev_kv) {
                     neediest = Some(watcher);
                 }
             });
-            sources.extend(neediest.into_iter().flat_map(|it| it.sources(change, history)));
+            sources
+                .extend(neediest.into_iter().flat_map(|watcher| watcher.sources(change, history)));
         }
         sources
     }
@@ -364,7 +369,7 @@ impl WatchHub {
                 break;
             }
             let sources = self.sources(turn, std::slice::from_ref(&change), history);
-            for row in sources.iter().filter_map(|it| it.stored_row()) {
+            for row in sources.iter().filter_map(|source| source.stored_row()) {
                 bytes += row.size_bytes;
                 rows.push(row);
             }

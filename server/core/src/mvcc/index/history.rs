@@ -38,7 +38,7 @@ struct Older {
 
 impl Older {
     fn earlier_len(&self) -> usize {
-        self.earlier.as_ref().map_or(0, |it| it.len())
+        self.earlier.as_ref().map_or(0, |earlier| earlier.len())
     }
 
     fn get(&self, index: usize) -> Option<Stamp> {
@@ -120,7 +120,7 @@ impl History {
             None => later.pop_front(),
         };
         removed.expect("a list is absent rather than empty");
-        earlier.take_if(|it| it.is_empty());
+        earlier.take_if(|earlier| earlier.is_empty());
         if later.is_empty() {
             self.older = None;
         }

@@ -297,7 +297,7 @@ struct Sorted<T> {
 
 impl<T: Keyed> Sorted<T> {
     fn new(items: Vec<T>) -> Sorted<T> {
-        let [first, last] = [items.first(), items.last()].map(|it| it.map_or(&[][..], T::key));
+        let [first, last] = [items.first(), items.last()].map(|item| item.map_or(&[][..], T::key));
         let prefix_len = shared_len(first, last);
         let head_at = |at| items.get(at).map_or(u32::MAX, |item: &T| head(item.key(), prefix_len));
         Sorted { heads: std::array::from_fn(head_at), prefix_len, items }
@@ -308,8 +308,9 @@ impl<T: Keyed> Sorted<T> {
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let head = self.head(key);
         let from = self.rank(head);
-        let ties = self.heads[from..self.items.len()].iter().take_while(|it| **it == head).count();
-        let found = self.items[from..from + ties].binary_search_by(|it| it.key().cmp(key));
+        let ties =
+            self.heads[from..self.items.len()].iter().take_while(|other| **other == head).count();
+        let found = self.items[from..from + ties].binary_search_by(|item| item.key().cmp(key));
         found.map(|at| from + at).map_err(|at| from + at)
     }
 

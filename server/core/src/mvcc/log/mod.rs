@@ -68,9 +68,9 @@ struct Chunk {
 
 impl Chunk {
     fn iter_from(&self, from: Revision) -> impl Iterator<Item = Cow<'_, Change>> {
-        let whole = &self.whole[self.whole.partition_point(|it| it.revision() < from)..];
+        let whole = &self.whole[self.whole.partition_point(|change| change.revision() < from)..];
         let records = self.segment.iter().flat_map(move |segment| segment.records(from));
-        whole.iter().map(Cow::Borrowed).chain(records.map(|it| Cow::Owned(it.into())))
+        whole.iter().map(Cow::Borrowed).chain(records.map(|record| Cow::Owned(record.into())))
     }
 
     fn changes(&self) -> impl Iterator<Item = Change> {

@@ -62,7 +62,7 @@ impl Segment {
             record.extend_from_slice(&head.checksum.to_le_bytes());
             let Head { create_revision, mod_revision, version, lease, row_bytes, value, .. } = head;
             let [start, len, tail] =
-                [value.start, value.len(), row_bytes - value.end].map(|it| it as i64);
+                [value.start, value.len(), row_bytes - value.end].map(|size| size as i64);
             // XOR with `main` makes a revision zero where it equals the change's own.
             let numbers =
                 [start, len, version, create_revision ^ main, tail, lease, mod_revision ^ main];

@@ -299,7 +299,8 @@ impl Consensus {
     /// term is durable, and would win the same term again after a crash. Its learners could then
     /// get two entries with the same index and term (`findings/raft/rust/raft-term-led-twice.sh`).
     fn holds_messages(&self, now: Monotonic) -> bool {
-        let oldest = self.outstanding.front().map_or(LogNumber(self.next_number), |it| it.number);
+        let oldest =
+            self.outstanding.front().map_or(LogNumber(self.next_number), |write| write.number);
         oldest <= self.term_write || self.is_stuck(now)
     }
 
@@ -436,7 +437,7 @@ impl Consensus {
     pub fn read_index(&mut self, context: u64, now: Monotonic) {
         if self.is_leader() && self.confirms_alone() {
             let index = self.commit();
-            self.unguarded.update(|it| it.push(ReadState { context, index }));
+            self.unguarded.update(|reads| reads.push(ReadState { context, index }));
             return;
         }
         if self.may_confirm_reads() {
@@ -715,7 +716,7 @@ impl Consensus {
 
     /// Whether raft has something that `pump` would take.
     pub fn has_ready(&self) -> bool {
-        self.node.has_ready() || self.unguarded.read(|it| !it.is_empty())
+        self.node.has_ready() || self.unguarded.read(|reads| !reads.is_empty())
     }
 
     /// Puts an entry back at the front of the queue of entries to apply.

@@ -57,11 +57,12 @@ impl Consensus {
         let mut quorum = take(&mut thrifty.responders);
         // A follower that is writing entries answers only after its sync, so it is not relied on.
         let last_index = raft.raft_log.last_index();
-        quorum.retain(|id| raft.prs().get(*id).is_some_and(|it| it.matched == last_index));
+        quorum.retain(|id| raft.prs().get(*id).is_some_and(|peer| peer.matched == last_index));
         quorum.push(raft.id);
         let is_same_tick = thrifty.tick.replace(self.last_tick) == Some(self.last_tick);
         if is_same_tick && raft.prs().has_quorum(&quorum.iter().copied().collect()) {
-            let others = raft.msgs.extract_if(first.., |it| !quorum.contains(&it.to)).collect();
+            let others =
+                raft.msgs.extract_if(first.., |message| !quorum.contains(&message.to)).collect();
             thrifty.withheld = Some((now.after(self.tick_interval / WITHHOLD_DIVISOR), others));
         }
     }

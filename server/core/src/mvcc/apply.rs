@@ -272,19 +272,24 @@ impl Store {
         let lease = put.map_or(0, |(_, lease)| lease);
         let mut lease_before = 0;
         let change = self.append(key, |newest| {
-            let previous = newest.filter(|newest| !newest.is_delete()).map(Change::head);
-            let previous = previous.as_ref();
-            assert!(put.is_some() || previous.is_some(), "only a live key is deleted");
-            lease_before = previous.map_or(0, |previous| previous.lease);
-            let kv = KeyValue {
+            let mut kv = KeyValue {
                 key: key.clone(),
-                create_revision: previous.map_or(revision.main, |head| head.create_revision),
+                create_revision: revision.main,
                 mod_revision: revision.main,
-                // A damaged database can hold any version. It wraps, as in etcd.
-                version: previous.map_or(0, |previous| previous.version).wrapping_add(1),
-                value: put.map(|(value, _)| value.clone()).unwrap_or_default(),
+                version: 1,
+                value: put.map_or_else(Bytes::new, |(value, _)| value.clone()),
                 lease,
             };
+            match newest {
+                Some(previous) if !previous.is_delete() => {
+                    let previous = previous.head();
+                    lease_before = previous.lease;
+                    kv.create_revision = previous.create_revision;
+                    // A damaged database can hold any version. It wraps, as in etcd.
+                    kv.version = previous.version.wrapping_add(1);
+                }
+                _ => assert!(put.is_some(), "only a live key is deleted"),
+            }
             Change::new(revision, put.is_none(), kv)
         });
         if lease != lease_before

@@ -114,6 +114,7 @@ impl Compaction {
         self.hasher.feed(change, || is_newest);
         // The changes of exactly the compacted revision stay, because watchers may start there.
         let is_edge = change.revision().main == self.revision;
+        // Two planted defects remove the tombstones among them.
         let drops_edge = state.defect.is(Defect::MvccCompactTombstoneEq)
             || state.defect.is(Defect::MvccRevFromRows);
         let is_kept =

@@ -9,6 +9,7 @@ const SHORT_BYTES: usize = 62;
 
 #[derive(Clone, Debug)]
 pub(in crate::mvcc) enum IndexKey {
+    /// The key's length, and the key padded with zeros.
     Short(u8, [u8; SHORT_BYTES]),
     Long(Bytes),
 }
@@ -19,7 +20,8 @@ pub(super) fn shared_len(one: &[u8], other: &[u8]) -> usize {
 }
 
 impl IndexKey {
-    /// The shortest key above `lower` that is not above `upper`.
+    /// The shortest key above `lower` that is not above `upper`. `lower` must be less than
+    /// `upper`.
     pub(in crate::mvcc) fn between(lower: &[u8], upper: &[u8]) -> IndexKey {
         let key = &upper[..=shared_len(lower, upper)];
         let mut short = [0; SHORT_BYTES];

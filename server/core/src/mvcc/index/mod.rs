@@ -31,6 +31,7 @@ const GROWTH: usize = 8;
 /// A rough estimate of the keys that stay in the CPU's cache. It affects only speed.
 const CACHED_KEYS_MAX: usize = 1_000;
 
+/// The histories of all keys.
 #[derive(Clone, Default)]
 pub(super) struct Index {
     root: Subtree,
@@ -67,6 +68,7 @@ impl Index {
         }
     }
 
+    /// The history of a key, which may have been deleted since.
     pub fn get(&self, key: &[u8]) -> Option<&History> {
         let (leaf, _) = self.leaf(key);
         leaf.find(key).ok().map(|at| &leaf.items[at])

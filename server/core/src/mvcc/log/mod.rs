@@ -130,6 +130,7 @@ impl Log {
         chunk.into_iter().flat_map(move |chunk| chunk.iter_from(from))
     }
 
+    /// The change with exactly this revision, unless a compaction has removed it.
     pub fn get(&self, revision: Revision) -> Option<Cow<'_, Change>> {
         let (_, chunk) = self.chunks.get_next(&revision)?;
         chunk.iter_from(revision).next().filter(|change| change.revision() == revision)

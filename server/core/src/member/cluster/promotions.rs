@@ -10,7 +10,7 @@ use super::reconfigure;
 use crate::api::{ApiError, Response};
 use crate::id::{CallId, MemberId, RequestId};
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
-use crate::member::part::calls::{PeerResult, peer_refusal};
+use crate::member::part::calls::{PeerResult, peer_refusal, status};
 use crate::member::part::waiters::Promoter;
 use crate::member::part::{Action, Calls, Facts};
 use crate::membership::{MemberInfo, Membership, MembershipError};
@@ -130,7 +130,9 @@ impl Promotions {
             self.0.iter_mut().find(|(_, promotion)| promotion.call == Some(call))?;
         let answer = match result {
             Ok(PeerAnswer::Promoted(members)) => Ok(members.clone()),
-            Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
+            Err(PeerCallError::Refused { status: status::NOT_FOUND, .. }) => {
+                Err(ApiError::MemberNotFound)
+            }
             // etcd gives the next two refusals the same status, so only their texts differ.
             Err(PeerCallError::Refused { body, .. })
                 if *body == MembershipError::NotLearner.to_string() =>
@@ -176,9 +178,11 @@ pub fn refuse(promoter: Promoter, error: ApiError) -> Action {
         Promoter::Peer(id) => id,
     };
     let status = match error {
-        ApiError::MemberNotFound => 404,
-        ApiError::Timeout | ApiError::TimeoutLeaderFailure | ApiError::TimeoutConnectionLost => 408,
-        _ => 412,
+        ApiError::MemberNotFound => status::NOT_FOUND,
+        ApiError::Timeout | ApiError::TimeoutLeaderFailure | ApiError::TimeoutConnectionLost => {
+            status::REQUEST_TIMEOUT
+        }
+        _ => status::PRECONDITION_FAILED,
     };
     let text = match error {
         ApiError::MemberNotFound => MembershipError::IdNotFound.to_string(),

@@ -17,7 +17,7 @@ use crate::config::{CompatVersion, Config};
 use crate::id::{CallId, MemberId, RequestId, StreamId};
 use crate::lease::{LeaseId, Lessor, RenewError};
 use crate::member::io::{Note, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, StreamItem};
-use crate::member::part::calls::{PeerResult, peer_refusal};
+use crate::member::part::calls::{PeerResult, peer_refusal, status};
 use crate::member::part::waiters::{Answer, ReadWaiter};
 use crate::member::part::{Action, Calls, Facts};
 use crate::member::window::Window;
@@ -397,7 +397,11 @@ impl LeaseTasks {
     fn not_primary(&mut self, id: u64, task: &Task, now: Monotonic) -> Option<Action> {
         if let Requester::Peer(call) = task.requester {
             self.tasks.remove(&id);
-            return Some(Action::Emit(peer_refusal(call, 400, "not a primary lessor")));
+            return Some(Action::Emit(peer_refusal(
+                call,
+                status::BAD_REQUEST,
+                "not a primary lessor",
+            )));
         }
         self.wait(id, LeaseStage::Pausing(now.after(CALL_PAUSE)))
     }
@@ -446,12 +450,14 @@ impl LeaseTasks {
                 response.header = Some(facts.header());
                 Outcome::TimeToLive(response)
             }
-            (question, Err(PeerCallError::Refused { status: 404, .. })) => match question {
-                LeaseRequest::Renew => Outcome::Renewed(0),
-                LeaseRequest::TimeToLive { .. } => {
-                    Outcome::TimeToLive(not_found(task.lease, facts))
+            (question, Err(PeerCallError::Refused { status: status::NOT_FOUND, .. })) => {
+                match question {
+                    LeaseRequest::Renew => Outcome::Renewed(0),
+                    LeaseRequest::TimeToLive { .. } => {
+                        Outcome::TimeToLive(not_found(task.lease, facts))
+                    }
                 }
-            },
+            }
             _ => return self.wait(id, LeaseStage::Pausing(facts.now.after(CALL_PAUSE))),
         };
         self.finish(id, outcome, auth, out)
@@ -510,7 +516,9 @@ impl LeaseTasks {
         self.streams.clear();
         let fail = |task: Task| match task.requester {
             Requester::Client(request, _) => Some(Action::Reply(request, Err(error))),
-            Requester::Peer(call) => Some(Action::Emit(peer_refusal(call, 400, error.text()))),
+            Requester::Peer(call) => {
+                Some(Action::Emit(peer_refusal(call, status::BAD_REQUEST, error.text())))
+            }
             // The stream has ended.
             Requester::Stream(_) => None,
         };
@@ -541,14 +549,14 @@ impl Outcome {
 
     fn for_peer(self, call: CallId, id: LeaseId) -> Output {
         let answer = match self {
-            Outcome::Renewed(0) => return peer_refusal(call, 404, "lease not found"),
+            Outcome::Renewed(0) => return peer_refusal(call, status::NOT_FOUND, "lease not found"),
             Outcome::Renewed(ttl) => {
                 PeerAnswer::LeaseKeepAlive(pb::LeaseKeepAliveResponse { header: None, id, ttl })
             }
             Outcome::TimeToLive(response) => PeerAnswer::LeaseTimeToLive(response),
             Outcome::Failed(_) => {
                 let text = "waiting for node to catch up its applied index has timed out";
-                return peer_refusal(call, 408, text);
+                return peer_refusal(call, status::REQUEST_TIMEOUT, text);
             }
         };
         Output::PeerAnswer { id: call, result: Ok(answer) }

@@ -12,10 +12,19 @@ use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 
+/// A task that the database worker has not finished.
+#[derive(Debug)]
+struct Running {
+    task: DatabaseTask,
+    /// `None` once the client has canceled.
+    client: Option<RequestId>,
+}
+
 /// The running tasks and their waiting clients.
 #[derive(Debug, Default)]
 pub struct DatabaseTasks {
-    waiting: BTreeMap<DatabaseTaskId, (DatabaseTask, Option<RequestId>)>,
+    waiting: BTreeMap<DatabaseTaskId, Running>,
+    /// The ID of the last task.
     last: u64,
     /// The feature gate `StopGRPCServiceOnDefrag`.
     stops_grpc: bool,
@@ -28,20 +37,20 @@ impl DatabaseTasks {
 
     /// Whether the database is being copied: nothing is applied meanwhile.
     pub fn is_defragmenting(&self) -> bool {
-        self.waiting.values().any(|(task, _)| *task == DatabaseTask::Defragment)
+        self.waiting.values().any(|running| running.task == DatabaseTask::Defragment)
     }
 
     /// Drops a task's waiter. The task keeps running.
     pub fn forget(&mut self, id: DatabaseTaskId) {
-        if let Some((_, waiter)) = self.waiting.get_mut(&id) {
-            *waiter = None;
+        if let Some(running) = self.waiting.get_mut(&id) {
+            running.client = None;
         }
     }
 
     /// Removes and returns all waiters.
     pub fn take_waiters(&mut self) -> Vec<RequestId> {
         let waiting = std::mem::take(&mut self.waiting);
-        waiting.into_values().filter_map(|(_, waiter)| waiter).collect()
+        waiting.into_values().filter_map(|running| running.client).collect()
     }
 
     /// Begins a task for a client.
@@ -55,7 +64,7 @@ impl DatabaseTasks {
         }
         self.last += 1;
         let id = DatabaseTaskId(self.last);
-        self.waiting.insert(id, (task, Some(request)));
+        self.waiting.insert(id, Running { task, client: Some(request) });
         Action::Database(request, id, task)
     }
 
@@ -67,7 +76,7 @@ impl DatabaseTasks {
         facts: &Facts,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let (task, waiter) = self.waiting.remove(&id).expect("a task finishes once");
+        let Running { task, client } = self.waiting.remove(&id).expect("a task finishes once");
         let result = match answer {
             DatabaseAnswer::Defragmented(_) => {
                 assert_eq!(task, DatabaseTask::Defragment, "an answer is of its task's kind");
@@ -91,7 +100,7 @@ impl DatabaseTasks {
         if self.stops_grpc && task == DatabaseTask::Defragment && self.is_grpc_serving() {
             out.log(health_line(Level::Info, "SERVING"));
         }
-        waiter.map(|id| match result {
+        client.map(|id| match result {
             Ok(response) => Action::Reply(id, Ok(response)),
             Err(error) => Action::Fail(id, error),
         })

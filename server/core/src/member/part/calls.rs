@@ -9,6 +9,15 @@ use crate::id::CallId;
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
 use crate::membership::MemberInfo;
 
+/// The HTTP statuses with which etcd refuses a peer's request.
+pub mod status {
+    pub const BAD_REQUEST: u16 = 400;
+    pub const NOT_FOUND: u16 = 404;
+    pub const REQUEST_TIMEOUT: u16 = 408;
+    pub const PRECONDITION_FAILED: u16 = 412;
+    pub const INTERNAL_ERROR: u16 = 500;
+}
+
 /// The outcome of a request to a peer.
 pub type PeerResult = Result<PeerAnswer, PeerCallError>;
 

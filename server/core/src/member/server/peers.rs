@@ -13,7 +13,7 @@ use crate::id::{CallId, MemberId};
 use crate::member::cluster::dial::refused_line;
 use crate::member::io::{Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall};
 use crate::member::leases::tasks::{LeaseRequest, Requester};
-use crate::member::part::calls::peer_refusal;
+use crate::member::part::calls::{peer_refusal, status};
 use crate::member::part::waiters::{Promoter, ReadWaiter, WorkWaiter};
 use crate::member::raft::consensus::{Fatal, Refusal};
 use crate::member::work::{Job, WorkResult};
@@ -146,7 +146,11 @@ impl Server {
             PeerCall::HashKv { cluster, revision } => {
                 let is_foreign = cluster.is_some_and(|cluster| cluster != self.cluster_id());
                 if is_foreign && !self.config.planted.is(Defect::HashNoClusterId) {
-                    return out.push(peer_refusal(id, 412, "cluster ID mismatch"));
+                    return out.push(peer_refusal(
+                        id,
+                        status::PRECONDITION_FAILED,
+                        "cluster ID mismatch",
+                    ));
                 }
                 return self.start_work(WorkWaiter::PeerHashKv(id), Job::HashKv(revision), out);
             }
@@ -167,7 +171,11 @@ impl Server {
         self.logins.touch(credentials, &self.state.auth, now, out);
         let caller = self.callers().caller_of(credentials);
         if caller.and_then(|who| self.state.auth.require_root(&who)).is_err() {
-            return out.push(peer_refusal(id, 500, r#"{"message":"Internal Server Error"}"#));
+            return out.push(peer_refusal(
+                id,
+                status::INTERNAL_ERROR,
+                r#"{"message":"Internal Server Error"}"#,
+            ));
         }
         self.promote(Promoter::Peer(id), member, token, now, out);
     }
@@ -187,9 +195,11 @@ impl Server {
             }
             Ok(other) => unreachable!("a hash has no result like {other:?}"),
             // The peer path answers without the API's prefix.
-            Err(error) => {
-                out.push(peer_refusal(id, 400, error.text().trim_start_matches("etcdserver: ")))
-            }
+            Err(error) => out.push(peer_refusal(
+                id,
+                status::BAD_REQUEST,
+                error.text().trim_start_matches("etcdserver: "),
+            )),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::member::clients::pending_requests::WaitReason;
 use crate::member::cluster::downgrade;
 use crate::member::cluster::reconfigure::member_list;
 use crate::member::io::{Output, Outputs, PeerAnswer};
-use crate::member::part::calls::peer_refusal;
+use crate::member::part::calls::{peer_refusal, status};
 use crate::member::part::waiters::{ProposalWaiter, ReadWaiter, Search, WorkWaiter};
 use crate::member::work::{Job, SLICE_BUDGET, WorkDone, WorkId, WorkResult};
 use crate::mvcc::Counting;
@@ -167,9 +167,11 @@ impl Server {
             ReadWaiter::ElectionLeader(id, ..) => self.contender_fail(id, error, out),
             ReadWaiter::Observer(id) => self.observe_fail(id, error, out),
             ReadWaiter::RangeStream(id) => self.range_fail(id, error, out),
-            ReadWaiter::DowngradeEnabled(call) => {
-                out.push(peer_refusal(call, 500, &format!("failed linearized read: {error}")))
-            }
+            ReadWaiter::DowngradeEnabled(call) => out.push(peer_refusal(
+                call,
+                status::INTERNAL_ERROR,
+                &format!("failed linearized read: {error}"),
+            )),
             ReadWaiter::Downgrade(pending) => {
                 self.fail(ProposalWaiter::Downgrade(pending), error, now, out)
             }

@@ -5,7 +5,7 @@ use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
-use crate::member::part::calls::PeerResult;
+use crate::member::part::calls::{PeerResult, status};
 use crate::member::part::waiters::ProposalWaiter;
 use crate::member::part::{Action, Calls, Facts};
 use crate::membership::{Identity, MemberInfo};
@@ -35,9 +35,11 @@ impl NoHash {
         };
         let says = |error: ApiError| body.contains(error.text().trim_start_matches("etcdserver: "));
         match status {
-            400 if says(ApiError::Compacted) => NoHash::Compacted,
-            400 if says(ApiError::FutureRevision) => NoHash::Future,
-            412 if body.contains("cluster ID mismatch") => NoHash::OtherCluster,
+            status::BAD_REQUEST if says(ApiError::Compacted) => NoHash::Compacted,
+            status::BAD_REQUEST if says(ApiError::FutureRevision) => NoHash::Future,
+            status::PRECONDITION_FAILED if body.contains("cluster ID mismatch") => {
+                NoHash::OtherCluster
+            }
             _ => NoHash::Failed(format!("unknown error: {body}")),
         }
     }

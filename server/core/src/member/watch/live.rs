@@ -24,6 +24,11 @@ struct Match {
     change_at: usize,
 }
 
+/// The positions of the changes that one watcher matches.
+fn positions(run: &[Match]) -> impl Iterator<Item = usize> {
+    run.iter().map(|found| found.change_at)
+}
+
 impl WatchHub {
     /// Notifies watchers of an applied revision. Call it after each one, before any other method.
     pub fn notify(&mut self, history: &impl History, now: Monotonic, out: &mut Outputs) {
@@ -93,15 +98,13 @@ impl WatchHub {
         while let Some(first) = rest.first() {
             // Adjacent watchers that see the same events form a group, which shares one response.
             let watcher = self.watchers.get(first[0].slot);
-            let is_alike = |run: &&&[Match]| {
+            let is_alike = |run: &[Match]| {
                 watcher.has_format_of(self.watchers.get(run[0].slot))
-                    && run
-                        .iter()
-                        .map(|found| found.change_at)
-                        .eq(first.iter().map(|found| found.change_at))
+                    && positions(run).eq(positions(first))
             };
-            let group;
-            (group, rest) = rest.split_at(rest.iter().take_while(is_alike).count());
+            let group_len = rest.iter().take_while(|run| is_alike(run)).count();
+            let (group, later) = rest.split_at(group_len);
+            rest = later;
             let slots = group.iter().map(|run| run[0].slot);
             // If a value is not in memory, the group reads the revision from history later.
             let sources = |found: &Match| watcher.sources(&changes[found.change_at], history);

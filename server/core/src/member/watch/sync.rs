@@ -10,6 +10,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::iter::Peekable;
 
+use litemap::LiteMap;
+
 use super::large::UNSYNCED_FACTOR;
 use super::load::{LOADED_BYTES, Load};
 use super::matcher::Matcher;
@@ -90,11 +92,17 @@ struct Turn {
     matcher: Matcher<usize>,
     readers: Vec<Reader>,
     /// The bytes of unsent events, by stream.
-    held: Vec<(StreamId, u64)>,
+    held: LiteMap<StreamId, u64>,
     /// The number of changes visited.
     changes: u64,
     /// The cost of the turn so far.
     units: u64,
+}
+
+/// What a finished turn counts against the limits of its slice.
+struct TurnCost {
+    units: u64,
+    readers: usize,
 }
 
 impl Turn {
@@ -102,7 +110,7 @@ impl Turn {
         Turn {
             matcher: Matcher::new(seed),
             readers: Vec::new(),
-            held: Vec::new(),
+            held: LiteMap::new(),
             changes: 0,
             units: 0,
         }
@@ -110,14 +118,7 @@ impl Turn {
 
     /// The bytes of a stream's unsent events.
     fn held(&mut self, stream: StreamId) -> &mut u64 {
-        let at = match self.held.binary_search_by_key(&stream, |&(id, _)| id) {
-            Ok(at) => at,
-            Err(at) => {
-                self.held.insert(at, (stream, 0));
-                at
-            }
-        };
-        &mut self.held[at].1
+        self.held.entry(stream).or_default()
     }
 }
 
@@ -169,9 +170,9 @@ impl WatchHub {
             && spent < budget
         {
             if let Some(&(_, slot)) = self.waiting.at_or_after(revision, 1).first() {
-                let (units, readers) = self.take_turn(slot, history, now, budget - spent, out);
-                spent += units;
-                watchers = readers;
+                let cost = self.take_turn(slot, history, now, budget - spent, out);
+                spent += cost.units;
+                watchers = cost.readers;
             }
             self.load = Load::None;
         }
@@ -181,9 +182,9 @@ impl WatchHub {
             && let Some((turn, slot)) = self.waiting.first()
             && turn <= had_turn
         {
-            let (units, readers) = self.take_turn(slot, history, now, budget - spent, out);
-            spent += units;
-            watchers += readers;
+            let cost = self.take_turn(slot, history, now, budget - spent, out);
+            spent += cost.units;
+            watchers += cost.readers;
         }
         let has_turns = match self.load {
             Load::None => self.waiting.first().is_some(),
@@ -250,8 +251,7 @@ impl WatchHub {
         self.control(watcher.stream, response, out);
     }
 
-    /// Reads history for a watcher, and for other watchers that can share the read. Returns the
-    /// units spent and how many watchers took part.
+    /// Reads history for a watcher, and for other watchers that can share the read.
     fn take_turn(
         &mut self,
         head: Slot,
@@ -259,7 +259,7 @@ impl WatchHub {
         now: Monotonic,
         budget: u64,
         out: &mut Outputs,
-    ) -> (u64, usize) {
+    ) -> TurnCost {
         let from = self.watchers.get(head).next;
         assert!(from <= self.notified, "only a watcher that is behind waits for a turn");
         assert!(from >= history.compact_revision(), "a turn reads no compacted history");
@@ -317,15 +317,14 @@ impl WatchHub {
             }
         };
         assert!(up_to <= self.notified, "history is read no further than synced watchers are");
-        let units = turn.units;
-        let readers = turn.readers.len();
+        let cost = TurnCost { units: turn.units, readers: turn.readers.len() };
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
         }
         if is_large {
             self.request_job(up_to + 1, |hub| Job::Events(hub.large_revision(up_to + 1)));
         }
-        (units, readers)
+        cost
     }
 
     /// Asks for a job, unless this turn follows a finished one. In that case the other watchers get

@@ -15,23 +15,22 @@ mod request;
 mod results;
 mod search;
 mod snapshots;
+mod start;
 mod streams;
 
 use std::time::Duration;
 
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
-
 use self::concurrency::Contenders;
 use self::range_streams::RangeStreams;
 use self::snapshots::Snapshots;
+pub(super) use self::start::{Database, Start};
 use super::auth::logins::Logins;
 use super::auth::token_waiters::TokenWaiters;
 use super::clients::pending_requests::{PendingRequests, WaitReason};
 use super::clients::streams::Streams;
 use super::cluster::{Cluster, downgrade, promotions};
 use super::identity::RequestIds;
-use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange, PeerHeader};
+use super::io::{Credentials, Input, Note, Output, Outputs, PeerHeader};
 use super::leases::expiry::LeaseScan;
 use super::leases::tasks::LeaseTasks;
 use super::maintenance::Maintenance;
@@ -40,29 +39,24 @@ use super::part::facts::response_header;
 use super::part::waiters::{Promoter, ProposalWaiter, ReadWaiter, WorkWaiter};
 use super::persistence::DatabaseQueue;
 use super::raft::applied::AppliedPosition;
-use super::raft::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin, ReadState};
+use super::raft::consensus::{Consensus, MAX_SIZE_PER_MESSAGE, ReadState};
 use super::raft::leadership::Leadership;
 use super::raft::linger::Linger;
 use super::raft::proposals::{Proposals, Unsent};
 use super::raft::reads::{ReadAction, Reads};
 use super::shutdown::Shutdown;
-use super::watch::{WatchHub, WatchSettings};
+use super::watch::WatchHub;
 use super::work::{PendingWork, WorkId};
 use crate::api::ApiError;
 use crate::config::{CompatVersion, Config};
-use crate::exit;
-use crate::id::{CallId, ClusterId, MemberId};
-use crate::membership::{Identity, MemberInfo};
-use crate::message::SnapshotMark;
-use crate::mvcc::{Store, units_of};
+use crate::id::{ClusterId, MemberId};
+use crate::membership::Identity;
+use crate::mvcc::units_of;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{LogLine, Stop};
-use crate::state::{Command, Forked, Proposal, Recovered, State};
-use crate::storage::database::DatabaseSize;
-use crate::storage::log::{EntryKind, HardState, LogEntry};
-use crate::storage::schema::DatabaseImage;
-use crate::time::{Monotonic, Now, Wall};
+use crate::state::{Command, Forked, Proposal, State};
+use crate::storage::log::EntryKind;
+use crate::time::{Monotonic, Now};
 
 /// A member after its bootstrap. `Member` reads the public fields for metrics and white-box checks.
 pub(super) struct Server {
@@ -145,67 +139,6 @@ impl Schedule {
     }
 }
 
-/// The database that the driver supplies at startup.
-#[derive(Debug, Default)]
-pub(super) struct Database {
-    pub image: DatabaseImage,
-    pub size: DatabaseSize,
-}
-
-/// The state from which a member starts after bootstrap.
-pub(super) struct Start {
-    pub identity: Identity,
-    pub hard_state: HardState,
-    /// The snapshot that the entries follow.
-    pub snapshot: SnapshotMark,
-    pub entries: Vec<LogEntry>,
-    /// The number of the next log write.
-    pub next_number: u64,
-    pub database: Database,
-    /// Lower call IDs were used by the bootstrap.
-    pub next_call: CallId,
-    /// For a joining member, the members of its cluster, which its log does not list yet.
-    pub remotes: Vec<MemberInfo>,
-}
-
-impl Start {
-    /// Reads the database.
-    pub fn recover(&self, config: &Config) -> Result<Recovered, Stop> {
-        let recovered = Recovered::load(&self.database.image, config).map_err(|error| {
-            exit::panic(format!("failed to recover from the database: {error}"))
-        })?;
-        let found = recovered.mark.index;
-        let needed = self.snapshot.index;
-        if found < needed && found > 0 {
-            let reason = format!(
-                "database file (index {found}) does not match with snapshot (index {needed})"
-            );
-            return Err(exit::panic(reason));
-        }
-        Ok(recovered)
-    }
-
-    fn consensus(
-        &mut self,
-        config: &Config,
-        recovered: &Recovered,
-        entropy: ChaCha8Rng,
-        now: Monotonic,
-    ) -> Result<Consensus, Stop> {
-        // The database may be newer than the snapshot; changes that it includes are not reapplied.
-        let conf_state = recovered.conf_state(&self.snapshot, &self.entries);
-        let origin = Origin {
-            hard_state: self.hard_state,
-            snapshot: &self.snapshot,
-            conf_state,
-            entries: std::mem::take(&mut self.entries),
-            next_number: self.next_number,
-        };
-        Consensus::new(config, self.identity.member, origin, entropy, now)
-            .map_err(|Fatal(reason)| exit::panic(reason))
-    }
-}
-
 /// The maximum number of entries applied in one step. The value is a chosen margin, which trades
 /// throughput for the delay of other inputs.
 const APPLY_SLICE: usize = 1_000;
@@ -214,90 +147,6 @@ const APPLY_SLICE: usize = 1_000;
 const MISSED_TICKS_MAX: u32 = 3;
 
 impl Server {
-    pub fn new(
-        config: Config,
-        seed: [u8; 32],
-        mut start: Start,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<Server, Stop> {
-        let [timeouts, jitter, logins, mut ids] = entropy(seed);
-        let recovered = start.recover(&config)?;
-        if config.compat > CompatVersion::V3_5
-            && let Err(error) = recovered.membership().check_learners(config.max_learners, 0)
-        {
-            let reason = error.to_string();
-            out.log(LogLine::fatal("discovery failed").with("error", &*reason));
-            return Err(exit::fatal(reason));
-        }
-        let consensus = start.consensus(&config, &recovered, timeouts, now.monotonic)?;
-        let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
-        let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);
-        let repeats_ids = config.planted.is(Defect::LeaseIdsRepeat);
-        let ids_since = if repeats_ids { Wall::default() } else { now.wall };
-        let mut server = Server {
-            identity: start.identity,
-            ids: RequestIds::new(start.identity.member, now.wall).skipping(ids.next_u64()),
-            lease_ids: RequestIds::new(start.identity.member, ids_since),
-            consensus,
-            state: State::new(&config),
-            persistence: DatabaseQueue::new(&config, &recovered.mark, start.database.size),
-            snapshots: Snapshots::new(start.snapshot.index),
-            hub,
-            waiting: Waiting::new(&config),
-            calls: Calls::new(start.next_call, &config),
-            streams: Streams::default(),
-            logins: Logins::new(&config, logins),
-            concurrency: Contenders::default(),
-            cluster: Cluster::default(),
-            maintenance,
-            leases: LeaseTasks::new(&config),
-            applied: AppliedPosition::new(
-                &start.snapshot,
-                start.hard_state.commit.max(recovered.mark.index),
-            ),
-            large_entry: None,
-            leadership: Leadership::new(now.monotonic),
-            shutdown: Shutdown::default(),
-            schedule: Schedule::default(),
-            expiry: LeaseScan::default(),
-            config,
-        };
-        server.adopt(recovered, now, out);
-        server.begin(&start.remotes, now, out);
-        Ok(server)
-    }
-
-    /// Runs the one-time startup work. `remotes` are the peers that the log does not list yet.
-    fn begin(&mut self, remotes: &[MemberInfo], now: Now, out: &mut Outputs) {
-        let own = self.id();
-        for member in remotes.iter().filter(|peer| peer.id != own) {
-            let urls = member.peer_urls.clone();
-            self.cluster.peers.change(PeerChange::Add { id: member.id, urls }, out);
-        }
-
-        self.settle(now, out);
-        self.fast_forward_alone(out);
-        let action = self.cluster.publish.propose(&self.facts(now), &self.config);
-        self.perform(action, now, out);
-        self.maintenance.begin_purging(&self.config, now.monotonic, out);
-        self.settle(now, out);
-        self.schedule.wake_at = self.next_timer();
-    }
-
-    /// The only member of a cluster need not wait for an election timeout before it campaigns.
-    fn fast_forward_alone(&mut self, out: &mut Outputs) {
-        if self.state.membership.members().len() == 1
-            && self.state.membership.get(self.identity.member).is_some()
-        {
-            let text = "started as single-node; fast-forwarding election ticks";
-            let ticks = self.election_ticks() - 1;
-            out.log(self.fast_forward_line(text, ticks));
-            self.consensus.fast_forward(ticks);
-            self.leadership.end_fast_forward();
-        }
-    }
-
     fn election_ticks(&self) -> usize {
         (self.config.election_timeout_ms / self.config.heartbeat_interval_ms) as usize
     }
@@ -774,24 +623,7 @@ impl Server {
         self.contenders_fail(error, out);
     }
 
-    /// Replaces the random seed.
-    pub fn reseed(&mut self, seed: [u8; 32]) {
-        let [timeouts, jitter, logins, _] = entropy(seed);
-        self.consensus.reseed(timeouts);
-        self.hub.reseed(jitter);
-        self.logins.reseed(logins);
-    }
-
     fn is_learner(&self) -> bool {
         self.state.membership.get(self.id()).is_some_and(|member| member.is_learner)
     }
-}
-
-/// A member's random streams: for election timeouts, watch jitter, logins, and request IDs.
-fn entropy(seed: [u8; 32]) -> [ChaCha8Rng; 4] {
-    [1, 2, 3, 4].map(|number| {
-        let mut rng = ChaCha8Rng::from_seed(seed);
-        rng.set_stream(number);
-        rng
-    })
 }

@@ -123,7 +123,8 @@ impl Stream {
         Stream::new(root, self.source.clone())
     }
 
-    /// A sibling stream: the same key with another ChaCha stream number.
+    /// A sibling stream: the same key with another ChaCha stream number. Siblings with different
+    /// numbers stay independent of each other after a branch.
     pub fn beside(&self, number: u64) -> Stream {
         let mut other = self.clone();
         other.follow_branch();
@@ -141,7 +142,9 @@ impl Stream {
             for (byte, other) in key.iter_mut().zip(branch.to_le_bytes()) {
                 *byte ^= other;
             }
+            let sibling = self.rng.get_stream();
             self.rng = ChaCha8Rng::from_seed(key);
+            self.rng.set_stream(sibling);
         }
     }
 }
@@ -323,6 +326,15 @@ mod tests {
         let drawn: std::collections::BTreeSet<_> = paths.iter().map(|path| first(path)).collect();
         assert_eq!(drawn.len(), paths.len());
         assert_eq!(first(&[1, 2]), first(&[1, 2]));
+    }
+
+    #[test]
+    fn siblings_still_differ_after_a_branch() {
+        let streams = Streams::new(7);
+        let stream = streams.stream("disk");
+        let [mut first, mut second] = [1, 2].map(|number| stream.beside(number));
+        streams.branch(1, &[RandomSource::Disk]);
+        assert_ne!(first.next_u64(), second.next_u64());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The attributes that a Linux file system has beyond names and content: modes, owners, times and
 //! links. The disk only stores attributes. They are durable at once, and changing them takes no
-//! time.
+//! time. This file also has the other calls that only the sandbox's programs need.
 
 use std::io;
 
@@ -63,9 +63,10 @@ impl Disk {
         let mut state = lock(&self.state);
         let now = state.queue.now();
         let end = state.queue.free_at();
-        if let Some(file) = state.files.get_mut(&(inode as InodeNumber))
-            && let count @ 1.. = bytes.len().min(file.len().saturating_sub(offset) as usize)
-        {
+        // The file is gone if it was removed and closed while it was mapped.
+        let Some(file) = state.files.get_mut(&(inode as InodeNumber)) else { return };
+        let count = bytes.len().min(file.len().saturating_sub(offset) as usize);
+        if count > 0 {
             file.write(offset, &bytes[..count], Delivery::Faithful, now, end);
         }
     }

@@ -2,10 +2,8 @@
 
 use std::io;
 
-use super::Disk;
 use super::names::InodeNumber;
-
-use super::{Pages, digest, lock};
+use super::{Disk, Pages, digest, lock};
 
 /// An open file. It refers to an inode, so renames and unlinks do not affect it.
 #[derive(Debug)]
@@ -89,8 +87,7 @@ impl File {
     ///
     /// Only if the process that opened the file has ended.
     pub fn duplicate(&self) -> io::Result<File> {
-        let handle = self.disk.run(|state| Ok(state.add_handle(self.node)))?;
-        Ok(self.disk.handle((self.node, handle)))
+        self.disk.open_with(|_| Ok(self.node))
     }
 
     /// Like `read_at`, for a worker thread outside the disk's I/O queues (lanes). The read takes
@@ -109,19 +106,21 @@ impl File {
         digest(&(lock(&self.disk.state).trace ^ offset).to_le_bytes())
     }
 
-    /// Whether the file shares pages with the image given to `Disk::share_pages_with`.
+    /// Whether the file shares pages with the image given to `Disk::share_pages_with`. A file
+    /// whose process has ended shares none.
     pub fn shares_base(&self) -> bool {
         self.disk.run(|state| Ok(state.file(self.node).pages().shares_base())).unwrap_or(false)
     }
 
-    /// Maps the file, in the time that it takes to read it. Fails if a read would.
+    /// Maps the file, in the time that it takes to read its first `len` bytes. Returns `None` if a
+    /// read would fail. An injected error stays pending, so the caller gets it from its next read.
     pub fn map(&mut self, len: u64) -> Option<Pages> {
+        /// Linux's default `read_ahead_kb`.
         const READAHEAD_BYTES: usize = 128 << 10;
-        let pages = self.disk.run(|state| {
-            let pages = state.file(self.node).pages();
-            Ok((!state.faults.next_read).then(|| pages.clone()))
-        });
-        let pages = pages.ok()??;
+        if lock(&self.disk.state).faults.next_read {
+            return None;
+        }
+        let pages = self.disk.run(|state| Ok(state.file(self.node).pages().clone())).ok()?;
         // The bytes are discarded. Reading them only charges the time to the disk.
         let mut buffer = vec![0; READAHEAD_BYTES];
         for offset in (0..len).step_by(READAHEAD_BYTES) {

@@ -17,8 +17,9 @@ use crate::seed::{Draw, Stream};
 /// The number of bytes that the device writes atomically.
 pub const SECTOR: u64 = 512;
 /// A journal with more entries than this drops its durable prefix, even if the rest is not durable.
+/// The value only trades memory against the time for moving the rest.
 const JOURNAL_MAX: usize = 4096;
-/// How much room for overwritten bytes an empty journal keeps.
+/// How much room for overwritten bytes an empty journal keeps, so that small writes do not allocate.
 const UNDO_KEPT: usize = 256 << 10;
 
 /// One change of content or length.
@@ -48,6 +49,14 @@ struct Latent {
     content: [u8; SECTOR as usize],
 }
 
+/// A sync that may still be in flight.
+#[derive(Clone, Debug)]
+struct FileSync {
+    end: u64,
+    /// How many entries at the start of the journal it makes durable.
+    covered: usize,
+}
+
 /// A file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
@@ -55,8 +64,7 @@ pub(super) struct Inode {
     journal: Vec<Change>,
     /// The bytes that the journal's writes have overwritten.
     undo: Vec<u8>,
-    /// Syncs that may be in flight: their end times, and how many journal entries they cover.
-    syncs: Vec<(u64, usize)>,
+    syncs: Vec<FileSync>,
     latent: Vec<Latent>,
     /// The offset of the last write, unless a crash or an error may have undone it.
     pub last_write: Option<u64>,
@@ -117,7 +125,7 @@ impl Inode {
 
     /// Drops journal entries that are durable by `now`.
     fn prune(&mut self, now: u64) {
-        let Some(&(end, covered)) = self.syncs.last() else { return };
+        let Some(&FileSync { end, covered }) = self.syncs.last() else { return };
         if end <= now && covered == self.journal.len() {
             self.journal.clear();
             self.undo.clear();
@@ -131,12 +139,12 @@ impl Inode {
     /// Drops the journal's prefix that is durable by `now`, and rebases the positions in what
     /// remains.
     fn prune_part(&mut self, now: u64) {
-        let ended = self.syncs.iter().filter(|(end, _)| *end <= now);
-        let Some(covered) = ended.map(|(_, covered)| *covered).max() else { return };
+        let ended = self.syncs.iter().filter(|sync| sync.end <= now);
+        let Some(covered) = ended.map(|sync| sync.covered).max() else { return };
         self.journal.drain(..covered);
-        self.syncs.retain(|(end, _)| *end > now);
-        for (_, later_covered) in &mut self.syncs {
-            *later_covered -= covered;
+        self.syncs.retain(|sync| sync.end > now);
+        for later in &mut self.syncs {
+            later.covered -= covered;
         }
         let kept = self.journal.iter().filter_map(|change| match change.kind {
             ChangeKind::Write { undo, .. } => undo,
@@ -196,8 +204,7 @@ impl Inode {
 
     /// The offset and the length of each write that no sync covers.
     pub fn unsynced(&self) -> impl Iterator<Item = (u64, u64)> {
-        let synced = self.syncs.last().map_or(0, |(_, covered)| *covered);
-        self.journal[synced..].iter().filter_map(|change| match change.kind {
+        self.journal[self.synced_len()..].iter().filter_map(|change| match change.kind {
             ChangeKind::Write { offset, len, .. } => Some((offset, len as u64)),
             ChangeKind::SetLen { .. } => None,
         })
@@ -207,29 +214,29 @@ impl Inode {
     pub fn sync(&mut self, now: u64, end: u64) {
         self.prune(now);
         if !self.journal.is_empty() {
-            self.syncs.push((end, self.journal.len()));
+            self.syncs.push(FileSync { end, covered: self.journal.len() });
         }
     }
 
     /// Makes the changes that had ended by `at` durable.
     pub fn write_back(&mut self, at: u64) {
         let expired = self.journal.iter().take_while(|change| change.end <= at).count();
-        if self.syncs.iter().all(|(_, covered)| *covered < expired) {
-            self.syncs.push((at, expired));
+        if self.syncs.iter().all(|sync| sync.covered < expired) {
+            self.syncs.push(FileSync { end: at, covered: expired });
         }
     }
 
     /// Simulates a failed sync: the changes count as durable, but some of their sectors are not.
     pub fn fail_sync(&mut self, now: u64, end: u64, rng: &mut Stream) {
         self.prune(now);
-        let synced = self.syncs.last().map_or(0, |(_, covered)| *covered);
+        let synced = self.synced_len();
         for at in (synced..self.journal.len()).rev() {
             self.undo_change(at);
         }
         let writes = self.unsynced().map(|(offset, len)| sectors(offset, len as usize));
         let touched: BTreeSet<u64> = writes.flatten().collect();
         for sector in touched {
-            if rng.below(2) == 0 {
+            if rng.one_in(2) {
                 self.keep_latent(sector, sector, end);
             }
         }
@@ -270,14 +277,14 @@ impl Inode {
             self.undo_change(self.journal.len() - 1);
             self.journal.pop();
         }
-        self.syncs.retain(|(end, _)| *end <= at);
+        self.syncs.retain(|sync| sync.end <= at);
         self.latent.retain(|latent| latent.end <= at);
     }
 
     /// Moves the end times of operations in flight.
     pub fn shift(&mut self, shift: Shift) {
         let ends = self.journal.iter_mut().map(|change| &mut change.end);
-        let ends = ends.chain(self.syncs.iter_mut().map(|(end, _)| end));
+        let ends = ends.chain(self.syncs.iter_mut().map(|sync| &mut sync.end));
         let latent = self.latent.iter_mut().map(|latent| &mut latent.end);
         for end in ends.chain(latent) {
             shift.apply(end);
@@ -375,7 +382,12 @@ impl Inode {
 
     /// How many entries at the start of the journal are covered by a sync.
     fn durable_len(&self) -> usize {
-        self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0)
+        self.syncs.iter().map(|sync| sync.covered).max().unwrap_or(0)
+    }
+
+    /// How many entries at the start of the journal the latest sync covers.
+    fn synced_len(&self) -> usize {
+        self.syncs.last().map_or(0, |sync| sync.covered)
     }
 
     /// The offset just past the last nonzero byte.

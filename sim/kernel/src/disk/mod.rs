@@ -15,6 +15,7 @@ mod file;
 mod inode;
 mod model;
 mod names;
+mod operation;
 mod pages;
 mod power;
 mod state;
@@ -32,23 +33,24 @@ pub use attributes::Attributes;
 pub use file::File;
 pub use inode::SECTOR;
 pub use model::{DiskModel, DiskUsage, SyncTime, Throttling, WHOLE};
+pub use operation::digest;
 pub use pages::Pages;
 pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
 
 use crate::clock::Time;
 use crate::seed::{Draw, Stream};
 use names::InodeNumber;
+pub use state::FaultCounts;
 use state::State;
-pub use state::{FaultCounts, digest};
 
 /// A disk fault. It either fires once or lasts until `Disk::recover`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Syncs take this long until recovery.
     SyncTime(OperationTime),
-    /// Reads and writes are limited to this many bytes per second until recovery.
+    /// Reads and writes are limited to this many bytes per second until recovery; more than 0.
     Bandwidth(u64),
-    /// Syncs write at most this many requests per second until recovery.
+    /// Syncs write at most this many requests per second until recovery; more than 0.
     Iops(u64),
     /// Writes and new files fail for lack of space until recovery.
     Full,
@@ -347,7 +349,8 @@ impl Disk {
         state.file(state.find_file(path).ok()?).last_write
     }
 
-    /// Reads from a file, and returns how many bytes there were. Not a disk operation.
+    /// Reads from a file, and returns how many bytes there were: none if the file is missing. Not
+    /// a disk operation.
     pub fn peek(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {
         let state = lock(&self.state);
         state.find_file(path).map_or(0, |node| state.file(node).read(offset, buffer))
@@ -357,7 +360,10 @@ impl Disk {
     pub fn peek_inode(&self, inode: u64, offset: u64, length: u64) -> Option<Vec<u8>> {
         let state = lock(&self.state);
         let file = state.files.get(&(inode as InodeNumber))?;
-        let mut bytes = (offset + length <= file.len()).then(|| vec![0; length as usize])?;
+        if offset.checked_add(length)? > file.len() {
+            return None;
+        }
+        let mut bytes = vec![0; length as usize];
         file.read(offset, &mut bytes);
         Some(bytes)
     }
@@ -392,8 +398,8 @@ impl Disk {
         true
     }
 
-    /// Lists a directory in sorted order, as a process would see it now. For checkers: not a disk
-    /// operation.
+    /// Lists a directory in sorted order, as a process would see it now. A missing directory is
+    /// empty. For checkers: not a disk operation.
     pub fn names(&self, dir: &str) -> Vec<String> {
         let state = lock(&self.state);
         let Ok(node) = state.names.find(dir) else { return Vec::new() };
@@ -422,8 +428,15 @@ impl Disk {
         operation(&mut state)
     }
 
-    fn handle(&self, (node, handle): (InodeNumber, u64)) -> File {
-        File { disk: self.clone(), node, handle }
+    /// Like `run`, for an operation that yields a file. Returns a new handle to that file.
+    fn open_with(
+        &self,
+        operation: impl FnOnce(&mut State) -> io::Result<InodeNumber>,
+    ) -> io::Result<File> {
+        self.run(|state| {
+            let node = operation(state)?;
+            Ok(File { disk: self.clone(), node, handle: state.add_handle(node) })
+        })
     }
 }
 
@@ -435,9 +448,9 @@ impl Disk {
     ///
     /// # Errors
     ///
-    /// If the path is missing or is a directory.
+    /// If the path is missing or is a directory, or the disk is read-only.
     pub fn open(&self, path: &str) -> io::Result<File> {
-        Ok(self.handle(self.run(|state| state.open(path))?))
+        self.open_with(|state| state.open(path))
     }
 
     /// Creates an empty file.
@@ -446,7 +459,7 @@ impl Disk {
     ///
     /// If the path exists or its parent does not, or the disk is full or read-only.
     pub fn create(&self, path: &str) -> io::Result<File> {
-        Ok(self.handle(self.run(|state| state.create(path))?))
+        self.open_with(|state| state.create(path))
     }
 
     /// Creates a directory and its missing parents.

@@ -50,11 +50,13 @@ impl SyncTime {
     /// The nanoseconds within which all but the slowest hundredth of syncs end, roughly.
     pub fn slow_ns(&self) -> u64 {
         match self {
+            // The tail reaches more than a hundredth of the syncs. Two doublings are an estimate.
             SyncTime::Between(time) if time.tail_per_10k > 100 => 4 * time.max_ns,
             SyncTime::Between(time) => time.max_ns,
             SyncTime::Percentiles(points) => {
                 let slow = points.iter().find(|(share, _)| *share >= WHOLE / 100 * 99);
-                slow.or(points.last()).map_or(0, |(_, time)| *time)
+                let (_, time) = slow.or(points.last()).expect("a distribution has a point");
+                *time
             }
         }
     }
@@ -184,6 +186,11 @@ impl Writeback {
     }
 }
 
+/// The nanoseconds that an amount takes at a rate; 0 if the rate is not limited.
+pub(super) fn time_for(amount: u64, per_second: Option<u64>) -> u64 {
+    per_second.map_or(0, |rate| (u128::from(amount) * 1_000_000_000 / u128::from(rate)) as u64)
+}
+
 /// The allowance that all of a disk's syncs share.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Throttle {
@@ -201,10 +208,6 @@ pub(super) struct Throttle {
 impl Throttle {
     /// When a writeback that is ready at `now` has passed these limits.
     pub fn admit(&mut self, now: u64, sent: Writeback, limits: &DiskModel) -> u64 {
-        let time_for = |amount: u64, per_second: Option<u64>| {
-            per_second
-                .map_or(0, |rate| (u128::from(amount) * 1_000_000_000 / u128::from(rate)) as u64)
-        };
         // `sync_requests` already includes one request for the file's pages.
         let iops_ns = time_for(sent.requests + limits.sync_requests() - 1, limits.iops);
         let bandwidth_ns = time_for(sent.bytes, limits.bandwidth);

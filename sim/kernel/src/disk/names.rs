@@ -17,6 +17,12 @@ pub(super) type InodeNumber = usize;
 /// The root directory.
 pub(super) const ROOT: InodeNumber = 0;
 
+/// A directory, and a name in it.
+type Entry<'a> = (InodeNumber, &'a str);
+
+/// The time at which a change becomes durable if no sync covers it.
+const NEVER: u64 = u64::MAX;
+
 /// The change of one directory entry, from `before` to `after`. `None` means that the name is
 /// absent.
 #[derive(Clone, Debug)]
@@ -27,12 +33,18 @@ struct Edit {
     after: Option<InodeNumber>,
 }
 
+impl Edit {
+    fn entry(&self) -> Entry<'_> {
+        (self.dir, &self.name)
+    }
+}
+
 /// An atomic operation on names. A rename has two edits, and every other operation has one.
 #[derive(Clone, Debug)]
 struct Change {
     /// When the device completes the operation.
     end: u64,
-    /// When the sync that covers this change ends; `u64::MAX` if there is none.
+    /// When the sync that covers this change ends; `NEVER` if there is none.
     durable: u64,
     edits: Vec<Edit>,
 }
@@ -60,7 +72,7 @@ impl Names {
     }
 
     /// The parent directory and the last component of a path.
-    pub fn find_parent<'a>(&self, path: &'a str) -> io::Result<(InodeNumber, &'a str)> {
+    pub fn find_parent<'a>(&self, path: &'a str) -> io::Result<Entry<'a>> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let dir = self.find(parent)?;
         if !self.is_dir(dir) {
@@ -98,24 +110,23 @@ impl Names {
 
     /// How many names a node has.
     pub fn links(&self, node: InodeNumber) -> usize {
-        self.dirs.values().flat_map(BTreeMap::values).filter(|it| **it == node).count()
+        self.dirs.values().flat_map(BTreeMap::values).filter(|named| **named == node).count()
     }
 
     /// Links a name to a node, or unlinks it.
     pub fn set(&mut self, dir: InodeNumber, name: &str, after: Option<InodeNumber>, end: u64) {
-        let edit = Edit { dir, name: name.to_owned(), before: self.get(dir, name), after };
-        self.change(vec![edit], end);
+        self.change(vec![self.edit((dir, name), after)], end);
     }
 
     /// Moves a name.
-    pub fn rename(&mut self, from: (InodeNumber, &str), to: (InodeNumber, &str), end: u64) {
-        let moved = self.get(from.0, from.1);
-        let edit = |(dir, name): (InodeNumber, &str), after| {
-            let before = self.get(dir, name);
-            Edit { dir, name: name.to_owned(), before, after }
-        };
-        let edits = vec![edit(from, None), edit(to, moved)];
-        self.change(edits, end);
+    pub fn rename(&mut self, from: Entry<'_>, to: Entry<'_>, end: u64) {
+        let removal = self.edit(from, None);
+        let creation = self.edit(to, removal.before);
+        self.change(vec![removal, creation], end);
+    }
+
+    fn edit(&self, (dir, name): Entry<'_>, after: Option<InodeNumber>) -> Edit {
+        Edit { dir, name: name.to_owned(), before: self.get(dir, name), after }
     }
 
     fn change(&mut self, edits: Vec<Edit>, end: u64) {
@@ -125,18 +136,17 @@ impl Names {
         // The other lane may already have queued changes that end later.
         let later = self.changes.iter().rev().take_while(|change| change.end > end).count();
         let index = self.changes.len() - later;
-        self.changes.insert(index, Change { end, durable: u64::MAX, edits });
+        self.changes.insert(index, Change { end, durable: NEVER, edits });
     }
 
     /// Makes a directory's entries durable at `end`, along with the changes they depend on.
     pub fn sync(&mut self, dir: InodeNumber, end: u64) {
-        let mut covered: BTreeSet<(InodeNumber, &str)> = BTreeSet::new();
+        let mut covered: BTreeSet<Entry<'_>> = BTreeSet::new();
         for change in self.changes.iter_mut().rev().skip_while(|change| change.end > end) {
-            let touches =
-                |edit: &Edit| edit.dir == dir || covered.contains(&(edit.dir, edit.name.as_str()));
+            let touches = |edit: &Edit| edit.dir == dir || covered.contains(&edit.entry());
             if change.edits.iter().any(touches) {
                 change.durable = change.durable.min(end);
-                covered.extend(change.edits.iter().map(|edit| (edit.dir, edit.name.as_str())));
+                covered.extend(change.edits.iter().map(Edit::entry));
             }
         }
     }
@@ -180,7 +190,7 @@ impl Names {
         }
         for change in &mut self.changes {
             if change.durable > at {
-                change.durable = u64::MAX;
+                change.durable = NEVER;
             }
         }
     }
@@ -200,7 +210,7 @@ impl Names {
 
     /// The end times of the changes that a power loss may undo.
     pub fn volatile_ends(&self) -> impl Iterator<Item = u64> {
-        let volatile = self.changes.iter().filter(|change| change.durable == u64::MAX);
+        let volatile = self.changes.iter().filter(|change| change.durable == NEVER);
         volatile.map(|change| change.end)
     }
 
@@ -208,19 +218,21 @@ impl Names {
     pub fn lose_power(&mut self, at: u64, has_journal: bool, survival: Survival, rng: &mut Stream) {
         self.roll_back(at);
         let mut changes = std::mem::take(&mut self.changes);
-        changes.retain(|change| change.durable == u64::MAX);
+        changes.retain(|change| change.durable == NEVER);
         for change in changes.iter().rev() {
             self.undo(change);
         }
         // Redo the changes that survive. Once a change is lost, so are all later ones to its names.
-        let mut lost: BTreeSet<(InodeNumber, &str)> = BTreeSet::new();
+        let mut lost: BTreeSet<Entry<'_>> = BTreeSet::new();
         let mut has_lost_removal = false;
         for change in &changes {
             let is_ordered = has_journal && change.edits.iter().all(|edit| edit.after.is_none());
-            let names = || change.edits.iter().map(|edit| (edit.dir, edit.name.as_str()));
+            let names = || change.edits.iter().map(Edit::entry);
             let can_survive =
                 names().all(|name| !lost.contains(&name)) && !(is_ordered && has_lost_removal);
-            if survival.of(change.end, rng).survivors(1, rng)[0] && can_survive {
+            // The draw is made in any case, so that the stream does not depend on earlier losses.
+            let is_written = survival.of(change.end, rng).survivors(1, rng)[0];
+            if is_written && can_survive {
                 for edit in &change.edits {
                     put(&mut self.dirs, edit, edit.after);
                 }

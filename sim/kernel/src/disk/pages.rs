@@ -44,19 +44,27 @@ pub struct Pages {
 #[derive(Clone, Debug)]
 pub(super) struct Taken(Vec<(usize, Page)>);
 
-/// The parts of `offset..offset + len` by page: page number, offset in it, length.
-fn parts(offset: u64, len: usize) -> impl Iterator<Item = (usize, usize, usize)> {
-    let end = offset + len as u64;
-    let mut at = offset;
+/// The part of a read or a write that lies in one page.
+struct Part {
+    /// The number of the page.
+    page: usize,
+    in_page: Range<usize>,
+    in_buffer: Range<usize>,
+}
+
+/// Splits `offset..offset + len` at the boundaries of pages.
+fn parts(offset: u64, len: usize) -> impl Iterator<Item = Part> {
+    let mut done = 0;
     std::iter::from_fn(move || {
-        if at >= end {
+        if done == len {
             return None;
         }
-        let within = (at % PAGE as u64) as usize;
-        let size = (PAGE - within).min((end - at) as usize);
-        let page = (at / PAGE as u64) as usize;
-        at += size as u64;
-        Some((page, within, size))
+        let at = offset as usize + done;
+        let within = at % PAGE;
+        let size = (PAGE - within).min(len - done);
+        let in_buffer = done..done + size;
+        done += size;
+        Some(Part { page: at / PAGE, in_page: within..within + size, in_buffer })
     })
 }
 
@@ -77,58 +85,51 @@ impl Pages {
 
     /// Copies bytes out, ignoring the file length. Holes read as zeros.
     pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) {
-        let mut done = 0;
-        for (page, within, size) in parts(offset, buffer.len()) {
-            let into = &mut buffer[done..done + size];
+        for Part { page, in_page, in_buffer } in parts(offset, buffer.len()) {
+            let into = &mut buffer[in_buffer];
             match self.page(page) {
-                Page::Bytes(bytes) => into.copy_from_slice(&bytes[within..within + size]),
-                Page::Base => into.copy_from_slice(&self.base[page * PAGE + within..][..size]),
+                Page::Bytes(bytes) => into.copy_from_slice(&bytes[in_page]),
+                Page::Base => into.copy_from_slice(&self.base[page * PAGE..][in_page]),
                 Page::Repeated(byte) => into.fill(*byte),
             }
-            done += size;
         }
     }
 
     /// Whether these bytes lie in holes.
     pub(super) fn is_hole(&self, offset: u64, len: usize) -> bool {
-        parts(offset, len).all(|(page, ..)| self.page(page).is_hole())
+        parts(offset, len).all(|part| self.page(part.page).is_hole())
     }
 
     /// Appends bytes to `buffer`. Holes read as zeros.
     pub(super) fn append_to(&self, offset: u64, len: usize, buffer: &mut Vec<u8>) {
-        for (page, within, size) in parts(offset, len) {
+        for Part { page, in_page, .. } in parts(offset, len) {
             match self.page(page) {
-                Page::Bytes(bytes) => buffer.extend_from_slice(&bytes[within..within + size]),
-                Page::Base => buffer.extend_from_slice(&self.base[page * PAGE + within..][..size]),
-                Page::Repeated(byte) => buffer.resize(buffer.len() + size, *byte),
+                Page::Bytes(bytes) => buffer.extend_from_slice(&bytes[in_page]),
+                Page::Base => buffer.extend_from_slice(&self.base[page * PAGE..][in_page]),
+                Page::Repeated(byte) => buffer.resize(buffer.len() + in_page.len(), *byte),
             }
         }
     }
 
     /// Writes bytes; the length is left to `set_len` and `grow`.
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
-        let mut done = 0;
-        for (page, within, size) in parts(offset, data.len()) {
-            let part = &data[done..done + size];
+        for Part { page, in_page, in_buffer } in parts(offset, data.len()) {
+            let part = &data[in_buffer];
             if self.base_page(page).is_some_and(|base| base == part) {
                 *self.page_mut(page) = Page::Base;
             // A slice equals itself shifted by one byte only if all its bytes are the same.
-            } else if size == PAGE && part[1..] == part[..PAGE - 1] {
+            } else if part.len() == PAGE && part[1..] == part[..PAGE - 1] {
                 *self.page_mut(page) = Page::Repeated(part[0]);
             } else {
-                self.bytes_mut(page)[within..within + size].copy_from_slice(part);
+                self.bytes_mut(page)[in_page].copy_from_slice(part);
             }
-            done += size;
         }
     }
 
     /// Exchanges bytes with `data`.
     pub(super) fn swap(&mut self, offset: u64, data: &mut [u8]) {
-        let mut done = 0;
-        for (page, within, size) in parts(offset, data.len()) {
-            let bytes = &mut self.bytes_mut(page)[within..within + size];
-            bytes.swap_with_slice(&mut data[done..done + size]);
-            done += size;
+        for Part { page, in_page, in_buffer } in parts(offset, data.len()) {
+            self.bytes_mut(page)[in_page].swap_with_slice(&mut data[in_buffer]);
         }
     }
 
@@ -192,22 +193,26 @@ impl Pages {
 
     /// The offset just past the last nonzero byte.
     pub(super) fn used(&self) -> u64 {
-        let pages = self.pages.iter().enumerate().rev();
-        let mut ends = pages.filter_map(|(at, page)| {
+        let last_nonzero = |bytes: &[u8; PAGE]| bytes.iter().rposition(|&byte| byte != 0);
+        for (at, page) in self.pages.iter().enumerate().rev() {
             let last = match page {
-                Page::Bytes(bytes) => bytes.iter().rposition(|&byte| byte != 0)?,
-                Page::Base => self.base_page(at)?.iter().rposition(|&byte| byte != 0)?,
-                Page::Repeated(byte) => (*byte != 0).then_some(PAGE - 1)?,
+                Page::Bytes(bytes) => last_nonzero(bytes),
+                Page::Base => self.base_page(at).and_then(last_nonzero),
+                Page::Repeated(0) => None,
+                Page::Repeated(_) => Some(PAGE - 1),
             };
-            Some((at * PAGE + last + 1) as u64)
-        });
-        ends.next().unwrap_or(0)
+            if let Some(last) = last {
+                return (at * PAGE + last + 1) as u64;
+            }
+        }
+        0
     }
+
     /// The bytes of a range. Bytes shared with the base image are not copied.
     pub fn share(&self, range: Range<usize>) -> Bytes {
         let offset = range.start as u64;
         let len = range.len();
-        if parts(offset, len).all(|(page, ..)| matches!(self.page(page), Page::Base)) {
+        if parts(offset, len).all(|part| matches!(self.page(part.page), Page::Base)) {
             return self.base.slice(range);
         }
         let mut bytes = Vec::with_capacity(len);

@@ -35,19 +35,17 @@ pub(super) enum Persistence {
 }
 
 impl Survival {
-    /// Draws a style. `ends` are the end times of the unsynced changes.
+    /// Draws a style. `ends` are the end times of the unsynced changes. The weights are chosen, not
+    /// measured: the two extremes have one outcome each, so they get half the weight of the others.
     pub fn draw(ends: &[u64], rng: &mut Stream) -> Survival {
         let style = rng.below(10);
         let moment = rng.below(ends.len().max(1) as u64) as usize;
-        let at = |survival: fn(u64) -> Survival| {
-            ends.get(moment).map_or(Survival::Nothing, |end| survival(*end))
-        };
-        match style {
-            0 => Survival::Nothing,
-            1 => Survival::Everything,
-            2 | 3 => at(Survival::Until),
-            4 | 5 => at(Survival::Prefix),
-            6 | 7 => Survival::Changes,
+        match (style, ends.get(moment)) {
+            (0, _) | (2..=5, None) => Survival::Nothing,
+            (1, _) => Survival::Everything,
+            (2 | 3, Some(&end)) => Survival::Until(end),
+            (4 | 5, Some(&end)) => Survival::Prefix(end),
+            (6 | 7, _) => Survival::Changes,
             _ => Survival::Sectors,
         }
     }
@@ -61,7 +59,7 @@ impl Survival {
             Survival::Until(moment) if end == moment => Persistence::Torn,
             Survival::Prefix(moment) if end == moment => Persistence::Begun,
             Survival::Until(_) | Survival::Prefix(_) => Persistence::Lost,
-            Survival::Changes if rng.below(2) == 0 => Persistence::Kept,
+            Survival::Changes if rng.one_in(2) => Persistence::Kept,
             Survival::Changes => Persistence::Lost,
             Survival::Sectors => Persistence::Torn,
         }
@@ -92,7 +90,7 @@ impl Persistence {
         match self {
             Persistence::Kept => vec![true; sectors],
             Persistence::Lost => vec![false; sectors],
-            Persistence::Torn => (0..sectors).map(|_| rng.below(2) == 0).collect(),
+            Persistence::Torn => (0..sectors).map(|_| rng.one_in(2)).collect(),
             Persistence::Begun => {
                 let begun = rng.below(sectors as u64 + 1) as usize;
                 (0..sectors).map(|sector| sector < begun).collect()

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::inode::{Delivery, Inode, SECTOR};
 use super::model::Writeback;
 use super::names::{InodeNumber, Names, ROOT};
+use super::operation::{Code, digest, mix};
 use super::pages::LENGTH_MAX;
 use super::power::Survival;
 use super::timing::{DiskTimes, Kind, Queue, Shift, Slot};
@@ -16,7 +17,8 @@ use super::{Attributes, Lines};
 use crate::clock::seconds;
 use crate::seed::{Draw, Stream, Streams};
 
-/// The factor by which operations in flight speed up when a slow device recovers.
+/// The factor by which operations in flight speed up when a slow device recovers. It is a chosen
+/// value: the queue does not know how long they would have taken without the fault.
 const RECOVERY_SPEEDUP: u64 = 100;
 
 /// A journal is committed at least this often: the default of ext4.
@@ -76,8 +78,10 @@ pub(super) struct State {
     pub faults: Faults,
     pub fault_counts: FaultCounts,
     pub users: Vec<User>,
+    /// See `Disk::write_back`.
     pub writes_back: bool,
     pub names: Names,
+    /// See `Disk::keep_journal`.
     pub has_journal: bool,
     /// How long calls of `File::read_beside` have taken. It is `None` outside `Disk::meter`.
     pub metered_ns: Option<u64>,
@@ -89,80 +93,13 @@ pub(super) struct State {
     /// The newest file or directory. Numbers are never reused.
     last_node: InodeNumber,
     pub fault_rng: Stream,
+    /// The number of the newest handle.
     handles: u64,
-
     pub syncs: u64,
     /// The hash of all operations so far.
     pub trace: u64,
     /// The member index and the sink for the human-readable trace.
     pub trace_sink: Option<(usize, Lines)>,
-}
-
-/// The code of each operation in the trace. Trace hashes depend on these numbers.
-#[derive(Clone, Copy)]
-enum Code {
-    Open = 1,
-    Create,
-    MakeDir,
-    Rename,
-    Remove,
-    RemoveDir,
-    List,
-    SyncDir,
-    Read,
-    Write,
-    SetLen,
-    Sync,
-}
-
-/// Operation names for the human-readable trace, indexed by `Code`.
-const NAMES: [&str; 13] = [
-    "",
-    "open",
-    "create",
-    "make directory",
-    "rename",
-    "remove",
-    "remove directory",
-    "list",
-    "sync directory",
-    "read",
-    "write",
-    "set length",
-    "sync",
-];
-
-/// Hashes data to eight bytes, for traces. Words go round-robin to independent lanes, for speed.
-/// Like each mixing step, combining the lanes preserves a difference in any one lane.
-pub fn digest(bytes: &[u8]) -> u64 {
-    const LANES: usize = 4;
-    let (words, rest) = bytes.as_chunks::<8>();
-    let (rows, words) = words.as_chunks::<LANES>();
-    let mut lanes: [u64; LANES] = [bytes.len() as u64, 1, 2, 3];
-    for row in rows {
-        for (lane, word) in lanes.iter_mut().zip(row) {
-            *lane = mix(*lane, u64::from_le_bytes(*word));
-        }
-    }
-    let hash = lanes.into_iter().reduce(mix).expect("there are lanes");
-    let hash = words.iter().fold(hash, |hash, word| mix(hash, u64::from_le_bytes(*word)));
-    rest.iter().fold(hash, |hash, &byte| mix(hash, u64::from(byte)))
-}
-
-fn mix(hash: u64, word: u64) -> u64 {
-    (hash.rotate_left(5) ^ word).wrapping_mul(0x517c_c1b7_2722_0a95)
-}
-
-/// Formats an operation for the trace: its name, then its path or its offset, size and digest.
-fn line(index: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) -> String {
-    let (code, rest) = what.split_first().expect("an operation has a code");
-    let content = if rest.is_empty() {
-        format!("{:?}", String::from_utf8_lossy(content))
-    } else {
-        format!("file and place {rest:?}, {} bytes {:016x}", content.len(), digest(content))
-    };
-    let name = NAMES[*code as usize];
-    format!("{} {index} disk {name} {content} until {}", seconds(begun), seconds(end).trim_start())
 }
 
 impl State {
@@ -184,7 +121,6 @@ impl State {
             last_node: ROOT,
             fault_rng,
             handles: 0,
-
             syncs: 0,
             trace: 0,
             trace_sink: None,
@@ -210,6 +146,7 @@ impl State {
         self.queue.serve(self.users.len());
     }
 
+    /// Replaces the stream from which faults and power losses are drawn.
     pub fn reseed(&mut self, seed: u64) {
         self.fault_rng = Streams::new(seed).stream("disk");
     }
@@ -220,14 +157,19 @@ impl State {
         self.users.len() - 1
     }
 
-    /// Queues and traces an operation, and returns its end time. `what` is its `Code`, followed by
-    /// the inode and the position if it acts on an open file. `content` is its data or its path.
-    fn operation(&mut self, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
-        self.operation_after(0, kind, what, content)
-    }
-
-    /// Like `operation`, for an operation that a rate limit delays by `waits` nanoseconds.
-    fn operation_after(&mut self, waits: u64, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
+    /// Queues and traces an operation, and returns its end time. For an open file, `operands` are
+    /// the inode and the position, and `content` is the data. Otherwise `content` is the path.
+    fn operation(&mut self, code: Code, operands: &[u64], content: &[u8]) -> u64 {
+        let kind = code.kind();
+        // Only syncs reach the device, so only they wait for its rate limits.
+        let waits = match code {
+            Code::SyncDir => self.queue.throttle(|| Writeback::LEAST),
+            Code::Sync => {
+                let node = operands[0] as InodeNumber;
+                self.queue.throttle(|| Writeback::of(self.files[&node].unsynced()))
+            }
+            _ => 0,
+        };
         self.syncs += u64::from(kind == Kind::Sync);
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
         let Slot { begun, end, delays } = self.queue.add(kind, content.len(), waits);
@@ -245,10 +187,15 @@ impl State {
                 user.seen = Some((begun, end));
             }
         }
-        let trace = what.iter().fold(self.trace, |trace, &word| mix(trace, word));
+        let trace = operands.iter().copied().fold(mix(self.trace, code as u64), mix);
         self.trace = mix(mix(trace, end), digest(content));
         if let Some((index, lines)) = &self.trace_sink {
-            lines.push(line(*index, what, content, (begun, end)));
+            let what = code.describe(operands, content);
+            lines.push(format!(
+                "{} {index} disk {what} until {}",
+                seconds(begun),
+                seconds(end).trim_start()
+            ));
         }
         end
     }
@@ -260,19 +207,25 @@ impl State {
     }
 
     fn name_operation(&mut self, code: Code, path: &str) -> u64 {
-        self.operation(Kind::Metadata, &[code as u64], path.as_bytes())
+        self.operation(code, &[], path.as_bytes())
     }
 
     fn require_writable(&mut self) -> io::Result<()> {
-        self.fault_counts.refused += u64::from(self.faults.read_only);
-        if self.faults.read_only { Err(ErrorKind::ReadOnlyFilesystem.into()) } else { Ok(()) }
+        if self.faults.read_only {
+            self.fault_counts.refused += 1;
+            return Err(ErrorKind::ReadOnlyFilesystem.into());
+        }
+        Ok(())
     }
 
     /// Fails if the disk is read-only or full.
     fn require_space(&mut self) -> io::Result<()> {
         self.require_writable()?;
-        self.fault_counts.refused += u64::from(self.faults.full);
-        if self.faults.full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if self.faults.full {
+            self.fault_counts.refused += 1;
+            return Err(ErrorKind::StorageFull.into());
+        }
+        Ok(())
     }
 
     pub fn file(&self, node: InodeNumber) -> &Inode {
@@ -289,12 +242,12 @@ impl State {
         if self.names.is_dir(node) { Err(ErrorKind::IsADirectory.into()) } else { Ok(node) }
     }
 
-    /// Opens a file; returns it and the new handle's number.
-    pub fn open(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
+    /// Opens a file for reading and writing, which a read-only disk refuses.
+    pub fn open(&mut self, path: &str) -> io::Result<InodeNumber> {
         let node = self.find_file(path)?;
         self.name_operation(Code::Open, path);
         self.require_writable()?;
-        Ok((node, self.add_handle(node)))
+        Ok(node)
     }
 
     pub fn add_handle(&mut self, node: InodeNumber) -> u64 {
@@ -313,13 +266,13 @@ impl State {
         Ok((dir, name, self.name_operation(Code::Create, path)))
     }
 
-    pub fn create(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
+    pub fn create(&mut self, path: &str) -> io::Result<InodeNumber> {
         let (dir, name, end) = self.new_name(path)?;
         self.free_unreachable();
         let node = self.new_node();
         self.files.insert(node, Inode::over(self.base.clone()));
         self.names.set(dir, name, Some(node), end);
-        Ok((node, self.add_handle(node)))
+        Ok(node)
     }
 
     pub fn create_dir_all(&mut self, path: &str) -> io::Result<()> {
@@ -378,14 +331,14 @@ impl State {
     pub fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let moved = self.names.find(from)?;
         let from_parent = self.names.find_parent(from)?;
-        let to_parent = self.names.find_parent(to)?;
+        let to_parent @ (to_dir, to_name) = self.names.find_parent(to)?;
         if from_parent == to_parent {
             return Ok(());
         }
         if to.strip_prefix(from).is_some_and(|rest| rest.starts_with('/')) {
             return Err(ErrorKind::InvalidInput.into());
         }
-        if let Some(replaced) = self.names.get(to_parent.0, to_parent.1) {
+        if let Some(replaced) = self.names.get(to_dir, to_name) {
             match (self.names.is_dir(moved), self.names.is_dir(replaced)) {
                 (false, false) => {}
                 (true, true) if self.names.entries(replaced).next().is_none() => {}
@@ -446,14 +399,14 @@ impl State {
 
     pub fn sync_dir(&mut self, path: &str) -> io::Result<()> {
         let node = self.names.find(path)?;
-        let waits = self.queue.throttle(|| Writeback::LEAST);
-        let end = self.operation_after(waits, Kind::Sync, &[Code::SyncDir as u64], path.as_bytes());
+        let end = self.name_operation(Code::SyncDir, path);
         self.require_writable()?;
         if std::mem::take(&mut self.faults.next_sync) {
             return self.fail();
         }
-        self.fault_counts.faked += u64::from(self.faults.names_lie);
-        if !self.faults.names_lie {
+        if self.faults.names_lie {
+            self.fault_counts.faked += 1;
+        } else {
             self.names.sync(node, end);
         }
         Ok(())
@@ -461,7 +414,7 @@ impl State {
 
     pub fn read(&mut self, node: InodeNumber, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let size = self.file(node).read(offset, buffer);
-        self.operation(Kind::Read, &[Code::Read as u64, node as u64, offset], &buffer[..size]);
+        self.operation(Code::Read, &[node as u64, offset], &buffer[..size]);
         self.end_read(size)
     }
 
@@ -488,7 +441,7 @@ impl State {
         if offset.checked_add(data.len() as u64).is_none_or(|end| end > LENGTH_MAX) {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        let end = self.operation(Kind::Write, &[Code::Write as u64, node as u64, offset], data);
+        let end = self.operation(Code::Write, &[node as u64, offset], data);
         self.require_space()?;
         if std::mem::take(&mut self.faults.next_write) {
             return self.fail();
@@ -519,7 +472,7 @@ impl State {
         if len > LENGTH_MAX {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        let end = self.operation(Kind::Metadata, &[Code::SetLen as u64, node as u64, len], &[]);
+        let end = self.operation(Code::SetLen, &[node as u64, len], &[]);
         if len > self.file(node).len() {
             self.require_space()?;
         } else {
@@ -531,8 +484,7 @@ impl State {
     }
 
     pub fn sync(&mut self, node: InodeNumber) -> io::Result<()> {
-        let waits = self.queue.throttle(|| Writeback::of(self.files[&node].unsynced()));
-        let end = self.operation_after(waits, Kind::Sync, &[Code::Sync as u64, node as u64], &[]);
+        let end = self.operation(Code::Sync, &[node as u64], &[]);
         self.require_writable()?;
         let now = self.queue.now();
         if std::mem::take(&mut self.faults.next_sync) {
@@ -540,25 +492,20 @@ impl State {
             inode.fail_sync(now, end, &mut self.fault_rng);
             return self.fail();
         }
-        self.fault_counts.faked += u64::from(self.faults.syncs_lie);
-        if !self.faults.syncs_lie {
-            self.file_mut(node).sync(now, end);
+        if self.faults.syncs_lie {
+            self.fault_counts.faked += 1;
+            return Ok(());
         }
-        if self.has_journal && !self.faults.syncs_lie && !self.faults.names_lie {
+        self.file_mut(node).sync(now, end);
+        if self.has_journal && !self.faults.names_lie {
             self.names.commit_creation(node, end);
         }
         Ok(())
     }
 
     pub fn try_lock(&mut self, node: InodeNumber, handle: u64) -> io::Result<()> {
-        let inode = self.file_mut(node);
-        match inode.locked_by {
-            Some(holder) if holder != handle => Err(ErrorKind::WouldBlock.into()),
-            _ => {
-                inode.locked_by = Some(handle);
-                Ok(())
-            }
-        }
+        let holder = *self.file_mut(node).locked_by.get_or_insert(handle);
+        if holder == handle { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
     }
 
     pub fn close(&mut self, node: InodeNumber, handle: u64) {
@@ -686,10 +633,14 @@ impl State {
             self.names.sync_all(end);
         }
         if std::mem::take(&mut self.faults.syncs_lie) {
-            let begun = self.queue.now();
-            for file in self.files.values_mut() {
-                file.sync(begun, end);
-            }
+            self.sync_files(end);
+        }
+    }
+
+    /// Makes the content of all files durable at `end`, without queueing an operation.
+    fn sync_files(&mut self, end: u64) {
+        for file in self.files.values_mut() {
+            file.sync(self.queue.now(), end);
         }
     }
 
@@ -710,16 +661,13 @@ impl State {
     /// Removes the `missing` names from `dir` and makes everything durable. No process may have
     /// this disk open.
     pub fn copy_without(&mut self, dir: InodeNumber, missing: &[String]) {
-        let begun = self.queue.now();
         let end = self.queue.free_at();
         for name in missing {
             self.names.set(dir, name, None, end);
             self.trace = mix(self.trace, digest(name.as_bytes()));
         }
         self.names.sync_all(end);
-        for file in self.files.values_mut() {
-            file.sync(begun, end);
-        }
+        self.sync_files(end);
         self.epoch += 1;
     }
 }

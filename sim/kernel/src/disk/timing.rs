@@ -1,6 +1,6 @@
 //! Disk latencies and the device queue.
 
-use super::model::{DiskModel, DiskUsage, SyncTime, Throttle, Throttling, Writeback};
+use super::model::{DiskModel, DiskUsage, SyncTime, Throttle, Throttling, Writeback, time_for};
 use crate::seed::{Draw, Stream};
 
 /// The duration of one kind of operation: uniform within bounds, with an optional tail, plus a
@@ -34,7 +34,12 @@ impl OperationTime {
         } else {
             self.min_ns
         };
-        rng.with_tail(base, self.tail_per_10k) + self.ns_per_kib * bytes.div_ceil(1024) as u64
+        rng.with_tail(base, self.tail_per_10k) + self.transfer_ns(bytes)
+    }
+
+    /// The part of the duration that depends on the size.
+    fn transfer_ns(self, bytes: usize) -> u64 {
+        self.ns_per_kib * bytes.div_ceil(1024) as u64
     }
 }
 
@@ -212,11 +217,12 @@ impl Queue {
         }
     }
 
-    /// The longest that a read takes if it has the device to itself, without the tail.
+    /// An estimate, which needs no random draw, of how long a read outside the lanes takes. It uses
+    /// the slower of the disk's own speed and a bandwidth fault. A queued read pays for both, so
+    /// under that fault it may take longer, by at most `ns_per_kib` for each KiB.
     pub fn read_ns(&self, bytes: usize) -> u64 {
-        let OperationTime { max_ns, ns_per_kib, .. } = self.times.read;
-        let limited = self.bandwidth_fault.map_or(0, |it| bytes as u64 * 1_000_000_000 / it.max(1));
-        max_ns + limited.max(ns_per_kib * bytes.div_ceil(1024) as u64)
+        let limited_ns = time_for(bytes as u64, self.bandwidth_fault);
+        self.times.read.max_ns + limited_ns.max(self.times.read.transfer_ns(bytes))
     }
 
     /// Charges a sync that is issued now to the limits on IOPS and bandwidth, and returns how many
@@ -249,48 +255,48 @@ impl Queue {
     }
 
     pub fn usage(&self) -> DiskUsage {
-        let usual = self.model.as_ref().and_then(|model| model.sync.clone());
-        let sync = self
-            .sync_fault
-            .map(SyncTime::Between)
-            .or(usual)
-            .unwrap_or(SyncTime::Between(self.times.sync));
+        let sync_ns = match (self.sync_fault, &self.model) {
+            (None, Some(DiskModel { sync: Some(usual), .. })) => usual.median_ns(),
+            (fault, _) => SyncTime::Between(fault.unwrap_or(self.times.sync)).median_ns(),
+        };
         let Throttle { iops_ns, bandwidth_ns, bytes, syncs, .. } = self.throttle;
-        DiskUsage { sync_ns: sync.median_ns(), iops_ns, bandwidth_ns, bytes, syncs }
+        DiskUsage { sync_ns, iops_ns, bandwidth_ns, bytes, syncs }
+    }
+
+    /// Draws how long an operation takes once it has the device.
+    fn draw_duration(&mut self, kind: Kind, bytes: usize) -> u64 {
+        let limited_ns = time_for(bytes as u64, self.bandwidth_fault);
+        match kind {
+            Kind::Read => self.times.read.draw(bytes, &mut self.rng) + limited_ns,
+            Kind::Write => self.times.write.draw(bytes, &mut self.rng) + limited_ns,
+            Kind::Metadata => self.times.metadata.draw(bytes, &mut self.rng),
+            Kind::Sync => match (self.sync_fault, &self.model) {
+                (None, Some(DiskModel { sync: Some(usual), .. })) => usual.draw(&mut self.rng),
+                (fault, _) => fault.unwrap_or(self.times.sync).draw(bytes, &mut self.rng),
+            },
+        }
     }
 
     /// Chooses an operation's duration, adds `waits_ns` to it, and queues the operation. Unless
     /// lanes may overlap, it begins after the operation that each other lane has in flight, and
     /// delays the rest of those lanes.
     pub fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
-        let time = match kind {
-            Kind::Read => self.times.read,
-            Kind::Write => self.times.write,
-            Kind::Sync => self.sync_fault.unwrap_or(self.times.sync),
-            Kind::Metadata => self.times.metadata,
-        };
-        let usual = self.model.as_ref().and_then(|it| it.sync.as_ref());
-        let mut duration_ns = waits_ns
-            + match usual.filter(|_| kind == Kind::Sync && self.sync_fault.is_none()) {
-                Some(usual) => usual.draw(&mut self.rng),
-                None => time.draw(bytes, &mut self.rng),
-            };
-        if let Some(per_second) = self.bandwidth_fault
-            && matches!(kind, Kind::Read | Kind::Write)
-        {
-            duration_ns += (bytes as u64).saturating_mul(1_000_000_000) / per_second;
-        }
-        // Find the start time. A modelled disk serves its lanes concurrently, unless a fault slows
-        // the whole device down.
+        let duration_ns = waits_ns + self.draw_duration(kind, bytes);
+        // A modelled disk serves its lanes concurrently, unless a fault slows the whole device down.
         let requested = self.lanes[self.lane].busy_until;
         let is_faulty = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
         let overlaps = (self.model.is_some() || self.iops_fault.is_some()) && !is_faulty;
         let mut begun = requested;
         let mut overtakes = false;
-        for (_, other) in (0..).zip(&self.lanes).filter(|(at, _)| !overlaps && *at != self.lane) {
+        for (at, other) in self.lanes.iter().enumerate() {
+            if overlaps || at == self.lane {
+                continue;
+            }
             let pending = &other.ends[other.ends.partition_point(|end| *end <= requested)..];
-            begun = pending.first().map_or(begun, |end| begun.max(*end));
-            overtakes |= pending.len() > 1;
+            if let [in_flight, queued @ ..] = pending {
+                begun = begun.max(*in_flight);
+                overtakes |= !queued.is_empty();
+            }
         }
         let delays = overtakes.then_some(Shift::Later { since: begun, by: duration_ns });
         if let Some(shift) = delays {
@@ -325,13 +331,13 @@ impl Queue {
 
     /// Ends the faults that slow the disk down. Returns whether there was one.
     pub fn recover(&mut self) -> bool {
-        // `|` does not short-circuit, so both faults are removed.
-        let was_slow = self.sync_fault.take().is_some() | self.bandwidth_fault.take().is_some();
+        let had_slow_syncs = self.sync_fault.take().is_some();
+        let was_narrow = self.bandwidth_fault.take().is_some();
         let was_limited = self.iops_fault.take().is_some();
         if was_limited {
             self.throttle = Throttle::default();
             self.later_syncs.clear();
         }
-        was_slow || was_limited
+        had_slow_syncs || was_narrow || was_limited
     }
 }

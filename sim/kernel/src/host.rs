@@ -44,7 +44,7 @@ struct Process<M, T> {
     runnable_at: Option<u64>,
     /// The reading of the monotonic clock at which the process wants to be woken.
     deadline: Option<Monotonic>,
-    /// When a `Scheduled::Deadline` is due; not after the deadline.
+    /// When a `Scheduled::Deadline` is due, which is not after the deadline; `u64::MAX` if none is.
     armed_at: u64,
 }
 
@@ -116,7 +116,8 @@ impl<M, T> Kernel<M, T> {
     /// handles are dropped.
     pub fn kill(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
-        assert!(host.process.take().is_some(), "{} runs a process", host.name);
+        assert!(host.process.is_some(), "{} runs a process", host.name);
+        host.process = None;
         host.storage.forget_process();
         if self.processes_with(id).is_empty() {
             self.disk(id).kill(self.now());
@@ -222,7 +223,8 @@ impl<M, T> Kernel<M, T> {
     /// Asks for an `Event::Task` after a delay in virtual time, which no clock fault changes.
     pub fn schedule(&mut self, id: HostId, delay: Duration, task: T) {
         let task = Scheduled::Task(id, self.hosts[id.0].incarnation, task);
-        self.queue.push(self.now + delay.as_nanos() as u64, task);
+        let Time(at) = self.now() + delay;
+        self.queue.push(at, task);
     }
 
     /// Takes another ready event of this process, to batch it with the event that `next` returned.
@@ -285,7 +287,11 @@ impl<M, T> Kernel<M, T> {
     /// Handles `Scheduled::Runnable`: returns the oldest waiting event, if the process is free.
     pub(crate) fn run_waiting(&mut self, id: HostId) -> Option<Event<M, T>> {
         let process = self.hosts[id.0].process.as_mut()?;
-        process.runnable_at.take_if(|at| *at == self.now)?;
+        if process.runnable_at != Some(self.now) {
+            // The entry was queued for an earlier process.
+            return None;
+        }
+        process.runnable_at = None;
         process.batched = 0;
         let is_free = !process.is_paused && process.busy_until <= self.now;
         let event = if is_free { self.take_waiting(id) } else { None };
@@ -316,7 +322,10 @@ impl<M, T> Kernel<M, T> {
 
     /// Handles `Scheduled::Deadline`: returns the event, unless the entry is stale or too early.
     pub(crate) fn deadline(&mut self, id: HostId) -> Option<Event<M, T>> {
-        let process = self.hosts[id.0].process.as_mut().filter(|it| it.armed_at == self.now)?;
+        let process = self.hosts[id.0].process.as_mut()?;
+        if process.armed_at != self.now {
+            return None;
+        }
         process.armed_at = u64::MAX;
         if process.deadline? > self.clocks(id).monotonic {
             self.arm(id);

@@ -5,7 +5,7 @@
 //! kernel, as a process does with `epoll_wait` and system calls. Other methods inject faults.
 //!
 //! A run is a function of the seed and the calls. Time moves only in `next`. Simultaneous events
-//! handle_entry in the order in which they were scheduled. Every link and disk has its own random
+//! happen in the order in which they were scheduled. Every link and disk has its own random
 //! stream, so traffic on one does not change the random choices of another.
 //!
 //! ```
@@ -13,7 +13,8 @@
 //! use detsim_kernel::{Event, Kernel, Settings, Time};
 //!
 //! let mut kernel: Kernel<&str, ()> = Kernel::new(Settings::new(7));
-//! let [server, client] = ["server", "client"].map(|it| kernel.add_host(it, |_| LinkQuality::LAN));
+//! let server = kernel.add_host("server", |_| LinkQuality::LAN);
+//! let client = kernel.add_host("client", |_| LinkQuality::LAN);
 //! kernel.spawn(server);
 //! kernel.spawn(client);
 //! kernel.listen(server, "10.0.0.1:80", 0).expect("the address is free");
@@ -241,7 +242,10 @@ impl<M, T> Kernel<M, T> {
             }
             Scheduled::Deadline(host) => (host, self.deadline(host)?),
             Scheduled::Task(host, incarnation, task) => {
-                (host, self.runs(host, incarnation).then_some(Event::Task(task))?)
+                if !self.runs(host, incarnation) {
+                    return None;
+                }
+                (host, Event::Task(task))
             }
             Scheduled::Disk(host, lane) => (host, self.disk_done(host, lane)?),
             Scheduled::Crash(host, incarnation) => return self.crash(host, incarnation),

@@ -13,15 +13,39 @@ const SLOT_BITS: u32 = 24;
 /// Events that are scheduled further ahead than this are mostly timeouts.
 const SOON_NS: u64 = 25_000_000;
 
+/// An event's time in the upper 64 bits, then its sequence number, then its slot. One comparison of
+/// integers therefore orders two events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key(u128);
+
+impl Key {
+    fn new(at: u64, order: u64) -> Key {
+        Key((u128::from(at) << 64) | u128::from(order))
+    }
+
+    fn at(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+
+    /// The sequence number and the slot.
+    fn order(self) -> u64 {
+        self.0 as u64
+    }
+
+    fn slot(self) -> usize {
+        self.order() as usize % (1 << SLOT_BITS)
+    }
+}
+
 /// Events ordered by time.
 #[derive(Debug)]
 pub struct Queue<E> {
-    /// Two heaps of keys. A key has the event's time in its upper 64 bits, then the sequence
-    /// number, then the slot. The first heap has the events that are due within `SOON_NS`. Timeouts
-    /// go to the second, so that the first stays shallow.
-    keys: [BinaryHeap<Reverse<u128>>; 2],
+    /// The keys of the events that were due within `SOON_NS` when they were scheduled. Timeouts go
+    /// to `later`, so that this heap stays shallow. The split affects only the speed.
+    soon: BinaryHeap<Reverse<Key>>,
+    later: BinaryHeap<Reverse<Key>>,
     slots: Vec<Option<E>>,
-    free: Vec<u32>,
+    free: Vec<usize>,
     scheduled: u64,
     /// The time of the last event taken: nothing may be scheduled before it.
     now: u64,
@@ -30,7 +54,8 @@ pub struct Queue<E> {
 impl<E> Default for Queue<E> {
     fn default() -> Queue<E> {
         Queue {
-            keys: Default::default(),
+            soon: BinaryHeap::new(),
+            later: BinaryHeap::new(),
             slots: Vec::new(),
             free: Vec::new(),
             scheduled: 0,
@@ -43,59 +68,45 @@ impl<E> Queue<E> {
     /// Schedules an event. `at` must not be in the past.
     pub fn push(&mut self, at: u64, event: E) {
         assert!(at >= self.now, "an event at {at} is scheduled at {}", self.now);
-        let slot = match self.free.pop() {
-            Some(slot) => {
-                self.slots[slot as usize] = Some(event);
-                slot
-            }
-            None => {
-                self.slots.push(Some(event));
-                u32::try_from(self.slots.len() - 1).expect("fewer slots than 2^24")
-            }
-        };
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[slot] = Some(event);
         assert!(slot < 1 << SLOT_BITS, "more than 16 million events wait");
         self.scheduled += 1;
         assert!(self.scheduled < 1 << (64 - SLOT_BITS), "a run schedules less than 2^40 events");
-        let order = (self.scheduled << SLOT_BITS) | u64::from(slot);
-        let keys = &mut self.keys[usize::from(at - self.now > SOON_NS)];
-        keys.push(Reverse((u128::from(at) << 64) | u128::from(order)));
+        let keys = if at - self.now > SOON_NS { &mut self.later } else { &mut self.soon };
+        keys.push(Reverse(Key::new(at, (self.scheduled << SLOT_BITS) | slot as u64)));
     }
 
     /// Takes the next event if it happens at `until` or before, with its time.
     pub fn pop_until(&mut self, until: u64) -> Option<(u64, E)> {
-        let [soon, later] = &mut self.keys;
         // The keys are reversed, so the greater one is due earlier. An empty heap's `None` is the
         // least.
-        let keys = if soon.peek() > later.peek() { soon } else { later };
+        let keys =
+            if self.soon.peek() > self.later.peek() { &mut self.soon } else { &mut self.later };
         let Reverse(key) = *keys.peek()?;
-        let at = (key >> 64) as u64;
-        if at > until {
+        if key.at() > until {
             return None;
         }
         keys.pop();
-        self.now = at;
-        let slot = (key as u64 & ((1 << SLOT_BITS) - 1)) as u32;
-        let event = self.slots[slot as usize].take().expect("a key's slot is taken");
-        self.free.push(slot);
-        Some((at, event))
+        self.now = key.at();
+        self.free.push(key.slot());
+        Some((self.now, self.slots[key.slot()].take().expect("a key's slot is taken")))
     }
 
     /// Moves the events that satisfy `test` up to `by` if they are later. Ties fire in scheduling
     /// order. Scans every event.
     pub fn expedite(&mut self, by: u64, test: impl Fn(&E) -> bool) {
         assert!(by >= self.now, "events are expedited to {by} at {}", self.now);
-        let slots = &self.slots;
-        let hastened = self.keys.iter_mut().flat_map(BinaryHeap::drain).map(|Reverse(key)| {
-            let slot = (key as u64 & ((1 << SLOT_BITS) - 1)) as usize;
-            let is_late = (key >> 64) as u64 > by;
-            if is_late && slots[slot].as_ref().is_some_and(&test) {
-                Reverse((u128::from(by) << 64) | u128::from(key as u64))
-            } else {
-                Reverse(key)
+        let mut keys = Vec::from_iter(self.soon.drain().chain(self.later.drain()));
+        for Reverse(key) in &mut keys {
+            if key.at() > by && self.slots[key.slot()].as_ref().is_some_and(&test) {
+                *key = Key::new(by, key.order());
             }
-        });
-        // Either heap may hold any key. The split affects only the speed.
-        self.keys[1] = hastened.collect::<Vec<_>>().into();
+        }
+        self.later = keys.into();
     }
 
     /// How many events were ever scheduled.

@@ -13,10 +13,12 @@ use crate::{Event, HostId, Kernel, Scheduled, Time};
 
 /// When a process is killed, relative to an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Side {
+    /// When the operation begins, so it has no effect.
     Before,
+    /// Halfway through the operation.
     Within,
+    /// When the operation ends.
     After,
 }
 
@@ -50,8 +52,14 @@ pub(crate) struct Storage {
 
 impl Storage {
     pub fn new(disk: Disk, stream: Stream) -> Storage {
-        let (due, crash_point, is_crashing, remembered) = Default::default();
-        Storage { disk, due, crash_point, is_crashing, remembered, stream }
+        Storage {
+            disk,
+            due: [None; LANES],
+            crash_point: None,
+            is_crashing: false,
+            remembered: None,
+            stream,
+        }
     }
 
     pub fn forget_process(&mut self) {
@@ -188,10 +196,11 @@ impl<M, T> Kernel<M, T> {
         let was_hung = self.disk(id).is_hung();
         self.disk(id).recover(self.now());
         for process in self.processes_with(id) {
-            let busy = self.hosts[process.0].storage.due.map(|it| it.is_some());
-            for lane in (0..LANES).filter(|lane| busy[*lane]) {
-                self.count_on_host(id, FaultEffect::OperationHung, usize::from(was_hung));
-                self.await_lane(process, lane);
+            for lane in 0..LANES {
+                if self.hosts[process.0].storage.due[lane].is_some() {
+                    self.count_on_host(id, FaultEffect::OperationHung, usize::from(was_hung));
+                    self.await_lane(process, lane);
+                }
             }
             if was_hung {
                 self.post(process, Event::DiskRecovered);

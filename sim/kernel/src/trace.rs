@@ -10,7 +10,7 @@ use crate::Time;
 use crate::clock::seconds;
 use crate::disk::{Lines, digest};
 
-/// An odd constant with well spread bits.
+/// 2^64 divided by the golden ratio. It is odd, so multiplying by it is a bijection.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// More bytes than this are hashed faster in parallel lanes.
@@ -23,6 +23,7 @@ pub struct TraceHasher(u64);
 
 impl Default for TraceHasher {
     fn default() -> TraceHasher {
+        // The first fractional digits of pi. Any constant but zero would do.
         TraceHasher(0x243f_6a88_85a3_08d3)
     }
 }

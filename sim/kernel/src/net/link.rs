@@ -4,6 +4,7 @@
 //! Acknowledgements are never lost, so a link that is partitioned in one direction still carries
 //! the reverse traffic of established connections.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::HostId;
@@ -16,7 +17,8 @@ const RETRANSMISSION_NS: u64 = 200_000_000;
 /// Congestion control lets one connection fill the queue of a narrow link for about this long.
 const QUEUE_NS: u64 = 50_000_000;
 
-/// This many consecutive losses of one segment reset its connection.
+/// This many consecutive losses of one segment reset its connection. Linux would retry for longer.
+/// The limit keeps a segment's delay, which no heal can shorten, below seven seconds.
 const LOSSES_MAX: u32 = 6;
 
 /// The quality of one directed link. Rates are per 10,000.
@@ -47,9 +49,10 @@ impl LinkQuality {
         bandwidth: 0,
     };
 
-    fn latency_ns(&self) -> (u64, u64) {
+    /// The bounds of the latency in nanoseconds.
+    fn latency_ns(&self) -> RangeInclusive<u64> {
         let (low, high) = self.latency;
-        (low.as_nanos() as u64, high.max(low).as_nanos() as u64)
+        low.as_nanos() as u64..=high.max(low).as_nanos() as u64
     }
 }
 
@@ -62,7 +65,8 @@ pub(super) struct Link {
     /// The longest latency of the healthy link.
     healthy_ns: u64,
     quality: LinkQuality,
-    latency_ns: (u64, u64),
+    /// The bounds of `quality`, which every segment needs.
+    latency_ns: RangeInclusive<u64>,
     draws: Stream,
     /// The time at which all data sent so far has been put on the wire.
     busy_until: u64,
@@ -77,7 +81,7 @@ impl Link {
             is_cut: false,
             effects: EffectCounts::default(),
             healthy: quality.clone(),
-            healthy_ns: quality.latency_ns().1,
+            healthy_ns: *quality.latency_ns().end(),
             latency_ns: quality.latency_ns(),
             quality,
             draws,
@@ -97,11 +101,11 @@ impl Link {
             return None;
         }
         self.busy_until = 0;
-        Some(self.latency_ns.1)
+        Some(*self.latency_ns.end())
     }
 
     fn mean_latency_ns(&self) -> u64 {
-        self.latency_ns.0.midpoint(self.latency_ns.1)
+        self.latency_ns.start().midpoint(*self.latency_ns.end())
     }
 
     pub fn usage(&self) -> LinkUsage {
@@ -111,7 +115,7 @@ impl Link {
 
     /// Draws a latency.
     pub fn latency(&mut self) -> u64 {
-        let latency = self.draws.within(self.latency_ns.0..=self.latency_ns.1);
+        let latency = self.draws.within(self.latency_ns.clone());
         self.draws.with_tail(latency, self.quality.tail_per_10k)
     }
 
@@ -140,14 +144,17 @@ impl Link {
     }
 
     /// The delays after which copies of a datagram arrive: none if it is lost, and two if it is
-    /// duplicated.
+    /// duplicated. A loss counts as `MessageRepeated`, like every other loss on a lossy link.
     pub fn datagram(&mut self) -> Vec<u64> {
         if self.is_cut || self.draw_effect(self.quality.loss_per_10k, FaultEffect::MessageRepeated)
         {
             return Vec::new();
         }
         let delay = self.latency() + self.detour().unwrap_or(0);
-        [delay].into_iter().chain(self.duplicate().map(|it| delay + it)).collect()
+        match self.duplicate() {
+            Some(gap) => vec![delay, delay + gap],
+            None => vec![delay],
+        }
     }
 
     /// Draws whether a message is reordered, and if so returns its extra delay.

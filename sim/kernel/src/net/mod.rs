@@ -75,12 +75,12 @@ impl<M> Network<M> {
 
     /// The binding of a `host:port` address. A host name is looked up in the DNS table.
     fn resolve(&self, address: &str) -> Option<Binding> {
-        let by_name = || {
-            let (name, port) = address.rsplit_once(':')?;
-            let ip = self.names.get(&name.to_lowercase())?;
-            self.bindings.get(&SocketAddr::new(*ip, port.parse().ok()?).to_string())
-        };
-        self.bindings.get(address).or_else(by_name).copied()
+        if let Some(binding) = self.bindings.get(address) {
+            return Some(*binding);
+        }
+        let (name, port) = address.rsplit_once(':')?;
+        let ip = self.names.get(&name.to_lowercase())?;
+        self.bindings.get(&SocketAddr::new(*ip, port.parse().ok()?).to_string()).copied()
     }
 }
 
@@ -122,9 +122,11 @@ impl<M, T> Kernel<M, T> {
     /// has `10.0.255.254`.
     pub fn addresses(&self, id: HostId) -> Vec<Ipv4Addr> {
         let HostId(host) = self.machine(id);
-        let number = if host == 0 { 0xfffe } else { host as u32 };
-        let default = || vec![Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits() + number)];
-        self.network.addresses.get(&host).cloned().unwrap_or_else(default)
+        match self.network.addresses.get(&host) {
+            Some(given) => given.clone(),
+            None if host == 0 => vec![Ipv4Addr::new(10, 0, 255, 254)],
+            None => vec![Ipv4Addr::new(10, 0, (host / 256) as u8, host as u8)],
+        }
     }
 
     /// Replaces a host's addresses.

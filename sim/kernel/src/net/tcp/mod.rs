@@ -16,11 +16,12 @@ use bytes::Bytes;
 use self::timeouts::Silence;
 pub use self::timeouts::{KeepAlive, Timeouts};
 use self::window::Window;
+use super::Binding;
 use crate::effects::FaultEffect;
 use crate::seed::Draw;
 use crate::{Event, HostId, Kernel, Scheduled, Settings};
 
-/// One in this many writes arrives in two parts.
+/// One in this many writes arrives in two parts, so that programs meet partial reads often.
 const SPLIT_ONE_IN: u64 = 4;
 
 /// One end of a connection. It is never reused.
@@ -119,7 +120,7 @@ struct Socket<M> {
     resumes_at: u64,
     timeouts: Timeouts,
     silence: Silence,
-    /// When a `Scheduled::Timeout` is due.
+    /// When a `Scheduled::Timeout` is due; `u64::MAX` if none is.
     armed_at: u64,
 }
 
@@ -194,10 +195,14 @@ impl<M> Connections<M> {
         (pair[0].generation == id.generation).then_some(pair)
     }
 
-    /// A socket that its process has not closed, and its peer.
+    /// A socket and its peer, unless the socket's process has closed it.
+    fn still_open(&mut self, id: SocketId) -> Option<[&mut Socket<M>; 2]> {
+        self.pair(id).filter(|[socket, _]| socket.state != TcpState::Closed)
+    }
+
+    /// Like `still_open`, for a socket that must be open.
     fn owned(&mut self, id: SocketId) -> [&mut Socket<M>; 2] {
-        let pair = self.pair(id).filter(|[socket, _]| socket.state != TcpState::Closed);
-        pair.expect("a socket is not used after it is closed")
+        self.still_open(id).expect("a socket is not used after it is closed")
     }
 
     fn close(&mut self, id: SocketId) {
@@ -304,14 +309,14 @@ impl<M, T> Kernel<M, T> {
                 && socket.stalled_since.is_none()
                 && socket.last_arrival < self.now + timeout_ns
         };
-        socket.state == TcpState::SynSent || flows(socket) && flows(peer)
+        socket.state == TcpState::SynSent || (flows(socket) && flows(peer))
     }
 
     /// Sends bytes, which may arrive in parts.
     pub fn write(&mut self, id: SocketId, mut bytes: Bytes) {
         self.trace.bytes(self.now, &bytes);
         let splits = &mut self.network.splits;
-        if bytes.len() > 1 && splits.below(SPLIT_ONE_IN) == 0 {
+        if bytes.len() > 1 && splits.one_in(SPLIT_ONE_IN) {
             let first = bytes.split_to(1 + splits.below(bytes.len() as u64 - 1) as usize);
             self.send_data(id, Segment::Bytes(first));
         }
@@ -456,8 +461,7 @@ impl<M, T> Kernel<M, T> {
         since: u64,
     ) -> Option<(HostId, Event<M, T>)> {
         let network = &mut self.network;
-        let [socket, _] =
-            network.connections.pair(id).filter(|[socket, _]| socket.state != TcpState::Closed)?;
+        let [socket, _] = network.connections.still_open(id)?;
         let here = socket.host;
         let dialer = socket.process;
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
@@ -482,7 +486,7 @@ impl<M, T> Kernel<M, T> {
         }
         let mut latency = |from, to| network.links.get_mut(from, to).latency();
         let answered = self.now + latency(here, there) + latency(there, here);
-        let Some((listener, token)) = binding.and_then(|it| Some((it.host, it.listener?))) else {
+        let Some(Binding { host: listener, listener: Some(token) }) = binding else {
             // The connection will be refused, so leave `SynSent`, which `is_healthy` counts as
             // healthy.
             socket.state = TcpState::SynRepeated;
@@ -562,9 +566,10 @@ impl<M, T> Kernel<M, T> {
             | Event::Writable(id)
             | Event::Bytes(id, _)
             | Event::Message(id, _)
-            | Event::Closed(id, _) => {
-                let [socket, _] = self.network.connections.pair(*id)?;
-                (socket.state != TcpState::Closed).then_some(event)
+            | Event::Closed(id, _)
+                if self.network.connections.still_open(*id).is_none() =>
+            {
+                None
             }
             _ => Some(event),
         }

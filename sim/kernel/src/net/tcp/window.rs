@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 const INITIAL_BYTES: u64 = 10 * 1_448;
 /// The largest send buffer, as in `net.ipv4.tcp_wmem`. It holds all that is in flight.
 const FLIGHT_BYTES_MAX: u64 = 4 << 20;
-/// The combined size of the send and receive buffers of a new connection.
+/// The combined size of the send and receive buffers of a new connection. This size and the factors
+/// below approximate the measurements in `sim/kernel/tests/linux.rs`.
 const BUFFER_BYTES_MIN: u64 = 300 << 10;
 /// The combined size of the send and receive buffers after they have grown fully.
 const BUFFER_BYTES_MAX: u64 = 2 * FLIGHT_BYTES_MAX;
@@ -47,7 +48,9 @@ impl Window {
         // In slow start, each acknowledged byte widens the window by one byte.
         while let Some((_, bytes)) = self.flight.pop_front_if(|(at, _)| *at <= now) {
             self.flight_bytes -= bytes;
-            self.congestion = self.ceiling.clamp(self.congestion, self.congestion + bytes);
+            if self.congestion < self.ceiling {
+                self.congestion = self.ceiling.min(self.congestion + bytes);
+            }
         }
         let idle_ns = now.saturating_sub(std::mem::replace(&mut self.last_sent, now));
         if idle_ns > timeout_ns && self.flight.is_empty() {

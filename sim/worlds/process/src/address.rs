@@ -96,8 +96,7 @@ impl Addresses {
         let is_separator = |c: char| !c.is_ascii_digit() && c != '.' && c != ':';
         let chunks = text.split_inclusive(is_separator).map(|chunk| {
             let address = chunk.trim_end_matches(|c: char| !c.is_ascii_digit());
-            let local = self.local(address).unwrap_or_else(|| address.to_owned());
-            local + &chunk[address.len()..]
+            self.local(address) + &chunk[address.len()..]
         });
         chunks.collect::<String>().replace("http://127.", &format!("{}://127.", self.scheme))
     }
@@ -134,15 +133,25 @@ impl Addresses {
         Ok(())
     }
 
-    /// The replacement of an IPv4 address, with or without a port.
-    fn local(&self, address: &str) -> Option<String> {
-        let (host, port) = address.split_at(address.find(':').unwrap_or(address.len()));
-        let host = host.parse::<Ipv4Addr>().ok().filter(|it| !it.is_unspecified())?;
-        Some(match (host.octets().map(usize::from), port) {
-            ([10, 0, 0, number @ 1..=MEMBERS_MAX], ":2380") => self.peer(MemberIndex(number - 1)),
-            ([10, 0, 0, number @ 1..=MEMBERS_MAX], ":2379") => self.client(MemberIndex(number - 1)),
-            ([_, b, c, d], _) => format!("127.{b}.{c}.{d}{port}"),
-        })
+    /// Localizes a run of digits, dots and colons. Each of its parts between colons may be an IPv4
+    /// address, as in `::ffff:192.0.2.7`.
+    fn local(&self, text: &str) -> String {
+        let (host, rest) = text.split_at(text.find(':').unwrap_or(text.len()));
+        let octets = host.parse().map(|ip: Ipv4Addr| ip.octets().map(usize::from));
+        let host = match (octets, rest) {
+            (Ok([10, 0, 0, number @ 1..=MEMBERS_MAX]), ":2380") => {
+                return self.peer(MemberIndex(number - 1));
+            }
+            (Ok([10, 0, 0, number @ 1..=MEMBERS_MAX]), ":2379") => {
+                return self.client(MemberIndex(number - 1));
+            }
+            (Ok([0, 0, 0, 0]) | Err(_), _) => host.to_owned(),
+            (Ok([_, b, c, d]), _) => format!("127.{b}.{c}.{d}"),
+        };
+        match rest.strip_prefix(':') {
+            Some(rest) => format!("{host}:{}", self.local(rest)),
+            None => host,
+        }
     }
 
     fn port(&self, member: MemberIndex) -> u16 {
@@ -201,5 +210,12 @@ mod tests {
         let second = Addresses::find().unwrap();
         assert_ne!(first.base, second.base);
         assert!(Addresses::reserve(first.base).is_none(), "though no member listens");
+    }
+
+    #[test]
+    fn an_address_after_a_colon_moves_to_loopback() {
+        let addresses = Addresses { base: 10_000, ..Addresses::find().unwrap() };
+        let local = addresses.localize("http://[::ffff:192.0.2.7]:2380 dns:10.0.0.1:2379");
+        assert_eq!(local, "http://[::ffff:127.0.2.7]:2380 dns:127.0.0.1:10001");
     }
 }

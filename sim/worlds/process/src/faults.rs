@@ -148,7 +148,7 @@ impl ProcessWorld {
             DiskFault::Lose(missing) => damage::lose_segments(log, *missing),
             DiskFault::FileDamage(harm) => damage::harm(&self.members[member].snap, *harm),
             DiskFault::Remember => self.members[member].host.remember().map(|()| false),
-            DiskFault::RollBack => self.members[member].host.roll_back().map(|()| true),
+            DiskFault::RollBack => self.members[member].host.roll_back(),
             _ => return Err(self.unsupported(Capability::DiskFaults)),
         };
         if damaged.map_err(io_error(log))? {

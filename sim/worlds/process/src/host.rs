@@ -140,16 +140,17 @@ impl Host {
         copy_directory(&self.disk(), &aside)
     }
 
-    /// Restores the copy saved by `remember`.
-    pub fn roll_back(&mut self) -> std::io::Result<()> {
+    /// Restores the copy saved by `remember`. Returns false if there is none.
+    pub fn roll_back(&mut self) -> std::io::Result<bool> {
         let disk = self.disk();
         let aside = self.directory.join("remembered");
         if !aside.exists() {
-            return Ok(());
+            return Ok(false);
         }
         self.set_disk_aside("rollback")?;
         copy_directory(&aside, &disk)?;
-        std::fs::remove_dir_all(&aside)
+        std::fs::remove_dir_all(&aside)?;
+        Ok(true)
     }
 
     /// Replaces the disk's content with a copy of `other`'s.
@@ -446,5 +447,15 @@ mod tests {
             process
         });
         assert_eq!(started.join().unwrap().wait().unwrap().signal(), Some(9));
+    }
+
+    #[test]
+    fn only_a_remembered_disk_is_rolled_back() {
+        let directory = crate::files::Scratch::create().unwrap();
+        let mut host = Host::new(directory.join("n1"), None).unwrap();
+        std::fs::create_dir(host.disk()).unwrap();
+        assert!(!host.roll_back().unwrap());
+        host.remember().unwrap();
+        assert!(host.roll_back().unwrap());
     }
 }

@@ -342,7 +342,7 @@ impl ProcessWorld {
         let disk =
             disk.map_err(|error| WorldError::Harness(format!("cannot mount a tmpfs: {error}")))?;
         let mut host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
-        let hardware = Hardware::new(&self.capabilities, &std::env::temp_dir());
+        let hardware = Hardware::new(&self.capabilities, (*self.directory).as_ref());
         host.hardware = hardware.map_err(faults::disk_limit_error)?;
         if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
             let at = self.addresses.peer(member);

@@ -21,6 +21,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 /// How soon an idle thread notices that its process has been replaced.
 const IDLE: Duration = Duration::from_millis(100);
 
+/// How many real syncs are timed. Their median ignores a few slow ones, and more would delay a run.
+const PROBES: usize = 15;
+
 /// The delay that is imposed on each sync.
 #[derive(Clone, Debug)]
 pub struct Delay {
@@ -92,18 +95,21 @@ impl SlowSyncs {
     }
 }
 
-/// How long this machine's disk usually takes for a small append and its sync, in this directory.
+/// How long this machine's disk usually takes for a small append and its sync. No other run may use
+/// the directory.
 pub fn own_time(directory: &Path) -> io::Result<Duration> {
-    let path = directory.join("sync-probe");
+    let path = directory.join(".sync-probe");
     let mut file = File::create_new(&path)?;
-    let mut timed = || {
+    let mut times = [Duration::ZERO; PROBES];
+    for time in &mut times {
         let began = Instant::now();
-        file.write_all(&[0; 512]).and_then(|()| file.sync_data()).map(|()| began.elapsed())
-    };
-    // Take the median of 15 syncs.
-    let times: io::Result<BTreeSet<Duration>> = (0..15).map(|_| timed()).collect();
+        file.write_all(&[0; 512])?;
+        file.sync_data()?;
+        *time = began.elapsed();
+    }
     std::fs::remove_file(path)?;
-    Ok(times?.into_iter().nth(7).unwrap_or_default())
+    times.sort_unstable();
+    Ok(times[PROBES / 2])
 }
 
 /// Makes the syncs of this thread and of its children wait. Returns the descriptor that reports

@@ -52,9 +52,11 @@ impl Addresses {
 
     /// Reserves the first free block, starting at the block number `first` and wrapping around.
     fn search_from(first: u32) -> Result<Addresses, WorldError> {
-        let mut bases = (first..first + BLOCKS).map(|it| FIRST_PORT + (it % BLOCKS) as u16 * PORTS);
-        let found = bases.find_map(Addresses::reserve);
-        found.ok_or_else(|| WorldError::Harness("no free range of ports on 127.0.0.1: run fewer real clusters at once, or lower `--jobs`".to_owned()))
+        let base_of = |block| FIRST_PORT + (block % BLOCKS) as u16 * PORTS;
+        let why = "no free range of ports on 127.0.0.1: run fewer real clusters at once, or lower \
+                   `--jobs`";
+        let found = (first..first + BLOCKS).map(base_of).find_map(Addresses::reserve);
+        found.ok_or_else(|| WorldError::Harness(why.to_owned()))
     }
 
     fn reserve(base: u16) -> Option<Addresses> {
@@ -114,6 +116,7 @@ impl Addresses {
     pub fn claim(&mut self, url: &str) -> Result<(), WorldError> {
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let address = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
+        // Only an IP address with a port can be tested. The server rejects or resolves any other.
         let Ok(address) = address.parse::<SocketAddr>() else { return Ok(()) };
         let ip = address.ip().to_canonical();
         let is_same = |other: &SocketAddr| {

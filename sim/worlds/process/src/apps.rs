@@ -11,9 +11,8 @@ use detsim_client::tap::Taps;
 use detsim_record::{MemberIndex, Time};
 use detsim_world::{AppEvent, Program, World, WorldError, WorldEvent};
 
-use crate::io_error;
 use crate::relay::Overheard;
-use crate::{CERTIFICATES, ProcessWorld};
+use crate::{CERTIFICATES, NAME, ProcessWorld, io_error};
 
 /// How much of a file is read at a time.
 const READ_BYTES_MAX: u64 = 16 << 20;
@@ -43,8 +42,12 @@ pub struct Connections {
 
 impl Connections {
     pub fn new(overheard: Receiver<Overheard>) -> Connections {
-        let (taps, dialers, holds) = Default::default();
-        Connections { overheard, taps, dialers, holds }
+        Connections {
+            overheard,
+            taps: Taps::default(),
+            dialers: BTreeMap::new(),
+            holds: Vec::new(),
+        }
     }
 
     /// Decodes the traffic that the relays have seen since the last call.
@@ -83,7 +86,7 @@ impl ProcessWorld {
     ) -> Result<(), WorldError> {
         if !program.texts.is_empty() {
             let what = "run Kubernetes".to_owned();
-            return Err(WorldError::Unsupported { world: "process", what });
+            return Err(WorldError::Unsupported { world: NAME, what });
         }
         let path = app::locate(program)?;
         let now = self.now();
@@ -91,10 +94,8 @@ impl ProcessWorld {
         let mut program = program.with_certificates(&certificates.display().to_string());
         let member = &mut self.members[host];
         let sdk = member.host.data("claims.jsonl");
-
-        let created =
-            std::fs::create_dir_all(member.host.data("")).and_then(|()| File::create(&sdk));
-        let claims = created.and_then(|_| File::open(&sdk)).map_err(io_error(&sdk))?;
+        std::fs::create_dir_all(member.host.data("")).map_err(io_error(&sdk))?;
+        let claims = File::create(&sdk).and_then(|_| File::open(&sdk)).map_err(io_error(&sdk))?;
         // Keep requests to the members away from an HTTP proxy that this machine may configure.
         let direct = std::env::var("no_proxy").unwrap_or_default() + ",127.0.0.1";
         let own = [(app::SDK_OUTPUT, sdk.display().to_string()), ("no_proxy", direct)];
@@ -121,8 +122,8 @@ impl ProcessWorld {
         for (stream, file) in files.iter_mut() {
             // Read only up to the current end, or a process that keeps writing would keep this loop
             // going.
-            let end = file.metadata().map_or(0, |it| it.len());
-            let unread = end.saturating_sub(file.stream_position().unwrap_or(0));
+            let end = file.metadata().expect("an open file has a length").len();
+            let unread = end.saturating_sub(file.stream_position().expect("a file is seekable"));
             for _ in 0..unread.div_ceil(READ_BYTES_MAX) {
                 let mut bytes = Vec::new();
                 // After an error, `bytes` has the part that was read, and the next call reads the

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
-use crate::io_error;
 use detcd::proto::etcdserverpb::SnapshotResponse;
 use detsim_hosts::backup;
 use detsim_language::ast::Origin;
@@ -13,7 +12,7 @@ use detsim_record::{Imported, MemberIndex, Outcome};
 use detsim_servers::tool;
 use detsim_world::{BackupStatus, Backups, Exit, Restore, WorldError, WorldEvent};
 
-use super::{ProcessWorld, confine, failed};
+use super::{ProcessWorld, confine, failed, io_error};
 
 /// Runs a tool to completion.
 fn run(command: &mut Command) -> Result<Output, WorldError> {
@@ -21,7 +20,7 @@ fn run(command: &mut Command) -> Result<Output, WorldError> {
     ran.map_err(io_error(command.get_program().as_ref()))
 }
 
-/// The exit status of a failed tool.
+/// The exit status of a failed tool. The code is -1 if a signal has ended it.
 fn exit(output: &Output) -> Exit {
     Exit { code: output.status.code().unwrap_or(-1), reason: tool::exit_reason(&output.stderr) }
 }
@@ -93,7 +92,8 @@ impl ProcessWorld {
     pub(super) fn save_backup(&self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
         let (file, outcome) = backup::assemble(name, chunks);
         let path = self.backup_file(name);
-        match file.map_or(Ok(()), |file| std::fs::write(&path, file)) {
+        let Some(file) = file else { return outcome };
+        match std::fs::write(&path, file) {
             Ok(()) => outcome,
             Err(error) => Outcome::Fail(format!("{}: {error}", path.display())),
         }

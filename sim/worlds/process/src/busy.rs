@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use detsim_record::Time;
 
-/// The time between two samples.
+/// The time between two samples. It is chosen to span many of the scheduler's time slices.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The periods in which the clients' thread was running or runnable at least two thirds of the
-/// time.
+/// time. That share is a chosen margin: a queue grows well before its server is fully busy.
 #[derive(Debug, Default)]
 pub(crate) struct Busy {
     /// The time and value of the last sample.

@@ -30,8 +30,10 @@ pub struct Endpoint {
 
 #[derive(Debug)]
 struct Connection {
-    /// The index of the endpoint, and its address and generation at the time of the dial.
-    to: (usize, Endpoint),
+    /// The index of the endpoint.
+    endpoint: usize,
+    /// That endpoint at the time of the dial.
+    dialed: Endpoint,
     /// `None` if the dial failed at once.
     stream: Option<TcpStream>,
     is_established: bool,
@@ -111,22 +113,19 @@ impl ClientHost {
 
     /// Sockets whose clock counts from `began`.
     pub(crate) fn new(began: Instant) -> io::Result<ClientHost> {
-        let (endpoints, tls, hosts, failure, open, touched) = Default::default();
-        let poll = Poll::new()?;
-        let events = Events::with_capacity(64);
-        let buffer = vec![0; READ_BYTES];
         Ok(ClientHost {
+            endpoints: Vec::new(),
+            tls: None,
+            hosts: Vec::new(),
+            failure: None,
             window_bytes: WINDOW_BYTES,
-            endpoints,
-            tls,
-            hosts,
-            failure,
             began,
-            poll,
-            events,
-            open,
-            touched,
-            buffer,
+            poll: Poll::new()?,
+            // If more sockets are ready, the next turn gets the rest.
+            events: Events::with_capacity(64),
+            open: Vec::new(),
+            touched: Vec::new(),
+            buffer: vec![0; READ_BYTES],
         })
     }
 
@@ -179,7 +178,9 @@ impl ClientHost {
         // Close the connection if the server violates the protocol, as gRPC's own clients do.
         let frames = connection.codec.decode(&plain);
         let is_lost = read.is_err() || frames.is_err();
-        self.failure = read.err().or(self.failure.take());
+        if let Err(error) = read {
+            self.failure = Some(error);
+        }
         self.touched.push(id);
         for frame in frames.into_iter().flatten() {
             if self.open[id].is_some() {
@@ -218,14 +219,17 @@ impl Sockets for ClientHost {
     }
 
     fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
-        let to = self.endpoints[endpoint];
+        let dialed = self.endpoints[endpoint];
         self.open.resize_with(self.open.len().max(id + 1), || None);
         self.open[id] = Some(Connection {
-            to: (endpoint, to),
-            stream: to.address.and_then(|address| self.dial(id, address).ok()),
+            endpoint,
+            dialed,
+            // The clients learn of a failed dial in the next `flush`, because they are calling now.
+            stream: dialed.address.and_then(|address| self.dial(id, address).ok()),
             is_established: false,
-            tls: self.tls.map(|tls| {
-                self.hosts.get(endpoint).map_or_else(|| tls.session(), |it| tls.session_with(it))
+            tls: self.tls.map(|tls| match self.hosts.get(endpoint) {
+                Some(host) => tls.session_with(host),
+                None => tls.session(),
             }),
             codec: Codec::new(speech, self.window_bytes),
             unsent: Vec::new(),
@@ -234,7 +238,7 @@ impl Sockets for ClientHost {
     }
 
     fn is_healthy(&mut self, id: ConnectionId) -> bool {
-        let (endpoint, dialed) = self.connection(id).to;
+        let Connection { endpoint, dialed, .. } = *self.connection(id);
         self.endpoints[endpoint] == dialed
     }
 

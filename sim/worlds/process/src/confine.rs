@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 
 use detsim_language::capability::Capability;
 use detsim_language::flags;
-use detsim_record::{MemberIndex, PerMember};
+use detsim_record::MemberIndex;
 use detsim_servers::{Flags, add_defaults};
 use detsim_world::{Launch, WorldError};
 
-use crate::io_error;
-use crate::{NAME, ProcessWorld};
+use crate::{NAME, ProcessWorld, io_error};
 
 const LOG_OUTPUTS: &str = "log-outputs";
 
@@ -70,7 +69,7 @@ pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
 pub fn move_paths(flags: &mut Flags, place: impl Fn(&str) -> PathBuf) {
     let place = |path: &str| place(path).display().to_string();
     // Without a data directory, etcd derives one from the member's name, which could contain `..`.
-    let name = flags.iter().rfind(|(flag, _)| flag == "name").map_or("default", |(_, it)| it);
+    let name = flags.iter().rfind(|(flag, _)| flag == "name").map_or("default", |(_, name)| name);
     let by_name = format!("{name}.etcd");
     add_defaults(flags, [("data-dir", String::new())]);
     let output = |output: &str| match output {
@@ -102,12 +101,14 @@ impl ProcessWorld {
     /// Where a member's path is on this machine. If members share files, `../../n1/disk/` leads to
     /// the disk of n1.
     pub(crate) fn place(&self, member: MemberIndex, path: &str) -> PathBuf {
-        let shares = self.capabilities.has(Capability::SharedFiles);
-        let shared = self.members.indices().filter(|_| shares).find_map(|owner| {
-            Some((owner, path.strip_prefix(&format!("../../{}/disk/", self.names[owner].0))?))
-        });
-        let (owner, path) = shared.unwrap_or((member, path));
-        self.members[owner].host.data(path)
+        if self.capabilities.has(Capability::SharedFiles) {
+            for (name, owner) in self.names.iter().zip(&self.members) {
+                if let Some(below) = path.strip_prefix(&format!("../../{}/disk/", name.0)) {
+                    return owner.host.data(below);
+                }
+            }
+        }
+        self.members[member].host.data(path)
     }
 
     /// Like `place`, but relative if possible. A tool runs in the member's disk directory, and

@@ -7,9 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use detsim_hosts::disk::{Change, damaged_file, damaging_change};
+use detsim_kernel::disk::SECTOR;
 use detsim_language::fault::{FileDamage, Missing};
-
-const SECTOR: u64 = 512;
 
 /// Zeroes the last used sector of the newest segment. Returns false if there is no segment.
 pub(crate) fn tear_tail(log: &Path) -> io::Result<bool> {
@@ -20,11 +19,11 @@ pub(crate) fn tear_tail(log: &Path) -> io::Result<bool> {
 }
 
 /// Flips a bit in the middle record of the newest segment. The bit is in the record's last byte,
-/// which is payload, so only the checksum detects it. Returns false if there is no segment.
+/// which is payload, so only the checksum detects it. Returns false if there is no such record.
 pub(crate) fn corrupt_middle(log: &Path) -> io::Result<bool> {
     let Some((file, used)) = newest(log)? else { return Ok(false) };
     let mut at = 0;
-    while let Some((last, next)) = record(&file, at)? {
+    while let Some(Record { last, next }) = record(&file, at)? {
         if next > used / 2 {
             let mut byte = [0];
             file.read_exact_at(&mut byte, last)?;
@@ -70,16 +69,24 @@ pub(crate) fn harm(dir: &Path, harm: FileDamage) -> io::Result<bool> {
     Ok(true)
 }
 
-/// The offsets of the last byte of the record at `at`, and of the next record. A record's
-/// eight-byte frame has its length in the low 56 bits and its padding in the high bits.
-fn record(file: &File, at: u64) -> io::Result<Option<(u64, u64)>> {
+/// Where a record of the WAL ends.
+struct Record {
+    /// The offset of its last byte.
+    last: u64,
+    /// The offset of the next record, after the padding.
+    next: u64,
+}
+
+/// The record at `at`, unless the log ends there. A record's eight-byte frame has its length in the
+/// low 56 bits and its padding in the high bits.
+fn record(file: &File, at: u64) -> io::Result<Option<Record>> {
     let mut frame = [0; 8];
     file.read_exact_at(&mut frame, at)?;
     let frame = u64::from_le_bytes(frame);
     let length = frame & ((1 << 56) - 1);
     let padding = frame >> 56 & 7;
     let end = at + 8 + length;
-    Ok((length > 0).then_some((end - 1, end + padding)))
+    Ok((length > 0).then_some(Record { last: end - 1, next: end + padding }))
 }
 
 /// Lists a directory, which may not exist if the member is new or was wiped.
@@ -92,7 +99,7 @@ fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn name(path: &Path) -> String {
-    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    path.file_name().expect("an entry has a name").to_string_lossy().into_owned()
 }
 
 /// All segments, in their order.

@@ -12,8 +12,7 @@ use detsim_record::MemberIndex;
 use detsim_world::{Faults, World, WorldError};
 
 use crate::host::Host;
-use crate::io_error;
-use crate::{ProcessWorld, damage};
+use crate::{ProcessWorld, damage, io_error};
 
 impl Faults for ProcessWorld {
     fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
@@ -34,20 +33,7 @@ impl Faults for ProcessWorld {
             Fault::UsualDisk(member, model) => {
                 self.members[member].host.hardware.describe_disk(&model).map_err(disk_limit_error)
             }
-            Fault::Cores(member, cores) => {
-                // The member's old cores are given back, so they do not count as taken.
-                self.members[member].cores = 0;
-                let taken = self.members.iter().map(|it| it.cores).sum();
-                self.members[member].cores = cores as usize;
-                let hardware = &mut self.members[member].host.hardware;
-
-                hardware.take_cores(cores as usize, taken).map_err(|error| {
-                    WorldError::Unsupported {
-                        world: crate::NAME,
-                        what: format!("give a host cores of its own: {error}"),
-                    }
-                })
-            }
+            Fault::Cores(member, cores) => self.give_cores(member, cores as usize),
             Fault::CopyDisk(from, to) => self.copy_disk(from, to),
             // These end faults that this world never injects, so there is nothing to do.
             Fault::CrashPoint(_, None)
@@ -58,6 +44,7 @@ impl Faults for ProcessWorld {
     }
 
     fn link_quality(&self) -> LinkQuality {
+        // This is nominal. The relays add no delay to a link of this quality.
         let latency = (Duration::from_micros(200), Duration::from_millis(1));
         LinkQuality { latency, ..LinkQuality::LAN }
     }
@@ -85,7 +72,19 @@ impl ProcessWorld {
     /// its `Exited` event is queued.
     fn running(&mut self, member: MemberIndex) -> Option<&mut Host> {
         self.reap();
-        Some(&mut self.members[member].host).filter(|host| host.is_running())
+        let host = &mut self.members[member].host;
+        host.is_running().then_some(host)
+    }
+
+    fn give_cores(&mut self, member: MemberIndex, cores: usize) -> Result<(), WorldError> {
+        let all: usize = self.members.iter().map(|member| member.cores).sum();
+        let member = &mut self.members[member];
+        // The member's old cores are given back, so they do not count as taken.
+        let taken = all - std::mem::replace(&mut member.cores, cores);
+        member.host.hardware.take_cores(cores, taken).map_err(|error| WorldError::Unsupported {
+            world: crate::NAME,
+            what: format!("give a host cores of its own: {error}"),
+        })
     }
 
     fn network(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
@@ -136,12 +135,10 @@ impl ProcessWorld {
                 return if *fault == DiskFault::Recover { host.restore_capacity() } else { Ok(()) };
             }
             DiskFault::Full => {
-                let is_filled = self.members[member].host.fill_disk()?;
-                return if is_filled {
-                    Ok(())
-                } else {
-                    Err(self.unsupported(Capability::FullDisks))
-                };
+                if self.members[member].host.fill_disk()? {
+                    return Ok(());
+                }
+                return Err(self.unsupported(Capability::FullDisks));
             }
             DiskFault::TearLogTail => damage::tear_tail(log),
             DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(log),

@@ -60,6 +60,7 @@ impl Drop for Scratch {
 
 /// A symbolic link below a directory, from which a running member may be removing entries.
 pub(crate) fn find_link(directory: &Path) -> Option<PathBuf> {
+    // An entry that cannot be read has just been removed, so it is skipped.
     fs::read_dir(directory).ok()?.flatten().find_map(|entry| match entry.file_type().ok()? {
         kind if kind.is_dir() => find_link(&entry.path()),
         kind => kind.is_symlink().then(|| entry.path()),

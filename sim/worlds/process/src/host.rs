@@ -13,7 +13,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use crate::io_error;
 use detsim_servers::log;
 use detsim_world::{Exit, Program, WorldError};
 use rustix::process::{
@@ -22,7 +21,11 @@ use rustix::process::{
 
 use super::files::{copy_directory, empty, find_link};
 use super::hardware::Hardware;
+use super::io_error;
 use super::small_disk::SmallDisk;
+
+/// A shell reports the end by a signal as this exit code plus the signal's number.
+pub const SIGNALLED: i32 = 128;
 
 /// A member's directory and process.
 #[derive(Debug)]
@@ -86,17 +89,15 @@ impl Host {
     /// Fills the member's disk. Returns false if the member uses the machine's disk.
     pub(crate) fn fill_disk(&mut self) -> Result<bool, WorldError> {
         let Some(disk) = &self.small_disk else { return Ok(false) };
-        // Pause the process, because concurrent writes would be lost.
-        let is_running = self.is_running() && !self.is_paused;
-        let path = disk.path();
-        if is_running {
+        if self.is_running() && !self.is_paused {
+            // Pause the process, because concurrent writes would be lost.
             self.pause()?;
-        }
-        let filled = self.small_disk.as_ref().map_or(Ok(()), SmallDisk::fill);
-        if is_running {
+            let filled = self.fill_disk();
             self.resume()?;
+            return filled;
         }
-        filled.map(|()| true).map_err(io_error(&path))
+        disk.fill().map_err(io_error(&disk.path()))?;
+        Ok(true)
     }
 
     /// Undoes `fill_disk`.
@@ -273,12 +274,13 @@ impl Host {
 
     /// Kills the process and waits for it to exit.
     pub fn kill(&mut self) {
-        // This fails only if there is no process.
+        // Signalling and waiting fail only if there is no process.
         let _ = self.signal(Signal::KILL);
         let Some(mut child) = self.child.take() else { return };
         let _ = child.wait();
         self.end_incarnation();
-        self.exit = Some(Exit { code: 137, reason: "killed".to_owned() });
+        self.exit =
+            Some(Exit { code: SIGNALLED + Signal::KILL.as_raw(), reason: "killed".to_owned() });
     }
 
     /// Asks the process to stop.
@@ -311,12 +313,12 @@ impl Host {
     /// Reaps the process if it has exited.
     pub fn reap(&mut self) -> Option<Exit> {
         let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        waitid(WaitId::Pid(Pid::from_child(self.child.as_ref()?)), ended).ok()??;
+        let pid = Pid::from_child(self.child.as_ref()?);
+        waitid(WaitId::Pid(pid), ended).expect("only this host reaps its child")?;
         // Kill the children that remain in its process group. That is safe before reaping, because
         // the ID cannot be reused yet.
         let _ = self.signal(Signal::KILL);
-        let status = self.child.as_mut()?.wait().ok()?;
-        self.child = None;
+        let status = self.child.take()?.wait().expect("the child has exited");
         self.end_incarnation();
         let exit = self.describe(status);
         self.exit = Some(exit.clone());
@@ -369,10 +371,10 @@ impl Host {
         logs
     }
 
-    /// Converts an exit status as a shell would: a signal gives 128 plus its number.
+    /// Converts an exit status as a shell would.
     fn describe(&self, status: ExitStatus) -> Exit {
         if let Some(signal) = status.signal() {
-            return Exit { code: 128 + signal, reason: format!("ended by signal {signal}") };
+            return Exit { code: SIGNALLED + signal, reason: format!("ended by signal {signal}") };
         }
         let code = status.code().expect("a process ends by a code or by a signal");
         Exit { code, reason: log::exit_reason(&self.log()) }

@@ -1,15 +1,65 @@
-//! Builds the command line that starts a member.
+//! Starts a member's server, with a command line that is adapted to this machine.
+
+use std::path::{Path, PathBuf};
 
 use detsim_record::MemberIndex;
 use detsim_servers::{Flags, Place, Server, add_defaults, tls};
 use detsim_world::{Hosts, Launch, WorldError};
 
-use super::{CERTIFICATES, ProcessWorld, confine, failed};
+use super::{
+    CERTIFICATES, ProcessWorld, confine, direct_endpoint, evidence, failed, public_endpoint,
+};
 
 impl ProcessWorld {
+    /// Starts the server of a member that does not run.
+    pub(super) fn start_server(
+        &mut self,
+        member: MemberIndex,
+        launch: &Launch,
+    ) -> Result<(), WorldError> {
+        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        let flags = self.flags(member, server, launch)?;
+        flags.iter().flat_map(confine::urls).try_for_each(|url| self.addresses.claim(&url))?;
+        let arguments = detsim_servers::arguments(&flags);
+        let program = server.program.clone();
+        let version = server.version.clone();
+        let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
+        let urls = value("--listen-client-urls=").expect("it has a default");
+        self.point_clients_at(member, urls);
+        let data = Path::new(value("--data-dir=").expect("it has a default"));
+        let log = value("--wal-dir=").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let started = &mut self.members[member];
+        if launch.wipe {
+            started.host.wipe()?;
+        }
+        confine::create_log_directories(&flags)?;
+        started.host.start(&program, &arguments, confine::variables(launch)?)?;
+        evidence::add_once(&mut started.servers, &version);
+        started.log = log.unwrap_or_else(|| data.join("member/wal"));
+        started.snap = data.join("member/snap");
+        started.identity = None;
+        if let Some(relays) = &self.relays {
+            relays.process(member, started.host.pid());
+        }
+        Ok(())
+    }
+
+    /// Makes clients dial the first of the URLs at which a member listens, or its relay. They have
+    /// no address to dial if that URL names neither an IP address nor `localhost`.
+    fn point_clients_at(&mut self, member: MemberIndex, urls: &str) {
+        let first = urls.split(',').next().and_then(|url| url.split_once("://"));
+        let listens = first.map_or("", |(_, address)| address).replace("localhost", "127.0.0.1");
+        let is_relayed =
+            self.relays.is_some() && listens == self.addresses.behind_client_relay(member);
+        let dialed = if is_relayed { self.addresses.client(member) } else { listens.clone() };
+        self.sockets.endpoints[public_endpoint(member)].address = dialed.parse().ok();
+        self.sockets.endpoints[direct_endpoint(member)].address = listens.parse().ok();
+        self.retire_connections(member);
+    }
+
     /// A member's command line: the requested flags, mapped to this world's addresses and
     /// directories, plus defaults that keep processes from colliding.
-    pub(super) fn flags(
+    fn flags(
         &self,
         member: MemberIndex,
         server: &Server,
@@ -24,9 +74,10 @@ impl ProcessWorld {
             peer_url: self.peer_url(member),
             client_url: self.client_url(member),
         };
-        let tls =
-            self.sockets.tls.iter().flat_map(|_| tls::flags(&self.directory.join(CERTIFICATES)));
-        add_defaults(&mut flags, place.flags().into_iter().chain(tls));
+        add_defaults(&mut flags, place.flags());
+        if self.sockets.tls.is_some() {
+            add_defaults(&mut flags, tls::flags(&self.directory.join(CERTIFICATES)));
+        }
         confine::move_paths(&mut flags, |path| self.place(member, path));
         // The relays listen at the advertised addresses, so the member must listen behind them.
         if self.relays.is_some() {

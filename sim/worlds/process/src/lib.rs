@@ -167,6 +167,10 @@ fn new_clients() -> client::Clients {
     })
 }
 
+fn polling_error(error: std::io::Error) -> WorldError {
+    WorldError::Harness(format!("cannot set up polling for the clients' sockets: {error}"))
+}
+
 fn failed(error: ServerError) -> WorldError {
     error.in_world(NAME)
 }
@@ -195,9 +199,8 @@ fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
         capabilities.deny(Capability::FullDisks, reason);
     }
     for capability in [Capability::SlowDisks, Capability::ThrottledDisks, Capability::Cores] {
-        let is_wanted = capabilities.has(capability);
-        if let Some(why) =
-            is_wanted.then(|| hardware::lacks(capability, &std::env::temp_dir())).flatten()
+        if capabilities.has(capability)
+            && let Some(why) = hardware::lacks(capability, &std::env::temp_dir())
         {
             capabilities.deny(capability, why);
         }
@@ -229,19 +232,19 @@ impl ProcessWorld {
         needs: &[Capability],
     ) -> Result<ProcessWorld, WorldError> {
         let servers = detsim_servers::identify(programs).map_err(failed)?;
-        let outside = audience.iter().map(|_| Capability::Apps);
-        let needs: Vec<Capability> = needs.iter().copied().chain(outside).collect();
+        let mut needs = needs.to_vec();
+        if audience.is_some() {
+            // The user's own programs are recorded like applications.
+            needs.push(Capability::Apps);
+        }
         let capabilities = capabilities(&servers, &needs);
         let addresses = if audience.is_some() { Addresses::first() } else { Addresses::find() }?;
         let began = Instant::now();
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-
-        let polling = |error| {
-            WorldError::Harness(format!("cannot set up polling for the clients' sockets: {error}"))
-        };
-        let sockets = ClientHost::new(began).map_err(polling)?;
+        let since_epoch =
+            SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
+        let sockets = ClientHost::new(began).map_err(polling_error)?;
         let (relays, connections) = if capabilities.has(Capability::Apps) {
-            let (relays, overheard) = Relays::tapped(sockets.waker().map_err(polling)?);
+            let (relays, overheard) = Relays::tapped(sockets.waker().map_err(polling_error)?);
             (Some(relays), Some(Connections::new(overheard)))
         } else {
             (capabilities.has(Capability::LinkFaults).then(Relays::default), None)
@@ -276,11 +279,10 @@ impl ProcessWorld {
     /// If the certificates cannot be written.
     pub fn use_tls(&mut self, tls: &'static Tls) -> Result<(), WorldError> {
         let directory = self.directory.join(CERTIFICATES);
-        let write =
-            |(name, content): &(&str, String)| std::fs::write(directory.join(name), content);
-        let written = std::fs::create_dir_all(&directory)
-            .and_then(|()| tls.files().iter().try_for_each(write));
-        written.map_err(io_error(&directory))?;
+        std::fs::create_dir_all(&directory).map_err(io_error(&directory))?;
+        for (name, content) in tls.files() {
+            std::fs::write(directory.join(name), content).map_err(io_error(&directory))?;
+        }
         self.sockets.tls = Some(tls);
         self.capabilities.deny(Capability::Http, NO_HTTP);
         self.addresses.scheme = "https";
@@ -305,7 +307,9 @@ impl ProcessWorld {
             let exit = self.members[member].host.reap();
             self.read_output(member);
             if let Some(mut exit) = exit {
-                if let Some(app) = self.members[member].app.as_ref().filter(|_| exit.code < 128) {
+                if let Some(app) = &self.members[member].app
+                    && exit.code < host::SIGNALLED
+                {
                     exit.reason = app.output.last_words();
                 }
                 self.retire_connections(member);
@@ -344,7 +348,9 @@ impl ProcessWorld {
         let mut host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
         let hardware = Hardware::new(&self.capabilities, (*self.directory).as_ref());
         host.hardware = hardware.map_err(faults::disk_limit_error)?;
-        if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
+        if let Some(relays) = &mut self.relays
+            && app.is_none()
+        {
             let at = self.addresses.peer(member);
             let upstream = self.addresses.behind_relay(member);
             relays.add(member, Dialers::Peers, &at, &upstream)?;
@@ -452,15 +458,12 @@ impl Hosts for ProcessWorld {
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        let of_member = || {
-            let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
-            confine::variables(launch)?;
-            confine::check(&server.flags(launch).map_err(failed)?)
-        };
-        launch
-            .program
-            .as_ref()
-            .map_or_else(of_member, |it| detsim_client::app::locate(it).map(drop))
+        if let Some(program) = &launch.program {
+            return client::app::locate(program).map(drop);
+        }
+        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        confine::variables(launch)?;
+        confine::check(&server.flags(launch).map_err(failed)?)
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
@@ -478,41 +481,10 @@ impl Hosts for ProcessWorld {
             return Err(WorldError::Harness(format!("{name} is already running: stop it first")));
         }
         self.refuse_links()?;
-        if let Some(program) = &launch.program {
-            return self.start_app(member, program);
+        match &launch.program {
+            Some(program) => self.start_app(member, program),
+            None => self.start_server(member, launch),
         }
-        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
-        let flags = self.flags(member, server, launch)?;
-        flags.iter().flat_map(confine::urls).try_for_each(|url| self.addresses.claim(&url))?;
-        let arguments = detsim_servers::arguments(&flags);
-        let program = server.program.clone();
-        let version = server.version.clone();
-        let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
-        let urls = value("--listen-client-urls=").expect("it has a default");
-        let first = urls.split(',').next().and_then(|url| url.split_once("://"));
-        let listens = first.map_or("", |(_, address)| address).replace("localhost", "127.0.0.1");
-        let is_relayed =
-            self.relays.is_some() && listens == self.addresses.behind_client_relay(member);
-        let dialed = if is_relayed { self.addresses.client(member) } else { listens.clone() };
-        self.sockets.endpoints[public_endpoint(member)].address = dialed.parse().ok();
-        self.sockets.endpoints[direct_endpoint(member)].address = listens.parse().ok();
-        self.retire_connections(member);
-        let data = Path::new(value("--data-dir=").expect("it has a default"));
-        let log = value("--wal-dir=").filter(|dir| !dir.is_empty()).map(PathBuf::from);
-        let started = &mut self.members[member];
-        if launch.wipe {
-            started.host.wipe()?;
-        }
-        confine::create_log_directories(&flags)?;
-        started.host.start(&program, &arguments, confine::variables(launch)?)?;
-        evidence::add_once(&mut started.servers, &version);
-        started.log = log.unwrap_or_else(|| data.join("member/wal"));
-        started.snap = data.join("member/snap");
-        started.identity = None;
-        if let Some(relays) = &self.relays {
-            relays.process(member, started.host.pid());
-        }
-        Ok(())
     }
 
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
@@ -579,6 +551,7 @@ impl Clients for ProcessWorld {
 
 impl Drop for ProcessWorld {
     fn drop(&mut self) {
+        // The processes must end before their directory is removed and their ports are released.
         self.free_members();
     }
 }

@@ -22,8 +22,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_language::fault::{EffectCounts, FaultEffect};
-use detsim_language::fault::{End, LinkQuality};
+use detsim_language::fault::{EffectCounts, End, FaultEffect, LinkQuality};
 use detsim_record::MemberIndex;
 use detsim_world::WorldError;
 
@@ -33,8 +32,6 @@ use self::tap::Tap;
 
 /// Linux's minimum retransmission timeout.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
-/// A link's latency tail stops doubling at this value.
-const TAIL_MAX: Duration = Duration::from_secs(1);
 
 /// A directed link.
 pub type Link = (End, End);
@@ -95,11 +92,11 @@ struct Connection {
 impl Links {
     /// Breaks and counts the connections between two ends that wait for a partition to heal. A
     /// dialer that is `unnotified` finds out only when it heals.
-    fn break_waiting(&mut self, link: Link, unnotified: Option<End>) -> i64 {
+    fn break_waiting(&mut self, (one, other): Link, unnotified: Option<End>) -> i64 {
         let before = self.waiting.len();
-        self.waiting.retain(|_, (dialed, downstream)| {
-            let is_broken = [link, (link.1, link.0)].contains(dialed);
-            if is_broken && unnotified != Some(dialed.0) {
+        self.waiting.retain(|_, ((dialer, member), downstream)| {
+            let is_broken = [(one, other), (other, one)].contains(&(*dialer, *member));
+            if is_broken && unnotified != Some(*dialer) {
                 close(downstream);
             }
             !is_broken
@@ -231,7 +228,8 @@ impl Drop for Relays {
             close(&connection.upstream);
         }
         drop(state);
-        // Wake each listener with a connection so that it notices the shutdown.
+        // Wake each listener with a connection so that it notices the shutdown. One that refuses
+        // the connection has ended already.
         for address in &self.listening {
             let _ = TcpStream::connect(address);
         }
@@ -290,10 +288,9 @@ impl Shared {
         }
         let Some(quality) = state.qualities.get(&link).cloned() else { return now };
         state.tallies.entry(link).or_default().add_many(FaultEffect::ByteSlowed, bytes as i64);
-        let mut latency = draws.duration(quality.latency.0, quality.latency.1);
-        while latency < TAIL_MAX && draws.chance_per_10k(quality.tail_per_10k) {
-            latency *= 2;
-        }
+        let (low, high) = quality.latency;
+        let drawn_ns = draws.duration(low, high).as_nanos() as u64;
+        let mut latency = Duration::from_nanos(draws.with_tail(drawn_ns, quality.tail_per_10k));
         if draws.chance_per_10k(quality.loss_per_10k) {
             latency += RETRANSMISSION;
         }
@@ -331,33 +328,39 @@ fn accept(
         std::thread::spawn(move || {
             // Connect first: if the member is not listening, the expensive owner lookup is
             // unnecessary. During a partition, the dialer must be identified before connecting.
-            let has_no_partition = shared.lock().cuts.is_empty();
-            let early = has_no_partition.then(|| TcpStream::connect(upstream));
-            let Ok(early) = early.transpose() else { return };
+            let mut early = None;
+            if shared.lock().cuts.is_empty() {
+                let Ok(connected) = TcpStream::connect(upstream) else { return };
+                early = Some(connected);
+            }
             let (dialer_end, is_tapped) = match dialers {
                 Dialers::Clients if shared.tap.is_none() => (Some(End::Clients), false),
                 _ => dialer(&downstream, dialers, &shared),
             };
             // A connection that cannot be relayed is closed: the member does not listen.
             let ends = (dialer_end, End::Member(member));
-            let _ = relay(downstream, ends, is_tapped, early.ok_or(upstream), &shared);
+            let _ = relay(downstream, ends, is_tapped, early, upstream, &shared);
         });
     }
 }
 
-/// Relays a connection until both directions have ended. `upstream` is an established connection,
-/// or the address to connect to.
+/// Relays a connection until both directions have ended. It connects to `upstream`, unless the
+/// caller has done that `early`.
 fn relay(
     downstream: TcpStream,
     (dialer_end, member_end): (Option<End>, End),
     is_tapped: bool,
-    upstream: Result<TcpStream, SocketAddr>,
+    early: Option<TcpStream>,
+    upstream: SocketAddr,
     shared: &Arc<Shared>,
 ) -> std::io::Result<()> {
     let there = dialer_end.map(|end| (end, member_end));
     let back = dialer_end.map(|end| (member_end, end));
     let Some(number) = shared.admit(there, &downstream)? else { return Ok(()) };
-    let upstream = upstream.or_else(TcpStream::connect)?;
+    let upstream = match early {
+        Some(connected) => connected,
+        None => TcpStream::connect(upstream)?,
+    };
     downstream.set_nodelay(true)?;
     upstream.set_nodelay(true)?;
     let connection = Connection {

@@ -13,6 +13,8 @@ use crate::{Member, ProcessWorld, direct_endpoint};
 
 /// The timeout of a status call. It is short, because a healthy member responds from memory.
 const TIMEOUT: Duration = Duration::from_millis(250);
+/// The leader's ID in the status of a member that has none.
+const NO_LEADER: u64 = 0;
 /// The errors that a serving member returns for missing, stale or insufficient credentials.
 const REFUSALS: [&str; 4] = [
     ApiError::UserEmpty.text(),
@@ -36,9 +38,13 @@ impl ProcessWorld {
                 leader
             }
             Outcome::Fail(error) if REFUSALS.contains(&&*error) => {
-                let logged = log::last_role(&self.members[member].host.log(), member);
-                status.term = logged.map_or(0, |it| it.term);
-                logged.map_or(0, |it| it.leader)
+                match log::last_role(&self.members[member].host.log(), member) {
+                    Some(logged) => {
+                        status.term = logged.term;
+                        logged.leader
+                    }
+                    None => NO_LEADER,
+                }
             }
             _ => return None,
         };
@@ -98,19 +104,19 @@ impl ProcessWorld {
     /// The index of the member with this ID. If no member is known to have it, this asks the
     /// members whose IDs are still unknown.
     fn index_of(&mut self, identity: u64) -> Option<MemberIndex> {
-        if identity == 0 {
+        if identity == NO_LEADER {
             return None;
         }
         let known = |world: &ProcessWorld| {
             world.members.index_where(|member| member.identity == Some(identity))
         };
-        known(self).or_else(|| {
+        if known(self).is_none() {
             for member in self.members.indices() {
                 if self.members[member].identity.is_none() {
                     self.probe(member);
                 }
             }
-            known(self)
-        })
+        }
+        known(self)
     }
 }

@@ -12,7 +12,7 @@ const CHANGES: &str = "it would change the cluster, or needs control over its me
 pub fn refusal(script: &Script) -> Option<String> {
     script.steps().iter().find_map(|step| {
         let why = why_not(step.statement)?;
-        let location = step.location().map(|it| format!("{it}: ")).unwrap_or_default();
+        let location = step.location().map_or_else(String::new, |line| format!("{line}: "));
         Some(format!("{location}`{}` is refused with --endpoints: {why}", step.statement))
     })
 }
@@ -20,23 +20,26 @@ pub fn refusal(script: &Script) -> Option<String> {
 /// The reason for refusing a statement, if there is one. Unknown kinds of statements are refused.
 fn why_not(statement: &Statement) -> Option<&'static str> {
     match statement {
-        Statement::Cluster { flags, .. } => {
-            (!flags.is_empty()).then_some("the members already run with their own flags: remove the flags from this line")
+        Statement::Cluster { flags, .. } if !flags.is_empty() => {
+            Some("the members already run with their own flags: remove the flags from this line")
         }
-        Statement::Do(Action::Start(start)) => {
-            (start.wipe || !start.flags.is_empty()).then_some(CHANGES)
-        }
+        Statement::Do(Action::Start(start)) if !start.wipe && start.flags.is_empty() => None,
         Statement::Workload(workload) => why_not_workload(workload),
-        Statement::Operation(operation) => {
-            use Request::{Delete, Get, Put, Txn};
-            (!matches!(operation.request, Put { .. } | Get { .. } | Delete { .. } | Txn { .. }))
-                .then_some("only `put`, `get`, `delete` and `txn` are confined to the run's own keys")
-        }
-        Statement::Option(options) => (options.has("dialects") || options.has("gateway"))
-            .then_some("clients speak only plain gRPC to an existing cluster: remove `dialects` and `gateway`"),
+        Statement::Operation(operation) => match operation.request {
+            Request::Put { .. }
+            | Request::Get { .. }
+            | Request::Delete { .. }
+            | Request::Txn { .. } => None,
+            _ => Some("only `put`, `get`, `delete` and `txn` are confined to the run's own keys"),
+        },
+        Statement::Option(options) if options.has("dialects") || options.has("gateway") => Some(
+            "clients speak only plain gRPC to an existing cluster: remove `dialects` and `gateway`",
+        ),
         Statement::Expect(
             Expect::Ready { .. } | Expect::Performance(_) | Expect::Finding(_) | Expect::Checked(_),
         )
+        | Statement::Cluster { .. }
+        | Statement::Option(_)
         | Statement::Seed(_)
         | Statement::Run(_)
         | Statement::Wait(_)
@@ -50,14 +53,16 @@ fn why_not(statement: &Statement) -> Option<&'static str> {
 
 fn why_not_workload(Named { kind, settings }: &Named) -> Option<&'static str> {
     match kind.as_str() {
-        "kv" | "register" | "set" | "append" | "wr" => None,
-        "watch" => {
-            settings.has("compact").then_some("it would compact the cluster: remove `compact=`")
+        "watch" if settings.has("compact") => {
+            Some("it would compact the cluster: remove `compact=`")
         }
-        "kubernetes" => (settings.number("compactors") != Some(0))
-            .then_some("it would compact the cluster: add `compactors=0`"),
+        "kubernetes" if settings.number("compactors") != Some(0) => {
+            Some("it would compact the cluster: add `compactors=0`")
+        }
+        "kv" | "register" | "set" | "append" | "wr" | "watch" | "kubernetes" => None,
         _ => Some(
-            "only `kv`, `register`, `set`, `append`, `wr`, `watch` and `kubernetes` are confined to the run's own keys",
+            "only `kv`, `register`, `set`, `append`, `wr`, `watch` and `kubernetes` are \
+             confined to the run's own keys",
         ),
     }
 }

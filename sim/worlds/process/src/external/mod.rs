@@ -31,7 +31,7 @@ use detsim_world::{
 pub use self::admission::refusal;
 use self::namespace::{Namespace, renumber};
 use crate::clients::{ClientHost, Endpoint};
-use crate::new_clients;
+use crate::{new_clients, polling_error};
 
 /// The world's name.
 pub const NAME: &str = "external";
@@ -86,8 +86,7 @@ pub struct ExternalWorld {
 
 /// The watch that learns the run's revisions.
 struct Observer {
-    /// The watch's operation while it is open, or else the time at which to open it again.
-    watch: Result<OpId, Time>,
+    watch: WatchState,
     /// The first revision that the watch has not seen.
     next: i64,
     /// The revisions at which the run's keys have changed.
@@ -96,10 +95,17 @@ struct Observer {
     is_compacted: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WatchState {
+    Open(OpId),
+    /// The watch is to be opened at this time.
+    Due(Time),
+}
+
 /// A number that no other run has, on this machine or another.
 fn nonce() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
-    Streams::new(now).stream(&std::process::id().to_string()).below(u64::MAX)
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
+    Streams::new(now.as_nanos() as u64).stream(&std::process::id().to_string()).below(u64::MAX)
 }
 
 impl ExternalWorld {
@@ -121,9 +127,7 @@ impl ExternalWorld {
     /// If no endpoint serves, or the user may not read the prefix.
     pub fn connect(cluster: &Cluster, checked: bool) -> Result<ExternalWorld, WorldError> {
         let began = Instant::now();
-        let mut sockets = ClientHost::new(began).map_err(|error| {
-            WorldError::Harness(format!("cannot set up polling for the clients' sockets: {error}"))
-        })?;
+        let mut sockets = ClientHost::new(began).map_err(polling_error)?;
         for (host, port) in &cluster.endpoints {
             let found = (&**host, *port).to_socket_addrs();
             let found = found.map_err(|error| {
@@ -140,28 +144,26 @@ impl ExternalWorld {
             capabilities.deny(Capability::Http, NO_HTTP);
         }
 
-        let (version, names, waiting, answers, logging_in, observer, leases) = Default::default();
         let mut world = ExternalWorld {
             cluster: cluster.clone(),
             capabilities,
             namespace: Namespace::new(&cluster.prefix, nonce()),
-            version,
+            version: String::new(),
             began,
-            names,
+            names: Vec::new(),
             clients: new_clients(),
             sockets,
-            waiting,
+            waiting: VecDeque::new(),
             last_own: OpId(u32::MAX),
-            answers,
-            logging_in,
-            observer,
-            leases,
+            answers: BTreeMap::new(),
+            logging_in: None,
+            observer: None,
+            leases: BTreeSet::new(),
             is_dirty: false,
         };
         let revision = world.greet().map_err(WorldError::Harness)?;
-        let watch = Err(Time::ZERO);
         world.observer = checked.then_some(Observer {
-            watch,
+            watch: WatchState::Due(Time::ZERO),
             next: revision + 1,
             revisions: BTreeSet::new(),
             is_compacted: false,
@@ -239,14 +241,12 @@ impl ExternalWorld {
             };
             // Lost connections, timeouts and etcd's own errors may pass with time. Any other error
             // is final.
-            let is_refused = !error.starts_with("connection")
-                && !error.contains("deadline")
-                && !error.starts_with("etcdserver");
-            if tried >= self.cluster.endpoints.len() && (is_refused || self.now() >= until) {
-                let cause = self.sockets.failure.take().filter(|_| error.starts_with("connection"));
-                return Err(match cause {
-                    Some(cause) => format!("{error} ({cause})"),
-                    None => error,
+            let is_lost = error.starts_with("connection");
+            let may_pass = is_lost || error.contains("deadline") || error.starts_with("etcdserver");
+            if tried >= self.cluster.endpoints.len() && (!may_pass || self.now() >= until) {
+                return Err(match self.sockets.failure.take() {
+                    Some(cause) if is_lost => format!("{error} ({cause})"),
+                    _ => error,
                 });
             }
             self.turn(if patience.is_zero() { patience } else { PAUSE });
@@ -257,7 +257,8 @@ impl ExternalWorld {
     /// Waits up to `limit` for the clients, and queues what has happened to the run's operations.
     fn turn(&mut self, limit: Duration) {
         // Open the watch of the run's prefix, or reopen it if it has ended.
-        if let Some(Observer { watch: Err(at), next, is_compacted: false, .. }) = self.observer
+        if let Some(Observer { watch: WatchState::Due(at), next, is_compacted: false, .. }) =
+            self.observer
             && at <= self.now()
         {
             let (key, range_end) = self.namespace.all();
@@ -270,7 +271,7 @@ impl ExternalWorld {
             };
             let op = self.send(&Call::Watch(watch));
             if let Some(observer) = &mut self.observer {
-                observer.watch = Ok(op);
+                observer.watch = WatchState::Open(op);
             }
         }
         self.sockets.turn(&mut self.clients, limit);
@@ -304,12 +305,14 @@ impl ExternalWorld {
             }
             _ => {}
         }
-        match self.observer.as_mut().filter(|it| it.watch == Ok(op)) {
-            Some(observer) => observer.watch = Err(now.after(PAUSE)),
-            None if op.0 >= OWN_MIN => {
-                self.answers.insert(op, outcome);
-            }
-            None => self.waiting.push_back(WorldEvent::Completed { op, outcome }),
+        if let Some(observer) = &mut self.observer
+            && observer.watch == WatchState::Open(op)
+        {
+            observer.watch = WatchState::Due(now.after(PAUSE));
+        } else if op.0 >= OWN_MIN {
+            self.answers.insert(op, outcome);
+        } else {
+            self.waiting.push_back(WorldEvent::Completed { op, outcome });
         }
     }
 
@@ -418,7 +421,7 @@ impl World for ExternalWorld {
             !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
         };
         let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
-        let gap = (needs_watch && self.observer.is_some()).then(|| self.catch_up().err()).flatten();
+        let gap = if needs_watch && self.observer.is_some() { self.catch_up().err() } else { None };
         let mut own = self.observer.take().map(|it| it.revisions).unwrap_or_default();
         let writes = history.operations.iter().filter(|it| is_change(it));
         own.extend(writes.filter_map(|it| Some(it.reply()?.header.revision)));

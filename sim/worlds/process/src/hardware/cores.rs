@@ -10,15 +10,11 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 #[derive(Debug)]
 pub struct Cores(Vec<usize>);
 
-/// Changes whether the current thread may run on these cores.
-fn allow(cores: &[usize], is_allowed: bool) -> io::Result<()> {
+/// Applies `CpuSet::set` or `CpuSet::unset` to these cores in the current thread's affinity.
+fn change_affinity(cores: &[usize], change: fn(&mut CpuSet, usize)) -> io::Result<()> {
     let mut own = sched_getaffinity(None)?;
     for &core in cores {
-        if is_allowed {
-            own.set(core);
-        } else {
-            own.unset(core);
-        }
+        change(&mut own, core);
     }
     Ok(sched_setaffinity(None, &own)?)
 }
@@ -33,12 +29,14 @@ impl Cores {
             let wanted = count + taken;
             let all = free.len() + taken;
             let what = format!(
-                "members ask for {wanted} cores and clients need one, but there are {all}: give the members fewer"
+                "members ask for {wanted} cores and clients need one, but there are {all}: give \
+                 the members fewer"
             );
             return Err(io::Error::other(what));
         }
         let cores = free[free.len() - count..].to_vec();
-        allow(&cores, false).map(|()| Cores(cores))
+        change_affinity(&cores, CpuSet::unset)?;
+        Ok(Cores(cores))
     }
 
     /// The reserved cores as an affinity mask.
@@ -53,7 +51,8 @@ impl Cores {
 
 impl Drop for Cores {
     fn drop(&mut self) {
-        let _ = allow(&self.0, true);
+        // If this fails, the thread only keeps fewer cores than it could use.
+        let _ = change_affinity(&self.0, CpuSet::set);
     }
 }
 
@@ -63,6 +62,6 @@ pub fn spawn_on(cores: Option<CpuSet>, command: &mut Command) -> io::Result<Chil
     let own = sched_getaffinity(None)?;
     sched_setaffinity(None, &cores)?;
     let child = command.spawn();
-    let _ = sched_setaffinity(None, &own);
+    sched_setaffinity(None, &own).expect("the thread had these cores a moment ago");
     child
 }

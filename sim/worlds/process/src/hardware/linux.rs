@@ -14,14 +14,14 @@ use super::throttle::Throttle;
 
 /// Why this machine lacks a capability for members whose files are in this directory, if it does.
 pub fn lacks(capability: Capability, directory: &Path) -> Option<String> {
-    let tried = match capability {
-        Capability::SlowDisks => SlowSyncs::probe().map_err(|it| ("seccomp's notifications", it)),
-        Capability::ThrottledDisks => Throttle::new(directory)
-            .map(drop)
-            .map_err(|it| ("root, and a cgroup for a block device", it)),
-        _ => Ok(()),
+    let (needs, error) = match capability {
+        Capability::SlowDisks => ("seccomp's notifications", SlowSyncs::probe().err()?),
+        Capability::ThrottledDisks => {
+            ("root, and a cgroup for a block device", Throttle::new(directory).err()?)
+        }
+        _ => return None,
     };
-    tried.err().map(|(needs, error)| format!("that needs {needs} ({error})"))
+    Some(format!("that needs {needs} ({error})"))
 }
 
 /// The limits on the disk and cores of a host's processes. The default sets none.
@@ -41,17 +41,13 @@ pub struct Hardware {
 impl Hardware {
     /// For a world with these capabilities, and a host whose files are in this directory.
     pub fn new(capabilities: &Capabilities, directory: &Path) -> io::Result<Hardware> {
-        let throttle =
-            capabilities.has(Capability::ThrottledDisks).then(|| Throttle::new(directory));
         let syncs = capabilities.has(Capability::SlowDisks).then(SlowSyncs::default);
-        let real_sync_time =
-            throttle.as_ref().map_or(Ok(Duration::ZERO), |_| own_time(directory))?;
-        Ok(Hardware {
-            syncs,
-            real_sync_time,
-            throttle: throttle.transpose()?,
-            ..Hardware::default()
-        })
+        let mut hardware = Hardware { syncs, ..Hardware::default() };
+        if capabilities.has(Capability::ThrottledDisks) {
+            hardware.throttle = Some(Throttle::new(directory)?);
+            hardware.real_sync_time = own_time(directory)?;
+        }
+        Ok(hardware)
     }
 
     /// Sets the disk's speed without faults.
@@ -82,7 +78,10 @@ impl Hardware {
                 performed: is_limited.then_some(self.real_sync_time),
             }));
         }
-        self.throttle.as_ref().map_or(Ok(()), |it| it.limit(bandwidth, iops))
+        if let Some(throttle) = &self.throttle {
+            throttle.limit(bandwidth, iops)?;
+        }
+        Ok(())
     }
 
     /// How many syncs have been delayed, and how many requests have passed the limits.
@@ -108,8 +107,10 @@ impl Hardware {
             Some(syncs) => syncs.supervise(spawn)?,
             None => spawn()?,
         };
-        if let Some(Err(error)) = self.throttle.as_ref().map(|it| it.admit(child.id())) {
-            // The process must not run without its limits.
+        if let Some(throttle) = &self.throttle
+            && let Err(error) = throttle.admit(child.id())
+        {
+            // The process must not run without its limits. Ending it fails only if it has ended.
             let _ = (child.kill(), child.wait());
             return Err(error);
         }

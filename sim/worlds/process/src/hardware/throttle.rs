@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const ROOT: &str = "/sys/fs/cgroup";
+const NO_BLOCK_DEVICE: &str =
+    "the temporary directory is not on a block device: set TMPDIR to a directory on a disk";
 
 /// A cgroup, which is removed on drop. Its processes must have ended by then.
 #[derive(Debug)]
@@ -30,8 +32,8 @@ impl Throttle {
         ));
         // Limits apply to whole disks, and a partition's disk is its parent directory.
         let file = if block.join("partition").exists() { "../dev" } else { "dev" };
-        let device = fs::read_to_string(block.join(file))
-            .map_err(|_| io::Error::other("the temporary directory is not on a block device: set TMPDIR to a directory on a disk"))?;
+        let device =
+            fs::read_to_string(block.join(file)).map_err(|_| io::Error::other(NO_BLOCK_DEVICE))?;
         let legacy = Path::new(ROOT).join("blkio");
         let is_legacy = legacy.exists();
         let name =
@@ -39,7 +41,9 @@ impl Throttle {
         let group = if is_legacy { legacy.join(name) } else { Path::new(ROOT).join(name) };
         fs::create_dir(&group)?;
         let throttle = Throttle { group, device: device.trim().to_owned(), is_legacy };
-        throttle.limit(None, None).map(|()| throttle)
+        // This fails if the group lacks the I/O controller.
+        throttle.limit(None, None)?;
+        Ok(throttle)
     }
 
     /// Sets the bytes and the requests that may be written in a second.
@@ -51,8 +55,8 @@ impl Throttle {
             fs::write(self.group.join(file), format!("{} {limits}", self.device))
         };
         if self.is_legacy {
-            set("blkio.throttle.write_bps_device", &bandwidth)
-                .and(set("blkio.throttle.write_iops_device", &iops))
+            set("blkio.throttle.write_bps_device", &bandwidth)?;
+            set("blkio.throttle.write_iops_device", &iops)
         } else {
             set("io.max", &format!("wbps={bandwidth} wiops={iops}"))
         }
@@ -63,7 +67,8 @@ impl Throttle {
         fs::write(self.group.join("cgroup.procs"), process.to_string())
     }
 
-    /// How many write requests its processes have made.
+    /// How many write requests its processes have made; 0 if this kernel keeps no statistics. The
+    /// number only shows in reports whether a fault had an effect.
     pub fn requests(&self) -> u64 {
         let (file, before) = if self.is_legacy {
             ("blkio.throttle.io_serviced", "Write ")
@@ -78,6 +83,7 @@ impl Throttle {
 
 impl Drop for Throttle {
     fn drop(&mut self) {
+        // A group that cannot be removed stays behind empty, and limits nothing.
         let _ = fs::remove_dir(&self.group);
     }
 }

@@ -51,8 +51,8 @@ impl Caller {
     /// Writes pending output.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         let plain = self.channel.take_output();
-        let mut records = Vec::new();
         let Some(tls) = &mut self.tls else { return self.socket.write_all(&plain) };
+        let mut records = Vec::new();
         tls.encrypt(&plain, &mut records)?;
         self.socket.write_all(&records)
     }

@@ -24,6 +24,7 @@ use super::{CallId, STRIDE, wait};
 const KINDS: [&str; 6] = ["pods", "pods", "pods", "secrets", "configmaps", "events"];
 const LEASE: i64 = 1;
 
+/// The concurrency of the load. Both numbers are chosen, and changing them changes its results.
 const CONNECTIONS: usize = 4;
 const WRITERS: usize = 32;
 /// The page size of Kubernetes' clients.
@@ -140,6 +141,7 @@ impl ApiServer {
         tls: Option<&Tls>,
     ) -> io::Result<ApiServer> {
         let callers = addresses.iter().cycle().take(CONNECTIONS).map(|it| Caller::connect(it, tls));
+        // A megabyte that does not compress: the middle bits of a cubic hash of each position.
         let noise =
             (0..1_u64 << 20).map(|at| (at.wrapping_pow(3).wrapping_mul(STRIDE) >> 29) as u8);
         let mut server = ApiServer {
@@ -177,9 +179,11 @@ impl ApiServer {
         (0..repetitions).map(timed).collect()
     }
 
+    /// Makes one repetition of a phase that has a single client.
     fn run_once(&mut self, phase: Phase) -> io::Result<()> {
         let mut found = 0;
         match phase {
+            Phase::Create | Phase::Update | Phase::Get => unreachable!("it has many clients"),
             Phase::ListPages => found = self.list_pages()?,
             Phase::ListStream => {
                 self.ask(
@@ -203,32 +207,32 @@ impl ApiServer {
                 self.watch("pods", 1);
                 return self.await_events(self.pod_writes);
             }
-            _ => return self.maintain(phase),
+            Phase::Save => {
+                let mut left = u64::MAX;
+                let note = |response: pb::SnapshotResponse| left = response.remaining_bytes;
+                self.ask("/etcdserverpb.Maintenance/Snapshot", &pb::SnapshotRequest {}, note)?;
+                return check_count("bytes of the snapshot are left", left, 0);
+            }
+            Phase::Compact => {
+                let request = pb::CompactionRequest { revision: self.revision(), physical: true };
+                return self.ask(
+                    "/etcdserverpb.KV/Compact",
+                    &request,
+                    |_: pb::CompactionResponse| {},
+                );
+            }
+            Phase::Defragment => {
+                let method = "/etcdserverpb.Maintenance/Defragment";
+                return self.ask(method, &pb::DefragmentRequest {}, |_: pb::DefragmentResponse| {});
+            }
         }
         let is_pod = |&number: &usize| kind_of(number) == "pods";
         check_count("pods", found as u64, (0..self.revisions.len()).filter(is_pod).count() as u64)
     }
 
-    fn maintain(&mut self, phase: Phase) -> io::Result<()> {
-        match phase {
-            Phase::Save => {
-                let request = pb::SnapshotRequest {};
-                let mut left = u64::MAX;
-                let note = |response: pb::SnapshotResponse| left = response.remaining_bytes;
-                self.ask("/etcdserverpb.Maintenance/Snapshot", &request, note)?;
-                check_count("bytes of the snapshot are left", left, 0)
-            }
-            Phase::Compact => {
-                let revision = self.revisions.iter().copied().max().unwrap_or(1);
-                let request = pb::CompactionRequest { revision, physical: true };
-                self.ask("/etcdserverpb.KV/Compact", &request, |_: pb::CompactionResponse| {})
-            }
-            _ => {
-                let method = "/etcdserverpb.Maintenance/Defragment";
-                let request = pb::DefragmentRequest {};
-                self.ask(method, &request, |_: pb::DefragmentResponse| {})
-            }
-        }
+    /// The cluster's current revision. An empty cluster is at revision 1.
+    fn revision(&self) -> i64 {
+        self.revisions.iter().copied().fold(1, i64::max)
     }
 
     fn list_pages(&mut self) -> io::Result<usize> {
@@ -238,7 +242,7 @@ impl ApiServer {
             let mut page = pb::RangeResponse::default();
             self.ask(RANGE, &request, |answer| page = answer)?;
             found += page.kvs.len();
-            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(found) };
+            let (Some(last), true) = (page.kvs.last(), page.more) else { return Ok(found) };
             request.key = [&last.key[..], b"\0"].concat().into();
             if request.revision == 0 {
                 request.revision = page.header.map_or(0, |header| header.revision);
@@ -248,7 +252,7 @@ impl ApiServer {
 
     /// Writes the first `count` objects, and waits until the watchers have seen it.
     fn write(&mut self, count: usize) -> io::Result<Vec<u64>> {
-        let next = self.revisions.iter().copied().max().unwrap_or(0).max(1) + 1;
+        let next = self.revision() + 1;
         // From index 2 on, `KINDS` has each kind once.
         for kind in &KINDS[2..] {
             self.watch(kind, next);
@@ -281,7 +285,7 @@ impl ApiServer {
         pb::TxnRequest {
             compare: vec![pb::Compare { key, target, target_union, ..Default::default() }],
             success: vec![op(Request::RequestPut(put))],
-            failure: (revision != 0).then(|| op(Request::RequestRange(get))).into_iter().collect(),
+            failure: if revision == 0 { Vec::new() } else { vec![op(Request::RequestRange(get))] },
         }
     }
 

@@ -78,11 +78,15 @@ pub enum Pace {
 /// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
+    /// The number of calls in flight in a closed loop.
     pub clients: usize,
+    /// What each call asks for.
     pub ask: RequestKind,
+    /// When calls begin.
     pub pace: Pace,
     /// No call starts after this time, or after `calls_max` calls.
     pub time: Duration,
+    /// See `time`.
     pub calls_max: u64,
     /// The size of the key space. This many consecutive calls touch each key once.
     pub keys: u64,
@@ -176,8 +180,11 @@ impl Clients {
                 && next.unwrap_or(now) - began < time
                 && next.is_none_or(|due| due <= now)
             {
-                let round_robin = next.map(|_| calls as usize % self.callers.len());
-                let Some(index) = round_robin.or_else(|| self.idle.pop_front()) else { break };
+                let index = match pace {
+                    Pace::Open(_) => Some(calls as usize % self.callers.len()),
+                    Pace::Closed => self.idle.pop_front(),
+                };
+                let Some(index) = index else { break };
                 let (method, message) = ask.request(calls, keys);
                 self.waiting.insert(
                     (index, self.callers[index].call(method, &message)),
@@ -191,16 +198,20 @@ impl Clients {
                 return Ok(latencies);
             }
             self.exchange(next)?;
-            let now = Instant::now();
-            // A call is complete once it is answered and the slowest watcher has seen its event.
-            let seen = self.events.values().copied().min();
-            while seen.is_none_or(|seen| latencies.len() < seen as u64)
-                && let Some((index, due)) = self.answered.pop_front()
-            {
-                latencies.record((now - due).as_nanos() as u64);
-                if pace == Pace::Closed {
-                    self.idle.push_back(index);
-                }
+            self.complete_calls(&mut latencies);
+        }
+    }
+
+    /// Records the calls that are answered, and whose events the slowest watcher has seen.
+    fn complete_calls(&mut self, latencies: &mut Latencies) {
+        let now = Instant::now();
+        let seen = self.events.values().copied().min();
+        while seen.is_none_or(|seen| latencies.len() < seen as u64)
+            && let Some((index, due)) = self.answered.pop_front()
+        {
+            latencies.record((now - due).as_nanos() as u64);
+            if self.load.pace == Pace::Closed {
+                self.idle.push_back(index);
             }
         }
     }

@@ -13,8 +13,9 @@ use detsim_language::fault::End;
 
 use super::{Link, Overheard, Shared, close};
 
+/// The most bytes that get one due time.
 const CHUNK: usize = 16 * 1024;
-/// The maximum number of chunks in flight.
+/// The maximum number of chunks in flight. They stand for TCP's window, of one megabyte.
 const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 
 /// The direction of a connection whose traffic is recorded.
@@ -44,6 +45,7 @@ pub struct Ends {
 /// Relays one direction until the source closes. `way` names its random stream.
 pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
     let mut draws = Streams::new(ends.number).stream(&format!("relay/{way}"));
+    // This fails only if the process has no descriptors left, and nothing can be relayed then.
     let Ok(mut source) = ends.source.try_clone() else { return };
     let number = ends.number;
     let tap = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests));
@@ -55,11 +57,8 @@ pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
     };
     let mut chunk = vec![0; CHUNK];
     let mut last = Instant::now();
-    loop {
-        let read = source.read(&mut chunk).unwrap_or(0);
-        if read == 0 {
-            break;
-        }
+    // An error, such as a reset, ends the direction like an EOF.
+    while let Ok(read @ 1..) = source.read(&mut chunk) {
         if let Some(tap) = tap {
             tap.sent(number, &chunk[..read]);
         }
@@ -92,6 +91,7 @@ fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared)
     if shared.await_passage(ends.link, Instant::now())
         && !shared.is_unnotified(ends.number, ends.to)
     {
+        // The receiver may have closed its socket already.
         let _ = ends.sink.shutdown(Shutdown::Write);
     }
 }

@@ -42,6 +42,7 @@ impl Tap {
     pub fn sent(&self, number: u64, bytes: &[u8]) {
         let (hold, held) = sync_channel(0);
         self.tell(Overheard::Sent(number, bytes.to_vec(), hold));
+        // Nothing is ever sent. This returns an error as soon as the world drops `hold`.
         let _ = held.recv();
     }
 }

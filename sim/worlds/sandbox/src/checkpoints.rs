@@ -82,10 +82,11 @@ impl Checkpoints {
     fn fork(&self, turns: &[Turn]) -> Option<(Child, usize)> {
         let mut processes = lock(&self.processes);
         let indices = BTreeMap::from_iter(processes.iter().map(|(state, _)| *state).zip(0..));
-        let found = |(at, turn): (usize, &Turn)| Some((at + 1, *indices.get(&turn.state)?));
-        let (done, index) = turns.iter().enumerate().rev().find_map(found)?;
-        processes[index..].rotate_left(1);
-        Some((processes.last_mut()?.1.fork()?, done))
+        let latest = turns.iter().rposition(|turn| indices.contains_key(&turn.state))?;
+        // Move it to the end, as the most recently used.
+        processes[indices[&turns[latest].state]..].rotate_left(1);
+        let (_, checkpoint) = processes.last_mut()?;
+        Some((checkpoint.fork()?, latest + 1))
     }
 
     /// Keeps a fork of a process that is in this state.
@@ -122,7 +123,7 @@ pub struct Guest {
 
 impl Guest {
     pub fn start(checkpoints: Option<Arc<Checkpoints>>) -> Result<Guest, Unavailable> {
-        let process = checkpoints.is_none().then(Child::start).transpose()?;
+        let process = if checkpoints.is_none() { Some(Child::start()?) } else { None };
         Ok(Guest { events: Batch::default(), process, checkpoints, state: 0, skipped: Vec::new() })
     }
 

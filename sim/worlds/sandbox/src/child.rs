@@ -41,12 +41,13 @@ impl fmt::Display for Cpu {
 /// The guest kernel as a file in memory, so that nothing has to be installed beside `detsim`.
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 fn image() -> Result<File, Unavailable> {
-    let made = rustix::fs::memfd_create("detsim-guest", rustix::fs::MemfdFlags::CLOEXEC);
-    let written = made.map_err(io::Error::from).map(File::from).and_then(|mut file| {
+    let create = || -> io::Result<File> {
+        let mut file =
+            File::from(rustix::fs::memfd_create("detsim-guest", rustix::fs::MemfdFlags::CLOEXEC)?);
         file.write_all(detsim_guest::IMAGE)?;
         Ok(file)
-    });
-    written.map_err(|error| Unavailable(format!("keep its guest kernel in memory ({error})")))
+    };
+    create().map_err(|error| Unavailable(format!("keep its guest kernel in memory ({error})")))
 }
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
@@ -129,11 +130,8 @@ pub struct Child {
 impl Child {
     pub fn start() -> Result<Child, Unavailable> {
         let mut process = spawn(&[])?;
-        let (Some(input), Some(output)) = (process.stdin.take(), process.stdout.take()) else {
-            unreachable!("both are pipes")
-        };
-        let input = OwnedFd::from(input).into();
-        let output = OwnedFd::from(output).into();
+        let input = OwnedFd::from(process.stdin.take().expect("it is a pipe")).into();
+        let output = OwnedFd::from(process.stdout.take().expect("it is a pipe")).into();
         Ok(Child::new(Pid::from_child(&process), input, output))
     }
 
@@ -189,6 +187,7 @@ impl Child {
         let read = |to: &mut [u8]| loop {
             match output.read(to) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // Any other error counts as the end of the pipe, which is reported below.
                 read => break read.unwrap_or(0),
             }
         };
@@ -226,15 +225,15 @@ impl Child {
 }
 
 /// The CPU time of a process, which is the first field of its `schedstat`, or zero if that is
-/// unreadable.
+/// unreadable. Only statistics use it.
 fn cpu_time(id: Pid) -> Duration {
-    let counters = std::fs::read_to_string(format!("/proc/{}/schedstat", id.as_raw_pid()));
-    Duration::from_nanos(
-        counters.ok().and_then(|it| it.split(' ').next()?.parse().ok()).unwrap_or(0),
-    )
+    let path = format!("/proc/{}/schedstat", id.as_raw_pid());
+    let Ok(counters) = std::fs::read_to_string(path) else { return Duration::ZERO };
+    Duration::from_nanos(counters.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0))
 }
 
-/// Ends a process that has not been reaped, and reaps it.
+/// Ends a process that has not been reaped, and reaps it. The status is only for messages, and is 0
+/// if the process cannot be waited for.
 fn end(id: Pid) -> ExitStatus {
     // It may have ended by itself.
     let _ = kill_process(id, Signal::KILL);

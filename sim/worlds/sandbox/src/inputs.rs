@@ -41,25 +41,32 @@ pub struct Input {
     pub sha256: Option<String>,
 }
 
+/// The inputs that were saved with a run.
+#[derive(Clone, Debug)]
+struct Bundle {
+    inputs: BTreeMap<String, Input>,
+    /// Holds their contents, named by their SHA-256.
+    directory: PathBuf,
+}
+
 /// Finds inputs, and remembers which were found. The default finds them on this machine.
 #[derive(Debug, Default)]
 pub struct Inputs {
-    /// The inputs of a bundle, and the directory with their contents. If this is set, the machine's
-    /// own files are not used.
-    only: Option<(BTreeMap<String, Input>, PathBuf)>,
+    /// If this is set, the machine's own files are not used.
+    bundle: Option<Bundle>,
     used: Mutex<BTreeMap<String, Input>>,
 }
 
 impl Inputs {
     /// Finds these inputs and no others. Their contents are in `directory`, named by their SHA-256.
     pub fn only(inputs: BTreeMap<String, Input>, directory: PathBuf) -> Inputs {
-        Inputs { only: Some((inputs, directory)), ..Inputs::default() }
+        Inputs { bundle: Some(Bundle { inputs, directory }), ..Inputs::default() }
     }
 
     /// A copy that finds the same inputs, and has an empty list of used ones.
     #[must_use]
     pub fn unused(&self) -> Inputs {
-        Inputs { only: self.only.clone(), ..Inputs::default() }
+        Inputs { bundle: self.bundle.clone(), ..Inputs::default() }
     }
 
     /// The inputs that were found so far.
@@ -72,8 +79,10 @@ impl Inputs {
         if let Some(known) = lock(&self.used).get(name) {
             return Some(known.clone());
         }
-        let input =
-            self.only.as_ref().map_or_else(on_machine, |(all, _)| all.get(name).cloned())?;
+        let input = match &self.bundle {
+            Some(bundle) => bundle.inputs.get(name)?.clone(),
+            None => on_machine()?,
+        };
         Some(lock(&self.used).entry(name.to_owned()).or_insert(input).clone())
     }
 
@@ -96,22 +105,23 @@ impl Inputs {
         })
     }
 
-    /// The names in a directory.
+    /// The names in a directory. A guest does not see what cannot be read, or is not UTF-8.
     pub(crate) fn list(&self, name: &str) -> BTreeSet<String> {
-        let Some((all, _)) = &self.only else {
+        let Some(bundle) = &self.bundle else {
             let entries = std::fs::read_dir(real(name)).into_iter().flatten().flatten();
             return entries.filter_map(|it| it.file_name().into_string().ok()).collect();
         };
         let prefix = format!("{name}/");
-        let below = all.range(prefix.clone()..).map_while(|(it, _)| it.strip_prefix(&prefix));
+        let below =
+            bundle.inputs.range(prefix.clone()..).map_while(|(it, _)| it.strip_prefix(&prefix));
         below.filter(|it| !it.contains('/') && *it != "..").map(str::to_owned).collect()
     }
 
     /// Where a file's content is, and its SHA-256. `None` if it cannot be read.
     pub fn open(&self, name: &str) -> Option<(PathBuf, String)> {
         let known = self.look_up(name)?.sha256;
-        if let Some((_, directory)) = &self.only {
-            return known.map(|sum| (directory.join(&sum), sum));
+        if let Some(bundle) = &self.bundle {
+            return known.map(|sum| (bundle.directory.join(&sum), sum));
         }
         let sum = known.or_else(|| std::fs::File::open(real(name)).and_then(sha256).ok())?;
         lock(&self.used).get_mut(name)?.sha256 = Some(sum.clone());
@@ -124,7 +134,7 @@ impl Inputs {
     ///
     /// With the name of what is missing.
     pub fn check(&self, program: &Program) -> Result<(), WorldError> {
-        if self.only.is_some() { Ok(()) } else { app::locate(program).map(drop) }
+        if self.bundle.is_some() { Ok(()) } else { app::locate(program).map(drop) }
     }
 }
 

@@ -50,7 +50,8 @@ pub struct Image {
     pub polls: Vec<u64>,
 }
 
-/// `in_image` for a file of the real machine, which is read once.
+/// `in_image` for a file of the real machine, which is read once. A file that cannot be read is
+/// treated like an invalid one.
 pub fn in_file(path: &Path, base: u64, patched: u32) -> Image {
     static KNOWN: Mutex<LiteMap<(PathBuf, u64, u32), Image>> = Mutex::new(LiteMap::new());
     let read = || in_image(&std::fs::read(path).unwrap_or_default(), base, patched);
@@ -60,24 +61,21 @@ pub fn in_file(path: &Path, base: u64, patched: u32) -> Image {
 /// Examines a program, which is loaded at `base` if it is position-independent. The image is empty
 /// if it is no valid ELF file, which the guest will report.
 pub fn in_image(bytes: &[u8], base: u64, patched: u32) -> Image {
-    let read = || {
-        let file = File::parse(bytes).ok()?;
-        let File::Elf64(elf) = &file else { return None };
-        let mut headers = elf.elf_program_headers().iter();
-        let linker = headers.find_map(|it| it.interpreter(elf.endian(), bytes).ok()?);
-        let bias = if file.kind() == ObjectKind::Dynamic { base } else { 0 };
-        let found = sites(&file, patched);
-        let of_go = symbols::of_go(&file);
-        let polls = of_go.iter().flatten().filter(|(_, name)| POLLS.contains(&name.as_str()));
-        Some(Image {
-            sites: found.iter().flatten().map(|site| site.address + bias).collect(),
-            linker: linker.map(|it| String::from_utf8_lossy(it).into_owned()),
-            is_opaque: found.is_none(),
-            is_go: of_go.is_some(),
-            polls: polls.map(|(address, _)| address + bias).collect(),
-        })
-    };
-    read().unwrap_or_default()
+    let Ok(file) = File::parse(bytes) else { return Image::default() };
+    let File::Elf64(elf) = &file else { return Image::default() };
+    let mut headers = elf.elf_program_headers().iter();
+    let linker = headers.find_map(|header| header.interpreter(elf.endian(), bytes).ok()?);
+    let bias = if file.kind() == ObjectKind::Dynamic { base } else { 0 };
+    let found = sites(&file, patched);
+    let of_go = symbols::of_go(&file);
+    let polls = of_go.iter().flatten().filter(|(_, name)| POLLS.contains(&name.as_str()));
+    Image {
+        sites: found.iter().flatten().map(|site| site.address + bias).collect(),
+        linker: linker.map(|path| String::from_utf8_lossy(path).into_owned()),
+        is_opaque: found.is_none(),
+        is_go: of_go.is_some(),
+        polls: polls.map(|(address, _)| address + bias).collect(),
+    }
 }
 
 /// `in_library` for a file of the real machine, which is read at most once.
@@ -106,7 +104,10 @@ pub fn in_generated(code: &[u8]) -> Vec<u64> {
 /// The instructions to patch in a library, as offsets in its file. Any other file has none.
 pub fn in_library(bytes: &[u8], patched: u32) -> Vec<u64> {
     static KNOWN: Mutex<LiteMap<(u64, u32), Vec<u64>>> = Mutex::new(LiteMap::new());
-    let Some(file) = File::parse(bytes).ok().filter(|_| patched != 0) else { return Vec::new() };
+    if patched == 0 {
+        return Vec::new();
+    }
+    let Ok(file) = File::parse(bytes) else { return Vec::new() };
     let find = || sites(&file, patched).iter().flatten().map(|site| site.offset).collect();
     cached(&KNOWN, (digest(bytes), patched), find)
 }
@@ -127,17 +128,18 @@ fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
         let sought = INTERCEPTED.iter().filter(|(bit, _)| patched & bit != 0);
         let candidates: BTreeSet<usize> =
             sought.flat_map(|(_, encoding)| memmem::find_iter(code, encoding)).collect();
-        let in_function = |function: &Range<u64>| {
-            let within = |address: u64| Some(address.checked_sub(start)? as usize);
-            let from = within(function.start)?;
-            let to = within(function.end)?.min(code.len());
-            let length = to.checked_sub(from).filter(|it| *it > 0)?;
+        let mut found = BTreeSet::new();
+        for function in functions.iter().filter(|function| function.start >= start) {
+            let from = (function.start - start) as usize;
+            let to = code.len().min(function.end.saturating_sub(start) as usize);
             let extent = from..code.len().min(to + OVERHANG_BYTES);
             // Decoding is slow, so functions without any of the byte patterns are skipped.
-            candidates.range(extent.clone()).next()?;
-            Some(reached(&code[extent], length as u64).map(move |at| from + at as usize))
-        };
-        let found: BTreeSet<usize> = functions.iter().filter_map(in_function).flatten().collect();
+            if from < to && candidates.range(extent.clone()).next().is_some() {
+                found.extend(
+                    reached(&code[extent], (to - from) as u64).map(|at| from + at as usize),
+                );
+            }
+        }
         let found = found.intersection(&candidates).map(|at| *at as u64);
         sites.extend(found.map(|at| Site { address: start + at, offset: offset + at }));
     }

@@ -21,10 +21,25 @@ pub struct Table<'a> {
     index: u64,
     /// The base that is added to the offsets of records.
     records: u64,
-    /// The offsets of the compilation units, of the file names, and of the tables of values by
-    /// address. They are read only from Go 1.16 on.
-    lines: Option<[u64; 3]>,
+    /// It is read only from Go 1.16 on.
+    lines: Option<LineTables>,
 }
+
+/// The offsets of the parts of the table that lead from an address to a line.
+#[derive(Clone, Copy)]
+struct LineTables {
+    /// The compilation units.
+    units: u64,
+    /// The file names.
+    files: u64,
+    /// The tables of values by address.
+    values: u64,
+}
+
+/// The offsets of `pcfile`, `pcln` and `cuOffset` in a function's record, after its address.
+const PC_FILE: u64 = 16;
+const PC_LINE: u64 = 20;
+const UNIT: u64 = 28;
 
 /// A function, at the addresses for which it was linked.
 pub struct Function<'a> {
@@ -40,7 +55,7 @@ pub type Spans<T> = Vec<(u64, T)>;
 
 /// The value at an address.
 pub fn at<T: Copy>(spans: &Spans<T>, address: u64) -> Option<T> {
-    spans.get(spans.partition_point(|(end, _)| *end <= address)).map(|it| it.1)
+    spans.get(spans.partition_point(|(end, _)| *end <= address)).map(|(_, value)| *value)
 }
 
 impl<'a> Table<'a> {
@@ -76,10 +91,11 @@ impl<'a> Table<'a> {
         let offset = |nth: u64| word(first + nth).filter(|it| *it < bytes.len() as u64);
         let names = offset(0)?;
         let index = offset(4)?;
-        let lines = Some([offset(1)?, offset(2)?, offset(3)?]);
+        let lines = Some(LineTables { units: offset(1)?, files: offset(2)?, values: offset(3)? });
         Some(Table { bytes, width, text, names, index, records: index, lines })
     }
 
+    /// The little-endian number of `width` bytes at an offset.
     fn number(&self, at: u64, width: u64) -> Option<u64> {
         let bytes = self.bytes.get(at as usize..)?.get(..width as usize)?;
         Some(bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte)))
@@ -104,19 +120,17 @@ impl<'a> Table<'a> {
 
     /// The source files of a function's code. Inlined code has the file that it came from.
     pub fn files(&self, function: &Function<'_>) -> Option<Spans<&'a str>> {
-        let [units, files, _] = self.lines?;
-        // In a function's record, `pcfile` is at offset 16 of `fields`, `pcln` at 20, and
-        // `cuOffset` at 28.
-        let unit = self.number(function.fields + 28, 4)?;
+        let LineTables { units, files, .. } = self.lines?;
+        let unit = self.number(function.fields + UNIT, 4)?;
         let name =
             |file: u32| self.string(files + self.number(units + 4 * (unit + u64::from(file)), 4)?);
-        let spans = self.values(function, 16)?.into_iter();
+        let spans = self.values(function, PC_FILE)?.into_iter();
         Some(spans.map(|(end, file)| (end, name(file).unwrap_or("?"))).collect())
     }
 
     /// The lines of a function's code in those files.
     pub fn lines(&self, function: &Function<'_>) -> Option<Spans<u32>> {
-        self.values(function, 20)
+        self.values(function, PC_LINE)
     }
 
     /// Decodes the table of values to which a field of a function's record points. It consists of
@@ -124,7 +138,7 @@ impl<'a> Table<'a> {
     /// value starts at -1.
     fn values(&self, function: &Function<'_>, field: u64) -> Option<Spans<u32>> {
         let offset = self.number(function.fields + field, 4).filter(|it| *it != 0)?;
-        let mut rest = self.bytes.get((self.lines?[2] + offset) as usize..)?;
+        let mut rest = self.bytes.get((self.lines?.values + offset) as usize..)?;
         let mut varint = || prost::encoding::decode_varint(&mut rest).ok();
         let mut spans = Vec::new();
         let mut end = function.addresses.start;

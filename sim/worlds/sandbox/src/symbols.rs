@@ -67,7 +67,8 @@ impl Symbols {
     /// address.
     pub fn name(&self, address: u64) -> Option<&str> {
         let after = self.functions.partition_point(|(start, _)| *start < address);
-        (address < self.end).then_some(&*self.functions[after.checked_sub(1)?].1)
+        let (_, name) = self.functions[..after].last()?;
+        (address < self.end).then_some(name.as_str())
     }
 }
 
@@ -94,7 +95,8 @@ pub fn of_go(file: &object::File<'_>) -> Option<Vec<(u64, String)>> {
     Some(functions.map(|it| (it.addresses.start, it.name.to_owned())).collect())
 }
 
-/// Where in a program a stack is, to follow a sentence: ` (in f, called by g)`. May be empty.
+/// Where in a program a stack is, to follow a sentence: ` (in f, called by g)`. It names at most
+/// four functions, so that it fits a message, and may be empty.
 pub fn place(program: &Path, stack: &[u64]) -> String {
     let symbols = Symbols::of(program);
     let functions: Vec<&str> = symbols.names(stack).take(4).collect();

@@ -15,6 +15,10 @@ use detsim_world::sidecars::{DataDirectory, Database};
 
 /// bbolt's magic number, which follows the header of the first page.
 const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+/// The size of the header of a page.
+const HEADER_BYTES: usize = 16;
+/// The size of bbolt's two meta pages.
+const META_BYTES: usize = 2 * 4096;
 
 /// The bbolt files that were read already, by their length and a hash of their meta pages.
 #[derive(Debug, Default)]
@@ -28,10 +32,9 @@ impl Databases {
         let mut found = Vec::new();
         let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
-            // bbolt's two meta pages have 4 KiB each, and a page header has 16 bytes.
-            let mut meta = [0; 8192];
+            let mut meta = [0; META_BYTES];
             disk.peek(&path, 0, &mut meta);
-            if meta[16..20] == MAGIC
+            if meta[HEADER_BYTES..].starts_with(&MAGIC)
                 && let Some((length, _)) = disk.extent(&path)
                 && self.0.insert((length, digest(&meta)))
             {
@@ -53,19 +56,22 @@ fn database(disk: &Disk, path: &str) -> Option<Database> {
 pub fn data_directory(disk: &Disk, launch: &Launch) -> Option<DataDirectory> {
     let data_dir = launch.flag("data-dir").unwrap_or("data");
     let inside = |name: &str| resolve(disk, &format!("{data_dir}/member/{name}"));
-    let dir = launch
-        .flag("wal-dir")
-        .filter(|it| !it.is_empty())
-        .map_or(inside("wal"), |it| resolve(disk, it));
+    let dir = match launch.flag("wal-dir") {
+        None | Some("") => inside("wal"),
+        Some(dir) => resolve(disk, dir),
+    };
     // A directory without a WAL does not count as a data directory.
-    disk.names(&dir).iter().find(|name| name.ends_with(".wal"))?;
+    if !disk.names(&dir).iter().any(|name| name.ends_with(".wal")) {
+        return None;
+    }
     let mut wal = WalReader::default();
     let last = wal.read(disk, &dir).pop().map(|it| (it.entry.term(), it.entry.index()));
     // The entries of term 1 add the founding members, and no leader has that term. Only `snapshot
     // restore` writes a WAL that ends with such an entry and has a snapshot at its index.
-    let restored = (last == Some((1, wal.snapshot))).then(|| database(disk, &inside("snap/db")));
+    let restored =
+        if last == Some((1, wal.snapshot)) { database(disk, &inside("snap/db")) } else { None };
     let inode = disk.metadata(&dir).ok()?.inode;
-    Some(DataDirectory { inode, cluster: wal.cluster, restored: restored.flatten() })
+    Some(DataDirectory { inode, cluster: wal.cluster, restored })
 }
 
 /// Creates or replaces a file. The disk has a journal, so its sync makes the names durable too.

@@ -21,7 +21,8 @@ use self::disks::Databases;
 use self::sidecars::Commands;
 use crate::affinity::Pinned;
 use crate::process::{
-    CERTIFICATES, Command, Process, Report, Traffic, Userland, WORK, is_code, lexical,
+    CERTIFICATES, Command, Ending, Process, Report, STDOUT, Traffic, Userland, WORK, is_code,
+    lexical,
 };
 use crate::symbols;
 use crate::{Checkpoints, Inputs, probe};
@@ -80,21 +81,19 @@ impl<W: OnKernel> WithApps<W> {
             Ok(_) => capabilities.grant(Capability::Apps),
             Err(unavailable) => capabilities.deny(Capability::Apps, unavailable.to_string()),
         }
-        let (apps, taps, between_apps, happened, cpu_time, read, commands) = Default::default();
-        let _pinned = Pinned::current_thread();
         WithApps {
-            _pinned,
+            _pinned: Pinned::current_thread(),
             inner,
             tls,
             inputs,
             checkpoints: None,
-            apps,
-            taps,
-            between_apps,
-            happened,
-            cpu_time,
-            read,
-            commands,
+            apps: BTreeMap::new(),
+            taps: Taps::default(),
+            between_apps: BTreeMap::new(),
+            happened: VecDeque::new(),
+            cpu_time: Duration::ZERO,
+            read: BTreeSet::new(),
+            commands: Commands::default(),
         }
     }
 
@@ -136,10 +135,13 @@ impl<W: OnKernel> WithApps<W> {
     /// one of its own variables.
     fn filled_in(&self, name: &str, program: &Program) -> Option<(String, bytes::Bytes)> {
         let input = self.inputs.look_up(name)?;
-        if input.mode & 0o111 != 0 || is_code(name) || input.length > CONFIGURATION_BYTES_MAX {
+        let is_executable = input.mode & 0o111 != 0;
+        if is_executable || is_code(name) || input.length > CONFIGURATION_BYTES_MAX {
             return None;
         }
-        let text = std::fs::read_to_string(self.inputs.open(name)?.0).ok()?;
+        let (path, _) = self.inputs.open(name)?;
+        // A directory or a binary file has no placeholders.
+        let text = std::fs::read_to_string(path).ok()?;
         let filled = detsim_language::apps::replace(&text, &program.placeholders);
         (filled != text).then(|| (lexical(WORK, name), filled.into()))
     }
@@ -183,7 +185,7 @@ impl<W: OnKernel> WithApps<W> {
         let events = match report {
             Report::Printed(stream, bytes) => {
                 let stream = match stream {
-                    1 => Stream::Out,
+                    STDOUT => Stream::Out,
                     SDK_STREAM => Stream::Sdk,
                     _ => Stream::Error,
                 };
@@ -198,9 +200,9 @@ impl<W: OnKernel> WithApps<W> {
             Report::Stalled(..) => return,
             Report::Exited(status) => {
                 self.testbed_mut().kernel.kill(host_of(host));
-                self.app(host).has_succeeded = status == Ok(0);
+                self.app(host).has_succeeded = status == Ending::Code(0);
                 self.reap(host);
-                let exit = Command::exit(status, || self.app(host).output.last_words());
+                let exit = status.into_exit(|| self.app(host).output.last_words());
                 self.testbed_mut().hosts[host].exit = Some(exit.clone());
                 return self.happened.push_back(WorldEvent::Exited { member: host, exit });
             }

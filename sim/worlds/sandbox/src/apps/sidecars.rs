@@ -47,7 +47,8 @@ impl Commands {
     }
 }
 
-/// The loopback address to which a sidecar sends its commands. Each sidecar has its own port.
+/// The loopback address to which a sidecar sends its commands. Each sidecar has its own port. The
+/// address and the ports are arbitrary ones that no usual service has.
 fn address(app: MemberIndex) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 54), 700 + app.0 as u16)
 }
@@ -95,9 +96,10 @@ impl<W: OnKernel> WithApps<W> {
     pub(super) fn receive_command(&mut self, app: MemberIndex, event: Event) -> Option<Event> {
         let kernel = &mut self.inner.testbed_mut().kernel;
         let commands = &mut self.commands;
-        let socket = if let Event::Accepted(it) = event { Some(it) } else { socket_of(&event) };
-        let Some(socket) = socket.filter(|it| *kernel.token(*it) == TOKEN) else {
-            return Some(event);
+        let socket = if let Event::Accepted(new) = event { Some(new) } else { socket_of(&event) };
+        let socket = match socket {
+            Some(socket) if *kernel.token(socket) == TOKEN => socket,
+            _ => return Some(event),
         };
         match event {
             Event::Accepted(_) => {
@@ -109,10 +111,12 @@ impl<W: OnKernel> WithApps<W> {
                 kernel.consume(socket, bytes.len() as u64);
                 let Open { id, received, .. } = commands.open.get_mut(&socket)?;
                 received.extend(bytes);
-                let line = String::from_utf8_lossy(received.strip_suffix(b"\n")?);
-                let event = AppEvent::Commanded(*id, line.trim_end().to_owned());
-                self.find_databases(app);
-                self.tell(app, vec![event]);
+                if received.ends_with(b"\n") {
+                    let line = String::from_utf8_lossy(received).trim_end().to_owned();
+                    let event = AppEvent::Commanded(*id, line);
+                    self.find_databases(app);
+                    self.tell(app, vec![event]);
+                }
             }
             _ => {}
         }
@@ -126,9 +130,13 @@ impl<W: OnKernel> WithApps<W> {
             return;
         }
         let testbed = self.inner.testbed();
-        let member = self.apps[&app].on;
-        let running = member.filter(|it| testbed.kernel.has_process(host_of(*it)));
-        let in_use = running.map(|it| testbed.hosts[it].dirs.1.clone());
+        // The directory of a running member's own database is not searched.
+        let in_use = match self.apps[&app].on {
+            Some(member) if testbed.kernel.has_process(host_of(member)) => {
+                Some(testbed.hosts[member].dirs.1.clone())
+            }
+            _ => None,
+        };
         let disk = testbed.kernel.disk(host_of(app)).clone();
         let found = self.app(app).databases.find_new(&disk, in_use.as_deref());
         let stored = |(path, it)| AppEvent::Stored(format!("/{path}"), Box::new(it));
@@ -204,7 +212,10 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
     }
 
     fn saved_database(&self, snapshot: &str) -> Option<Database> {
-        identify(&self.testbed().snapshots.get(snapshot).ok().filter(|it| !it.is_imported)?.file)
+        match self.testbed().snapshots.get(snapshot) {
+            Ok(saved) if !saved.is_imported => identify(&saved.file),
+            _ => None,
+        }
     }
 
     fn copy(&mut self, at: &str, from: MemberIndex, to: MemberIndex) -> Result<Time, String> {

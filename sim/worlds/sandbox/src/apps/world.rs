@@ -36,9 +36,9 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
     fn dispatch(&mut self, id: HostId, event: Event) {
         let has_crashed = matches!(event, Event::Crashed);
         // Host 0 runs the clients, so a host's ID is its index plus one.
-        match id.0.checked_sub(1).map(MemberIndex).filter(|it| self.apps.contains_key(it)) {
-            Some(host) => self.handle(host, event),
-            None => self.inner.dispatch(id, event),
+        match id.0.checked_sub(1).map(MemberIndex) {
+            Some(host) if self.apps.contains_key(&host) => self.handle(host, event),
+            _ => self.inner.dispatch(id, event),
         }
         if has_crashed {
             self.reap_powerless(MemberIndex(id.0 - 1));
@@ -50,8 +50,9 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
     }
 
     fn before_fault(&mut self, fault: &Fault) -> Result<(), WorldError> {
-        if let Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Resume(it) = fault
-            && let Some(process) = self.apps.get_mut(it).and_then(|app| app.process.as_mut())
+        if let Fault::Kill(host) | Fault::Stop(host) | Fault::Pause(host) | Fault::Resume(host) =
+            fault
+            && let Some(process) = self.apps.get_mut(host).and_then(|app| app.process.as_mut())
         {
             let testbed = self.inner.testbed_mut();
             testbed.fact(format!("{fault:?}"));

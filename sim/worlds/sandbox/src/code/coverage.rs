@@ -10,11 +10,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 
-use super::Code;
+use super::{Code, Location};
 use crate::lock;
 
 /// A function that so many runs have entered is not rare, and is no longer watched.
 const ENTRIES_MAX: u32 = 5;
+
+/// The entry in `Coverage::enough` of a counted line: no number of runs is enough.
+const COUNTED: u32 = u32::MAX;
 
 /// What many runs of one binary have executed. Lines are given by their indices in `code.lines`.
 #[derive(Debug)]
@@ -25,7 +28,7 @@ pub struct Coverage {
     /// After how many runs each line needs no more breakpoints.
     enough: Vec<u32>,
     /// The entries of `Code::blocks` whose lines may still need breakpoints.
-    open: Mutex<Vec<(u64, usize)>>,
+    open: Mutex<Vec<Location>>,
     /// How many runs are known to have executed each line.
     runs: Vec<AtomicU32>,
 }
@@ -42,7 +45,7 @@ impl Coverage {
             enough.extend(vec![1; lines.len() - 1]);
         }
         for line in counted {
-            enough[*line] = u32::MAX;
+            enough[*line] = COUNTED;
         }
         let open = Mutex::new(code.blocks.clone());
         let runs = code.lines.iter().map(|_| AtomicU32::new(0)).collect();
@@ -71,7 +74,7 @@ impl RunCoverage {
     /// The counted lines that it has executed, ascending.
     pub fn lines(&self) -> Vec<usize> {
         let is_counted_and_hit =
-            |line: &usize| self.all.enough[*line] == u32::MAX && self.is_hit[*line].load(Relaxed);
+            |line: &usize| self.all.enough[*line] == COUNTED && self.is_hit[*line].load(Relaxed);
         (0..self.is_hit.len()).filter(is_counted_and_hit).collect()
     }
 
@@ -82,9 +85,9 @@ impl RunCoverage {
     /// The addresses at which a new process needs breakpoints, in ascending order.
     pub(crate) fn breakpoints(&self) -> Vec<u64> {
         let mut open = lock(&self.all.open);
-        open.retain(|(_, line)| self.all.runs(*line) < self.all.enough[*line]);
-        let open = open.iter().filter(|(_, line)| !self.is_hit[*line].load(Relaxed));
-        let mut addresses = Vec::from_iter(open.map(|(address, _)| *address));
+        open.retain(|block| self.all.runs(block.line) < self.all.enough[block.line]);
+        let open = open.iter().filter(|block| !self.is_hit[block.line].load(Relaxed));
+        let mut addresses = Vec::from_iter(open.map(|block| block.address));
         addresses.dedup();
         addresses
     }

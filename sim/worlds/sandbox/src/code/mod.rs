@@ -31,11 +31,23 @@ pub struct Code {
     pub lines: Vec<Line>,
     /// The address of each basic block, once with the index of each of its lines. A call ends a
     /// block too, because it may never return.
-    blocks: Vec<(u64, usize)>,
+    blocks: Vec<Location>,
     /// The addresses at which threads can stall, ascending, each with the index of its line.
-    sites: Vec<(u64, usize)>,
+    sites: Vec<Location>,
     /// The index of the line of each conditional jump, with that of a line to which it can lead.
     outcomes: Vec<(usize, usize)>,
+}
+
+/// An instruction, and the index of a line that belongs to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Location {
+    address: u64,
+    line: usize,
+}
+
+/// The locations from an address on, of those that are sorted by address.
+fn from_address(sorted: &[Location], address: u64) -> &[Location] {
+    &sorted[sorted.partition_point(|location| location.address < address)..]
 }
 
 /// A Go function.
@@ -59,7 +71,7 @@ impl Function {
     /// Whether its full name ends with a text. A text that ends with a dot may be anywhere in it,
     /// and so names a package or a type.
     pub fn is_within(&self, text: &str) -> bool {
-        self.name.ends_with(text) || text.ends_with('.') && self.name.contains(text)
+        self.name.ends_with(text) || (text.ends_with('.') && self.name.contains(text))
     }
 }
 
@@ -102,7 +114,8 @@ impl Code {
             let start = function.addresses.start;
             let lines = table.lines(function)?;
             let files = files.iter().map(|(end, file)| (*end, names.get(file))).collect();
-            let bytes = text.data_range(start, lines.last()?.0 - start).ok()??;
+            let (end, _) = lines.last()?;
+            let bytes = text.data_range(start, end - start).ok()??;
             let decoder = Decoder::with_ip(64, bytes, start + symbols.bias, DecoderOptions::NONE);
             let source = |address: u64| {
                 let linked = address - symbols.bias;
@@ -156,10 +169,10 @@ impl Code {
                     self.lines.push(Line { function, file, number });
                     self.lines.len() - 1
                 });
-                self.blocks.push((block_start, *line));
+                self.blocks.push(Location { address: block_start, line: *line });
                 last_line = Some(*line);
             }
-            line_at.extend(last_line.map(|line| (ip, line)));
+            line_at.extend(last_line.map(|line| Location { address: ip, line }));
             if is_step {
                 function.steps.push(ip);
             }
@@ -190,7 +203,7 @@ impl Code {
         }
         self.outcomes.extend(outcomes(body, &line_at));
         let sites = BTreeSet::from_iter(function.steps.iter().chain(&function.unlocks));
-        self.sites.extend(line_at.into_iter().filter(|(at, _)| sites.contains(at)));
+        self.sites.extend(line_at.into_iter().filter(|location| sites.contains(&location.address)));
         function.fingerprint = hasher.finish();
         if !lines.is_empty() {
             self.functions.push(function);
@@ -209,31 +222,31 @@ impl Code {
     /// The line of the nearer of the two stall sites around an address. Only sites in the named
     /// function count.
     pub(crate) fn site_near(&self, address: u64, function: &str) -> Option<&Line> {
-        let next = self.sites.partition_point(|it| it.0 < address);
+        let next = self.sites.partition_point(|site| site.address < address);
         let around = self.sites[next.saturating_sub(1)..].iter().take(2);
         let own =
-            around.filter(|(_, line)| self.functions[self.lines[*line].function].name == function);
-        let (_, line) = own.min_by_key(|(site, _)| site.abs_diff(address))?;
-        Some(&self.lines[*line])
+            around.filter(|site| self.functions[self.lines[site.line].function].name == function);
+        let nearest = own.min_by_key(|site| site.address.abs_diff(address))?;
+        Some(&self.lines[nearest.line])
     }
 
     /// The addresses at which threads can stall on a line: `kvstore.go:212`, with or without
     /// directories.
     pub(crate) fn sites_on(&self, place: &str) -> Vec<u64> {
-        let (file, number) = place.rsplit_once(':').unwrap_or_default();
+        let Some((file, number)) = place.rsplit_once(':') else { return Vec::new() };
         let end = format!("/{file}");
         let number = number.parse();
         let is_that_line = |line: &Line| {
             Ok(line.number) == number && (line.file.ends_with(&end) || *line.file == *file)
         };
-        let sites = self.sites.iter().filter(|(_, line)| is_that_line(&self.lines[*line]));
-        sites.map(|(address, _)| *address).collect()
+        let sites = self.sites.iter().filter(|site| is_that_line(&self.lines[site.line]));
+        sites.map(|site| site.address).collect()
     }
 
     /// The lines of the basic block that begins at an address.
     fn lines_at(&self, address: u64) -> impl Iterator<Item = usize> {
-        let from = self.blocks.partition_point(|it| it.0 < address);
-        self.blocks[from..].iter().take_while(move |it| it.0 == address).map(|it| it.1)
+        let blocks = from_address(&self.blocks, address).iter();
+        blocks.take_while(move |block| block.address == address).map(|block| block.line)
     }
 }
 
@@ -248,20 +261,22 @@ fn may_touch_shared_state(callee: &str) -> bool {
 }
 
 /// The target of a direct jump or call.
-fn target(it: &Instruction) -> Option<u64> {
-    (it.op0_kind() == OpKind::NearBranch64).then(|| it.near_branch64())
+fn target(instruction: &Instruction) -> Option<u64> {
+    (instruction.op0_kind() == OpKind::NearBranch64).then(|| instruction.near_branch64())
 }
 
 /// See `Code::outcomes`. `line_at` has the address of each instruction with its line, ascending.
-fn outcomes(body: &[Instruction], line_at: &[(u64, usize)]) -> Vec<(usize, usize)> {
-    let from =
-        |address| line_at[line_at.partition_point(|it| it.0 < address)..].iter().map(|it| it.1);
+fn outcomes(body: &[Instruction], line_at: &[Location]) -> Vec<(usize, usize)> {
+    let line_of = |address| from_address(line_at, address).first().map(|location| location.line);
     let mut all = Vec::new();
     for jump in body.iter().filter(|it| !matches!(it.mnemonic(), Mnemonic::Jmp | Mnemonic::Call)) {
         let Some(taken) = target(jump) else { continue };
-        let Some(own) = from(jump.ip()).next() else { continue };
-        let next = [taken, jump.next_ip()].map(|it| from(it).next().filter(|line| *line != own));
-        all.extend(next.into_iter().flatten().map(|line| (own, line)));
+        let Some(own) = line_of(jump.ip()) else { continue };
+        for line in [taken, jump.next_ip()].into_iter().filter_map(line_of) {
+            if line != own {
+                all.push((own, line));
+            }
+        }
     }
     all
 }
@@ -275,22 +290,25 @@ fn stack_check(all: &[Instruction]) -> usize {
             && pair[0].memory_displacement64() == 16
             && matches!(pair[0].memory_base(), Register::R14 | Register::RCX)
     };
+    // Up to three instructions may come before it, which load `g` or compute a large frame's end.
     all.windows(2).take(4).position(is_check).map_or(0, |at| at + 2)
 }
 
 /// Hashes the parts of an instruction that stay the same when code or data moves.
-fn hash(it: &Instruction, callee: &str, hasher: &mut DefaultHasher) {
-    (it.mnemonic(), callee).hash(hasher);
-    for operand in 0..it.op_count() {
-        match it.op_kind(operand) {
-            OpKind::Register => it.op_register(operand).hash(hasher),
+fn hash(instruction: &Instruction, callee: &str, hasher: &mut DefaultHasher) {
+    (instruction.mnemonic(), callee).hash(hasher);
+    for operand in 0..instruction.op_count() {
+        match instruction.op_kind(operand) {
+            OpKind::Register => instruction.op_register(operand).hash(hasher),
             OpKind::NearBranch64 if callee.is_empty() => {
-                it.near_branch64().wrapping_sub(it.ip()).hash(hasher);
+                instruction.near_branch64().wrapping_sub(instruction.ip()).hash(hasher);
             }
             OpKind::NearBranch64 => {}
-            OpKind::Memory if it.is_ip_rel_memory_operand() => {}
-            OpKind::Memory => (it.memory_base(), it.memory_displacement64()).hash(hasher),
-            _ => it.try_immediate(operand).ok().hash(hasher),
+            OpKind::Memory if instruction.is_ip_rel_memory_operand() => {}
+            OpKind::Memory => {
+                (instruction.memory_base(), instruction.memory_displacement64()).hash(hasher)
+            }
+            _ => instruction.try_immediate(operand).ok().hash(hasher),
         }
     }
 }
@@ -302,15 +320,17 @@ fn file_names<'a>(all: &[(Spans<&'a str>, pclntab::Function<'_>)]) -> BTreeMap<&
     for (files, pclntab::Function { name, .. }) in all {
         // A closure is named after the function into which it was inlined.
         let is_closure = name.ends_with(|character: char| character.is_ascii_digit());
-        if let Some((directory, _)) = files[0].1.rsplit_once('/').filter(|_| !is_closure)
+        let (_, first_file) = files[0];
+        if !is_closure
+            && let Some((directory, _)) = first_file.rsplit_once('/')
             && let Some((_, own)) = short(name).split_once('.')
         {
             packages.insert(directory, &name[..name.len() - own.len() - 1]);
         }
     }
-    let paths = BTreeSet::from_iter(all.iter().flat_map(|it| &it.0).map(|it| it.1));
+    let paths = BTreeSet::from_iter(all.iter().flat_map(|(files, _)| files).map(|(_, path)| *path));
     let named = |path: &'a str| {
-        let (directory, file) = path.rsplit_once('/').filter(|it| !it.1.contains(".pb."))?;
+        let (directory, file) = path.rsplit_once('/').filter(|(_, file)| !file.contains(".pb."))?;
         Some((path, format!("{}/{file}", packages.get(directory)?).into()))
     };
     paths.into_iter().filter_map(named).collect()

@@ -49,6 +49,13 @@ const SIGQUIT: u32 = 3;
 /// How many turns a program gets to print its goroutines after SIGQUIT: five seconds.
 const QUIT_TURNS: u64 = 20_000;
 
+/// The numbers of the standard streams in `Report::Printed`.
+pub const STDOUT: u32 = 1;
+const STDERR: u32 = 2;
+
+/// Linux's limit on the length of a host's name.
+const HOST_NAME_MAX: usize = 64;
+
 /// etcd's client port. A sidecar that binds it is starting an etcd of its own.
 const CLIENT_PORT: u16 = 2379;
 
@@ -108,9 +115,11 @@ impl Command {
     fn instructions_to_patch(&self) -> Result<u32, Unavailable> {
         let needed = self.patched | probe()?.untrapped;
         let more = needed | protocol::CPUID | protocol::RDTSC;
-        let server =
-            self.userland.is_none().then(|| in_file(&self.program, protocol::LOAD_BIAS, more));
-        Ok(if server.is_some_and(|it| it.is_go && it.linker.is_none()) { more } else { needed })
+        if self.userland.is_some() {
+            return Ok(needed);
+        }
+        let server = in_file(&self.program, protocol::LOAD_BIAS, more);
+        Ok(if server.is_go && server.linker.is_none() { more } else { needed })
     }
 
     /// Builds the guest's file system, and the description of the program that the guest kernel
@@ -173,13 +182,24 @@ impl Command {
         };
         Ok((files, program))
     }
+}
 
-    /// Converts the status in `Report::Exited`. `reason` is called only if the program has exited
-    /// by itself. A signal becomes the code 128 plus its number, as in a shell.
-    pub fn exit(status: Result<i32, u32>, reason: impl FnOnce() -> String) -> Exit {
-        match status {
-            Ok(code) => Exit { code, reason: reason() },
-            Err(signal) => {
+/// How a program has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It has exited by itself, with this code.
+    Code(i32),
+    /// A signal with this number has ended it.
+    Signal(u32),
+}
+
+impl Ending {
+    /// Calls `reason` only if the program has exited by itself. A signal becomes the code 128 plus
+    /// its number, as in a shell.
+    pub fn into_exit(self, reason: impl FnOnce() -> String) -> Exit {
+        match self {
+            Ending::Code(code) => Exit { code, reason: reason() },
+            Ending::Signal(signal) => {
                 Exit { code: 128 + signal as i32, reason: format!("ended by signal {signal}") }
             }
         }
@@ -199,7 +219,7 @@ pub enum Traffic {
 /// An event of a process that the world must handle.
 #[derive(Debug)]
 pub enum Report {
-    /// It has written to standard output (1) or standard error (2).
+    /// It has written to the stream with this number.
     Printed(u32, Vec<u8>),
     /// Traffic on the socket with this number, if the process is tapped.
     Traffic(u32, Traffic),
@@ -207,8 +227,7 @@ pub enum Report {
     Synced,
     /// A thread has stalled: its ID, the length of the stall, and its stack.
     Stalled(u32, Duration, Vec<u64>),
-    /// The process has ended, with an exit code (`Ok`) or by a signal (`Err`).
-    Exited(Result<i32, u32>),
+    Exited(Ending),
     /// It was refused something that Linux would have given.
     Refused(String),
     /// The process cannot continue, because the sandbox lacks something. The stack shows where.
@@ -302,7 +321,9 @@ impl Process {
         wipes: bool,
     ) -> Result<Process, Unavailable> {
         let host = host_of(member);
-        command.hostname.get_or_insert_with(|| testbed.names[member].0.chars().take(64).collect());
+        command
+            .hostname
+            .get_or_insert_with(|| testbed.names[member].0.chars().take(HOST_NAME_MAX).collect());
         testbed.fact(("start", member, &command.arguments, wipes));
         if wipes {
             testbed.kernel.wipe_disk(host);
@@ -397,7 +418,7 @@ impl Process {
             now += QUANTUM_NS;
             for (at, call) in &self.calls {
                 now = now.max(*at);
-                if let Call::Print { stream: 2, bytes } = call {
+                if let Call::Print { stream: STDERR, bytes } = call {
                     printed.extend(bytes);
                 }
             }
@@ -492,15 +513,13 @@ impl Process {
             Call::Stalled { thread, span, stack } => {
                 reports.push(Report::Stalled(thread, Duration::from_nanos(span), stack));
             }
-            Call::Exit { code, signal: 0 } => reports.push(Report::Exited(Ok(code))),
-            Call::Exit { signal, .. } => reports.push(Report::Exited(Err(signal))),
+            Call::Exit { code, signal: 0 } => reports.push(Report::Exited(Ending::Code(code))),
+            Call::Exit { signal, .. } => reports.push(Report::Exited(Ending::Signal(signal))),
             Call::Unsupported { what, stack } => {
                 // A guest that has given up answers no more.
                 self.stores = false;
-                reports.push(Report::Unsupported(
-                    what,
-                    if self.has_executed { Vec::new() } else { stack },
-                ));
+                let stack = if self.has_executed { Vec::new() } else { stack };
+                reports.push(Report::Unsupported(what, stack));
             }
             Call::Spins { stack, maps } => {
                 let what = spinning::describe(&stack, &maps, self.may_have_fewer_cpus);
@@ -512,6 +531,7 @@ impl Process {
                 kernel.disk(self.host).store(inode, offset, &bytes);
             }
             Call::File { thread, operation } => self.request(kernel, thread, operation),
+            // The guest kernel has granted the lock already, and does not wait for an answer.
             Call::Locked { handle } => _ = self.files.lock(handle, Some(true)),
             Call::Cloned { .. } | Call::Executed { .. } | Call::Ended { .. } => {}
             Call::Release { handle } => self.files.release(handle),

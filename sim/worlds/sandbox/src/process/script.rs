@@ -36,13 +36,16 @@ impl Script {
                 self.commands.push(ScriptCommand { line: shown(arguments), ..Default::default() });
             }
             Call::Print { bytes, .. } => {
-                let output = self.running.values_mut().next_back();
-                if let Some(output) = output.filter(|output| output.len() < OUTPUT_MAX) {
+                if let Some(output) = self.running.values_mut().next_back()
+                    && output.len() < OUTPUT_MAX
+                {
                     output.extend(bytes);
                 }
             }
             Call::Ended { process, has_failed } => {
-                if let Some(output) = self.running.remove(process).filter(|_| *has_failed) {
+                if let Some(output) = self.running.remove(process)
+                    && *has_failed
+                {
                     let command = &mut self.commands[self.threads[process]];
                     command.has_failed = true;
                     command.error = error_in(&output);
@@ -73,16 +76,24 @@ fn shown(arguments: &[String]) -> String {
         let is_token = name.contains("token") && !name.contains("cluster");
         is_token || ["user", "pass", "secret"].iter().any(|word| name.contains(word))
     };
-    let mut hides_next = false;
-    let shown = arguments.iter().map(|word| match word.split_once('=') {
-        _ if std::mem::take(&mut hides_next) || word.contains('@') => "...".to_owned(),
-        Some((name, _)) if is_secret(name) => format!("{name}=..."),
-        _ => {
-            hides_next = word.starts_with('-') && (is_secret(word) || word == "-u" || word == "-H");
-            word.clone()
+    let mut shown = Vec::new();
+    let mut is_value_of_secret = false;
+    for word in arguments {
+        // A URL with an `@` has a user, and perhaps a password.
+        if std::mem::take(&mut is_value_of_secret) || word.contains('@') {
+            shown.push("...".to_owned());
+        } else if let Some((name, _)) = word.split_once('=')
+            && is_secret(name)
+        {
+            shown.push(format!("{name}=..."));
+        } else {
+            // curl takes a user after `-u`, and a header after `-H`.
+            is_value_of_secret =
+                word.starts_with('-') && (is_secret(word) || word == "-u" || word == "-H");
+            shown.push(word.clone());
         }
-    });
-    words::cut(&Vec::from_iter(shown).join(" "), LINE_MAX)
+    }
+    words::cut(&shown.join(" "), LINE_MAX)
 }
 
 /// The line of a failed command's output that explains the failure. It is the first line that

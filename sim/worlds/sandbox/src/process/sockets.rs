@@ -43,9 +43,10 @@ impl Sockets {
         let is_connected = self.dialed.as_mut()?.get_mut(&socket)?;
         let traffic = traffic();
         // A socket is writable first when it is connected, and again whenever its window opens.
-        let is_new =
-            !matches!(traffic, Traffic::Connected(_)) || !std::mem::replace(is_connected, true);
-        is_new.then_some(Report::Traffic(socket, traffic))
+        if matches!(traffic, Traffic::Connected(_)) && std::mem::replace(is_connected, true) {
+            return None;
+        }
+        Some(Report::Traffic(socket, traffic))
     }
 
     pub fn on_connection(&self, socket: u32, act: impl FnOnce(SocketId)) {
@@ -84,7 +85,7 @@ impl Process {
     fn on_network(&self, address: SocketAddrV4) -> String {
         let ip = address.ip();
         let port = address.port();
-        if ip.is_unspecified() || ip.is_loopback() && self.sockets.has_wildcard(port) {
+        if ip.is_unspecified() || (ip.is_loopback() && self.sockets.has_wildcard(port)) {
             return on_loopback(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port), self.machine);
         }
         if ip.is_loopback() { on_loopback(address, self.machine) } else { address.to_string() }
@@ -115,6 +116,8 @@ impl Process {
     }
 
     pub(super) fn listen(&mut self, kernel: &mut Kernel, socket: u32, at: Address, is_udp: bool) {
+        // The guest expects no answer. If another process of the host has taken the address since
+        // `bind`, or has the same UDP port, this socket receives nothing.
         self.claim(kernel, socket, at, if is_udp { UDP } else { "" });
         self.sockets
             .open

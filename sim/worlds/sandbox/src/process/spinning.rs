@@ -21,8 +21,12 @@ impl Code<'_> {
         let number = |digits| u64::from_str_radix(digits, 16).ok();
         let mut fields = line.splitn(6, ' ');
         let (start, end) = fields.next()?.split_once('-')?;
-        fields.next().filter(|permissions| permissions.contains('x'))?;
+        let permissions = fields.next()?;
+        if !permissions.contains('x') {
+            return None;
+        }
         let offset = number(fields.next()?)?;
+        // The device and the inode come before the name.
         let file = fields.nth(2).map(|name| Path::new(name.trim_start())).filter(|it| it.is_file());
         Some(Code { addresses: number(start)?..number(end)?, offset, file })
     }
@@ -61,6 +65,7 @@ fn function(path: &Path, offset: u64) -> Option<String> {
 pub fn describe(stack: &[u64], maps: &str, offers_one_cpu: bool) -> String {
     let code = Vec::from_iter(maps.lines().filter_map(Code::parse));
     // Without frame pointers, the stack skips callers, and soon has numbers that are not code.
+    // So only its first three entries are shown.
     let places = stack.iter().take(3).map_while(|address| {
         code.iter().find(|it| it.addresses.contains(address)).map(|it| it.place(*address))
     });

@@ -15,14 +15,14 @@ use detsim_record::{
     Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, SnapshotTransfer,
     StatusSample, Time,
 };
-use detsim_servers::{Place, add_defaults, goroutines, log, tls, tool};
+use detsim_servers::{Flags, Place, add_defaults, goroutines, log, tls, tool};
 use detsim_world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use litemap::LiteMap;
 
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
 use super::{LOOPBACK, SandboxWorld};
-use crate::process::{CERTIFICATES, Command, Process, Report};
+use crate::process::{CERTIFICATES, Command, Ending, Process, Report, STDOUT};
 use crate::{NAME, cannot, symbols};
 
 /// What every release logs when it begins to serve.
@@ -109,32 +109,15 @@ impl Hosts for SandboxWorld {
         self.testbed.need_idle(member)?;
         let server =
             detsim_servers::choose(&self.servers, launch).map_err(|it| it.in_world(NAME))?;
-        // Complete the flags with the world's defaults. `flags` is what the server gets, and
-        // `settled` is the configuration that the world reads.
         let mut flags = server.flags(launch).map_err(|it| it.in_world(NAME))?;
-        let name = self.testbed.names[member].0.clone();
-        let data_dir = "data".to_owned();
-        let peer_url = self.peer_url(member);
-        let client_url = self.client_url(member);
-        let place = Place { name, data_dir, peer_url, client_url }.flags();
-        let tls = self.tls;
-        let directory = Path::new(CERTIFICATES);
-        let defaults = place.into_iter().chain(tls.iter().flat_map(|_| tls::flags(directory)));
-        let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
-        let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
-        for flags in [&mut flags, &mut settled.flags] {
-            for (_, value) in flags.iter_mut() {
-                *value = self.testbed.with_scheme(value);
-            }
-            add_defaults(flags, defaults.clone());
-        }
+        let settled = self.complete_flags(member, launch, &mut flags);
         let flag = |name: &str| settled.flag(name).unwrap_or_default();
         let endpoint = self.endpoint(member, &settled);
         // Record where the WAL and the snapshots are, for the observer and for disk faults.
         let path = |name: &str| resolve(self.testbed.kernel.disk(host_of(member)), name);
         let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
-        let wal = Some(path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
-        let wal = wal.unwrap_or_else(|| inside("wal"));
+        let wal_dir = path(flag("wal-dir"));
+        let wal = if wal_dir.is_empty() { inside("wal") } else { wal_dir };
         let snap = inside("snap");
         let host = &mut self.testbed.hosts[member];
         host.dirs = (wal, snap);
@@ -148,12 +131,12 @@ impl Hosts for SandboxWorld {
         let program = server.program.clone();
         let arguments = detsim_servers::arguments(&flags);
         self.dial_at(member, &endpoint);
-        let mut monitor = Monitor::new(host_of(member), endpoint, tls);
+        let mut monitor = Monitor::new(host_of(member), endpoint, self.tls);
         monitor.use_certificates(self.monitor_certificates());
         let variable =
             |(name, it): &(String, String)| format!("{name}={}", self.testbed.with_scheme(it));
         let environment = launch.variables().map(variable).collect();
-        let files = Command::certificates(tls);
+        let files = Command::certificates(self.tls);
         let plain = Command::default();
         let command = Command { program, arguments, environment, files, delay, processor, ..plain };
         self.spawn(member, command, launch.wipe, Some(monitor))?;
@@ -231,6 +214,27 @@ impl Hosts for SandboxWorld {
 }
 
 impl SandboxWorld {
+    /// Adds the world's defaults and its URL scheme to the `flags` that a server gets. Returns the
+    /// whole configuration that results, from which the world reads addresses and directories.
+    fn complete_flags(&self, member: MemberIndex, launch: &Launch, flags: &mut Flags) -> Launch {
+        let name = self.testbed.names[member].0.clone();
+        let data_dir = "data".to_owned();
+        let peer_url = self.peer_url(member);
+        let client_url = self.client_url(member);
+        let place = Place { name, data_dir, peer_url, client_url }.flags();
+        let directory = Path::new(CERTIFICATES);
+        let defaults = place.into_iter().chain(self.tls.iter().flat_map(|_| tls::flags(directory)));
+        let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
+        let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
+        for flags in [flags, &mut settled.flags] {
+            for (_, value) in flags.iter_mut() {
+                *value = self.testbed.with_scheme(value);
+            }
+            add_defaults(flags, defaults.clone());
+        }
+        settled
+    }
+
     fn url(&self, member: MemberIndex, port: u16) -> String {
         let address = self.testbed.kernel.addresses(host_of(member))[0];
         self.testbed.with_scheme(&format!("http://{address}:{port}"))
@@ -264,6 +268,8 @@ impl SandboxWorld {
         let kernel = &self.testbed.kernel;
         let name = &self.testbed.names[member].0;
         let stream = format!("member/{name}/{}/delay", kernel.incarnation(host_of(member)));
+        // etcd's default is 100 ms, and the server itself rejects a malformed flag. The limit keeps
+        // a long interval from delaying the start by more than a second.
         let heartbeat = Duration::from_millis(heartbeat_ms.parse().unwrap_or(100).min(1_000));
         kernel.streams().stream(&stream).duration(Duration::ZERO, heartbeat)
     }
@@ -289,8 +295,11 @@ impl SandboxWorld {
         command.files.extend(self.members[member].files.clone());
         let process = Process::launch(&mut self.testbed, member, command, wipes);
         let mut process = process.map_err(|unavailable| cannot(unavailable.0))?;
-        for &(ref name, value) in self.variables.iter().filter(|_| monitor.is_some()) {
-            if let Some(&address) = symbols::Symbols::of(&process.program).variables.get(name) {
+        for &(ref name, value) in &self.variables {
+            // The variables are meant for servers, and another server than this may have them.
+            if monitor.is_some()
+                && let Some(&address) = symbols::Symbols::of(&process.program).variables.get(name)
+            {
                 process.post(&protocol::Event::Store { address, value });
             }
         }
@@ -336,7 +345,7 @@ impl SandboxWorld {
         let host = &mut self.members[member];
         let running = host.running.as_mut().expect("a process reports its end last");
         match (report, &mut running.monitor) {
-            (Report::Printed(1, bytes), None) => host.output.extend(bytes),
+            (Report::Printed(STDOUT, bytes), None) => host.output.extend(bytes),
             (Report::Printed(_, bytes), _) => {
                 for line in host.log.split(&bytes) {
                     self.logged(member, line);
@@ -395,11 +404,11 @@ impl SandboxWorld {
         host.log.lines.write(now, line);
     }
 
-    fn exited(&mut self, member: MemberIndex, status: Result<i32, u32>) {
+    fn exited(&mut self, member: MemberIndex, status: Ending) {
         self.testbed.kernel.kill(host_of(member));
         let is_tool = self.reap(member);
         let printed = self.members[member].log.last_output();
-        let exit = Command::exit(status, || {
+        let exit = status.into_exit(|| {
             if is_tool { tool::exit_reason(printed.as_bytes()) } else { log::exit_reason(&printed) }
         });
         let event = if is_tool {

@@ -24,6 +24,9 @@ const DELAY: Duration = Duration::from_millis(100);
 /// After this long, an unanswered call is made again.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
+/// gRPC's initial flow-control window, which is ample for a status.
+const WINDOW_BYTES: u64 = 64 << 10;
+
 /// The state that a server has reported, in Status responses and in its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
@@ -50,9 +53,11 @@ pub struct Monitor {
     calls: u32,
     /// The server has changed since the last call was made.
     is_due: bool,
-    /// `Some` while the last call has no response. It is `Some(false)` if the server has logged a
-    /// role since, which makes the leader and the term in that response outdated.
-    awaited: Option<bool>,
+    /// The last call has no response yet.
+    is_calling: bool,
+    /// The server has logged a role since the last call was made, so the leader and the term in the
+    /// response may be outdated.
+    has_newer_role: bool,
     has_timer: bool,
     /// Whether the server has refused the last call, and the other way of authenticating is yet to
     /// be tried.
@@ -63,23 +68,23 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn new(host: HostId, endpoint: Endpoint, tls: Option<&'static Tls>) -> Monitor {
-        let mut connections = Connections::new(host, Encoding::BatchedBytes, 64 << 10);
+        let mut connections = Connections::new(host, Encoding::BatchedBytes, WINDOW_BYTES);
         connections.endpoints = vec![endpoint.address];
         connections.tls = tls.map(|tls| tls as &dyn Connector);
         connections.server_names.extend(endpoint.server_name.map(|name| (0, name)));
         let client = connections.new_clients();
-        let (seen, calls, is_due, awaited, has_timer, has_failed, uses_token) = Default::default();
         Monitor {
-            seen,
+            seen: Seen::default(),
             host,
             client,
             connections,
-            calls,
-            is_due,
-            awaited,
-            has_timer,
-            has_failed,
-            uses_token,
+            calls: 0,
+            is_due: false,
+            is_calling: false,
+            has_newer_role: false,
+            has_timer: false,
+            has_failed: false,
+            uses_token: false,
         }
     }
 
@@ -91,7 +96,7 @@ impl Monitor {
     /// Whether the server may have changed since its last response, so that another one is expected
     /// soon.
     pub fn is_stale(&self) -> bool {
-        self.is_due || self.awaited.is_some()
+        self.is_due || self.is_calling
     }
 
     /// Notes a role that the server has logged.
@@ -99,7 +104,7 @@ impl Monitor {
         self.seen.identity = Some(state.identity);
         self.seen.leader = state.leader;
         self.seen.term = state.term;
-        self.awaited = self.awaited.and(Some(false));
+        self.has_newer_role = true;
     }
 
     /// Notes that the server has installed a snapshot. etcd's Status goes on telling the old
@@ -132,9 +137,10 @@ impl Monitor {
             has_status |= matches!(outcome, Outcome::Ok(_));
         }
         self.is_due &= !self.seen.is_removed;
-        if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
+        if is_timer && !self.is_calling && std::mem::take(&mut self.is_due) {
             self.calls += 1;
-            self.awaited = Some(true);
+            self.is_calling = true;
+            self.has_newer_role = false;
             let op = OpId(self.calls);
             self.client.credentials =
                 if self.uses_token { credentials.clone() } else { Credentials::None };
@@ -148,7 +154,7 @@ impl Monitor {
     }
 
     fn answered(&mut self, outcome: &Outcome) {
-        let is_latest = self.awaited.take() == Some(true);
+        let is_latest = std::mem::take(&mut self.is_calling) && !self.has_newer_role;
         let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) =
             outcome
         else {

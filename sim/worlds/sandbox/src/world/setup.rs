@@ -26,8 +26,9 @@ impl Endpoint {
     /// An endpoint that uses TLS if `url` does, and then expects a certificate for the host name in
     /// the URL `named`.
     fn new(address: String, url: &str, named: &str) -> Endpoint {
-        let host =
-            named.split('/').nth(2).unwrap_or_default().split(':').next().unwrap_or_default();
+        // The server rejects a URL without a host, so an empty name is never used.
+        let authority = named.split('/').nth(2).unwrap_or_default();
+        let host = authority.split(':').next().unwrap_or(authority);
         Endpoint { address, server_name: url.starts_with("https:").then(|| host.to_owned()) }
     }
 }
@@ -123,8 +124,10 @@ impl SandboxWorld {
             other.starts_with("https:") && local(other).is_some() == local(url).is_some()
         };
         let named = urls("advertise-client-urls").into_iter().find(is_alike).unwrap_or(url.clone());
-        let address =
-            local(url).map_or_else(|| address(url), |it| on_loopback(it, host_of(member)));
+        let address = match local(url) {
+            Some(loopback) => on_loopback(loopback, host_of(member)),
+            None => address(url),
+        };
         Endpoint::new(address, url, &named)
     }
 }

@@ -15,6 +15,7 @@ use detsim_servers::Server;
 use detsim_world::{World, WorldError, WorldEvent};
 
 use super::SandboxWorld;
+use super::members::Running;
 use crate::cannot;
 use crate::code::{Code, Function, Line};
 use crate::symbols::{Symbols, is_etcds, short};
@@ -118,13 +119,14 @@ impl SandboxWorld {
     /// Tells a member's server, if it runs, which stalls it has.
     pub(super) fn apply_stall(&mut self, member: MemberIndex) -> Result<(), WorldError> {
         let host = &mut self.members[member];
-        let server = host.running.as_mut().filter(|it| it.monitor.is_some());
-        let Some(running) = server else { return Ok(()) };
+        let Some(Running { process, monitor: Some(_), .. }) = &mut host.running else {
+            return Ok(());
+        };
         let stalls = match &host.stall {
-            Some(stall) => translate(stall, &running.process.program)?,
+            Some(stall) => translate(stall, &process.program)?,
             None => Stalls::default(),
         };
-        running.process.post(&Event::Stall { stalls });
+        process.post(&Event::Stall { stalls });
         Ok(())
     }
 
@@ -159,6 +161,11 @@ impl SandboxWorld {
             self.testbed.happened.push_back(WorldEvent::Stalled { member });
         }
         host.log.push_stall(now, format!("detsim: thread {thread} stalls for {span:.1?}{place}"));
+        self.count_towards_crash(member, span);
+    }
+
+    /// Counts a stall of this length towards a member's crash point, if that waits for stalls.
+    fn count_towards_crash(&mut self, member: MemberIndex, span: Duration) {
         if let Some(CrashPoint {
             occasion: CrashTrigger::Stall, count: count @ 1.., side, ..
         }) = &mut self.testbed.hosts[member].crash_point

@@ -7,7 +7,7 @@ use detsim_guest::abi::{EACCES, ELOOP, ENOEXEC, S_IFREG, X_OK};
 use detsim_guest::protocol::{self, Executable};
 
 use super::layout::{COMMANDS, WORK};
-use super::tree::{Source, lexical, split};
+use super::tree::{Node, Source, lexical, split};
 use super::{Failure, Files};
 use crate::instructions::{self, Image};
 
@@ -70,8 +70,8 @@ impl Files {
         // Scripts and Python's virtual environments find their files by the path under which they
         // were started. So a command that was found in `PATH` gets its installed path.
         let (link, command) = self.tree.find(path, false)?;
-        let installed =
-            Some(command.target).filter(|it| split(&link).0 == COMMANDS && !it.is_empty());
+        let is_command = split(&link).0 == COMMANDS && !command.target.is_empty();
+        let installed = is_command.then_some(command.target);
         if let Some(line) = head.strip_prefix(b"#!") {
             let mut interpreter = self.interpreter(line, &node.source, depth)?;
             interpreter.prefix.push(installed.unwrap_or_else(|| name.to_owned()));
@@ -79,9 +79,11 @@ impl Files {
         } else if !head.starts_with(b"\x7fELF") {
             return Err(ENOEXEC.into());
         }
-        executable.prefix.extend(
-            installed.filter(|it| self.tree.node(&lexical(it, "../../pyvenv.cfg")).is_some()),
-        );
+        if let Some(installed) = installed
+            && self.tree.node(&lexical(&installed, "../../pyvenv.cfg")).is_some()
+        {
+            executable.prefix.push(installed);
+        }
         let image = match &*executable.real_path {
             "" => instructions::in_image(&executable.content, protocol::LOAD_BIAS, self.patched),
             real => instructions::in_file(Path::new(real), protocol::LOAD_BIAS, self.patched),
@@ -99,9 +101,13 @@ impl Files {
         let head = String::from_utf8_lossy(head);
         let line = head.split('\n').next().unwrap_or_default().trim_matches([' ', '\t']);
         let (name, argument) = line.split_once([' ', '\t']).unwrap_or((line, ""));
-        if name.is_empty() || depth == DEPTH_MAX {
-            return Err(if name.is_empty() { ENOEXEC } else { ELOOP }.into());
-        } else if let Source::Machine(_) = source {
+        if name.is_empty() {
+            return Err(ENOEXEC.into());
+        }
+        if depth == DEPTH_MAX {
+            return Err(ELOOP.into());
+        }
+        if let Source::Machine(_) = source {
             self.tree.show(name);
         }
         let mut executable =
@@ -131,7 +137,7 @@ impl Files {
         }
         if let Some(name) = &image.linker {
             self.tree.show(name);
-            let Ok(Source::Machine(input)) = self.tree.find(name, true).map(|it| it.1.source)
+            let Ok((_, Node { source: Source::Machine(input), .. })) = self.tree.find(name, true)
             else {
                 return Err(Failure::Unsupported(format!(
                     "run {path}: its dynamic linker {name} is missing; install that, or link \

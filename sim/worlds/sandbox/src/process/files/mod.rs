@@ -35,7 +35,9 @@ struct Begun {
 #[derive(Debug)]
 pub struct Files {
     pub tree: Tree,
+    /// See `Command::synced_renames`.
     synced_renames: Vec<&'static str>,
+    /// See `Program::patched`.
     patched: u32,
     /// The host's wall clock at the last request.
     wall: i64,
@@ -83,8 +85,16 @@ impl From<io::Error> for Failure {
 
 impl Files {
     pub fn new(tree: Tree, synced_renames: Vec<&'static str>, patched: u32) -> Files {
-        let (wall, open, opened, waiting, lanes) = Default::default();
-        Files { tree, synced_renames, patched, wall, open, opened, waiting, lanes }
+        Files {
+            tree,
+            synced_renames,
+            patched,
+            wall: 0,
+            open: BTreeMap::new(),
+            opened: 0,
+            waiting: VecDeque::new(),
+            lanes: Default::default(),
+        }
     }
 
     pub fn release(&mut self, handle: u32) {

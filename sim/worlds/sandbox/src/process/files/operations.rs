@@ -29,12 +29,8 @@ impl Files {
             | Operation::Sync { handle } => {
                 matches!(self.open.get(handle), Some(Open::Fixed(_)))
             }
-            other => {
-                matches!(
-                    other,
-                    Operation::Execute { .. } | Operation::StatOpen { .. } | Operation::Lock { .. }
-                )
-            }
+            Operation::Execute { .. } | Operation::StatOpen { .. } | Operation::Lock { .. } => true,
+            _ => false,
         }
     }
 
@@ -50,6 +46,7 @@ impl Files {
             Operation::List { ref path } => {
                 let (path, node) = self.tree.find(path, true)?;
                 if let Source::Disk = node.source {
+                    // The disk only charges the time. The tree knows more entries than it does.
                     self.tree.disk.list(&path)?;
                 } else if let Source::Implied = node.source {
                     self.tree.before_listing(&path);
@@ -72,7 +69,8 @@ impl Files {
                 self.change(Status { inode, ..node.status }, change)?;
             }
             Operation::ChangeOpen { handle, change } => {
-                self.status(handle).and_then(|it| self.change(it, change))?
+                let status = self.status(handle)?;
+                self.change(status, change)?;
             }
             Operation::Truncate { ref path, length } => {
                 reply = self.open(path, O_WRONLY, 0)?;
@@ -122,6 +120,7 @@ impl Files {
     /// disk has only exclusive locks, so a shared lock only checks that no other open file holds
     /// one.
     pub fn lock(&mut self, handle: u32, is_exclusive: Option<bool>) -> Result<(), Failure> {
+        // A file that is not on the disk is shared with no other process, so nothing conflicts.
         let Ok(file) = self.file(handle) else { return Ok(()) };
         if is_exclusive.is_some() {
             file.try_lock().or(Err(EAGAIN))?;
@@ -153,9 +152,8 @@ impl Files {
             end.saturating_sub(offset).min(count.unwrap_or(protocol::LOADED_MAX)) as usize
         };
         if let Some(Open::Fixed(bytes)) = self.open.get(&handle) {
-            return Ok(bytes.get(offset as usize..).unwrap_or_default()
-                [..up_to(bytes.len() as u64)]
-                .to_vec());
+            let rest = bytes.get(offset as usize..).unwrap_or_default();
+            return Ok(rest[..up_to(bytes.len() as u64)].to_vec());
         }
         let file = self.file(handle)?;
         let mut bytes = vec![0; up_to(if count.is_some() { file.len()? } else { file.used() })];
@@ -205,39 +203,22 @@ impl Files {
             }
             Some(_) if has(O_CREAT | O_EXCL) => return Err(EEXIST.into()),
             Some(node) => {
-                let kind = node.status.kind();
-                let writes = flags & (O_ACCMODE | O_TRUNC) != 0;
-                if has(O_DIRECTORY) && kind != S_IFDIR {
-                    return Err(ENOTDIR.into());
-                } else if has(O_PATH) {
-                    return Ok(found(&path, node));
-                } else if kind == S_IFDIR && (writes || has(O_CREAT)) {
-                    return Err(EISDIR.into());
-                } else if writes && self.tree.userland.is_some() {
-                    // Only applications are refused here. etcd's tools open a read-only snapshot
-                    // for writing, but only read it.
-                    self.changeable(&path, &node)?;
-                }
-                let wanted = if has(O_WRONLY) { 0 } else { R_OK } | if writes { W_OK } else { 0 };
-                self.tree.require(&node.status, wanted)?;
+                self.check_open(&path, &node, flags)?;
                 match node.source.clone() {
-                    _ if kind != S_IFREG => return Ok(found(&path, node)),
+                    _ if has(O_PATH) || node.status.kind() != S_IFREG => {
+                        return Ok(found(&path, node));
+                    }
                     Source::Fixed(bytes) => {
-                        return Ok(Reply {
-                            handle: self.hold(Open::Fixed(bytes)),
-                            ..found(&path, node)
-                        });
+                        let handle = self.hold(Open::Fixed(bytes));
+                        return Ok(Reply { handle, ..found(&path, node) });
                     }
                     Source::Machine(input) => {
                         let real = self.tree.open_input(&input)?;
                         let sites = instructions::in_library_file(&real, self.patched);
-                        return Ok(Reply {
-                            target: real.display().to_string(),
-                            sites,
-                            ..found(&path, node)
-                        });
+                        let target = real.display().to_string();
+                        return Ok(Reply { target, sites, ..found(&path, node) });
                     }
-                    _ => self.tree.disk.open(&path)?,
+                    Source::Disk | Source::Implied => self.tree.disk.open(&path)?,
                 }
             }
         };
@@ -246,6 +227,29 @@ impl Files {
             self.file(handle)?.set_len(0)?;
         }
         Ok(Reply { handle, ..found(&path, self.tree.node(&path).expect("it was opened")) })
+    }
+
+    /// Fails if an existing node may not be opened with these flags.
+    fn check_open(&mut self, path: &str, node: &Node, flags: u64) -> Result<(), Failure> {
+        let is_directory = node.status.kind() == S_IFDIR;
+        let writes = flags & (O_ACCMODE | O_TRUNC) != 0;
+        if flags & O_DIRECTORY != 0 && !is_directory {
+            return Err(ENOTDIR.into());
+        }
+        if flags & O_PATH != 0 {
+            return Ok(());
+        }
+        if is_directory && (writes || flags & O_CREAT != 0) {
+            return Err(EISDIR.into());
+        }
+        if writes && self.tree.userland.is_some() {
+            // Only applications are refused here. etcd's tools open a read-only snapshot for
+            // writing, but only read it.
+            self.changeable(path, node)?;
+        }
+        let reading = if flags & O_WRONLY == 0 { R_OK } else { 0 };
+        let writing = if writes { W_OK } else { 0 };
+        Ok(self.tree.require(&node.status, reading | writing)?)
     }
 
     /// Returns the disk inode of a node that is about to change. Fails if the node is read-only,
@@ -305,14 +309,17 @@ impl Files {
         }
     }
 
+    /// Creates a node of the kind in `mode`. Returns it as an open file, unless it is a directory.
     fn make(&mut self, path: &str, mode: u64, target: &str) -> Result<Option<File>, Failure> {
         self.prepare_entry(path)?;
         let disk = &self.tree.disk;
         let user = self.tree.user();
         let now = self.wall;
-        let file = match mode & S_IFMT {
-            S_IFDIR => disk.create_dir_all(path).and(Ok(None))?,
-            _ => Some(disk.create(path)?),
+        let file = if mode & S_IFMT == S_IFDIR {
+            disk.create_dir_all(path)?;
+            None
+        } else {
+            Some(disk.create(path)?)
         };
         let mode = Some(mode);
         let owner = Some((user, user));
@@ -353,7 +360,7 @@ impl Files {
         let moved = from.node.ok_or(ENOENT)?.status;
         match to.node {
             Some(_) if !replaces => return Err(EEXIST.into()),
-            Some(it) if it.status.inode == moved.inode => return Ok(Reply::default()),
+            Some(replaced) if replaced.status.inode == moved.inode => return Ok(Reply::default()),
             _ if given.ends_with('/') && moved.kind() != S_IFDIR => return Err(ENOTDIR.into()),
             _ => {}
         }

@@ -18,8 +18,13 @@ use crate::inputs::{Input, Inputs};
 
 /// The names that Node.js looks for in each directory above a script.
 const NODE: [&str; 2] = ["node_modules", "package.json"];
+/// Linux's limits on the symbolic links in one path, and on the length of a name.
 const LINKS_MAX: u32 = 40;
 const NAME_MAX: usize = 255;
+/// The directory in which detsim keeps its results. Those of earlier runs must not change later ones.
+const RESULTS: &str = "detsim-out";
+/// How deep Python modules are sought below a directory. The limit bounds the cost of a listing.
+const PACKAGE_DEPTH_MAX: u32 = 4;
 /// The time of files that are not on the disk, in seconds: 2020-01-01.
 const INSTALLED: i64 = 1_577_836_800;
 
@@ -100,15 +105,23 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
 /// Deciding what is visible.
 impl Tree {
     pub fn new(disk: Disk, userland: Option<Userland>, inputs: Arc<Inputs>) -> Tree {
-        let (fixed, mounts, implied, runs_python, read, refusals) = Default::default();
-        let mut tree =
-            Tree { disk, userland, inputs, fixed, mounts, implied, runs_python, read, refusals };
-        let (system, skeleton) = match tree.userland {
-            Some(_) => (layout::SYSTEM, layout::SKELETON),
-            None => Default::default(),
+        let mut tree = Tree {
+            disk,
+            userland,
+            inputs,
+            fixed: BTreeMap::new(),
+            mounts: BTreeMap::new(),
+            implied: BTreeSet::new(),
+            runs_python: false,
+            read: BTreeSet::new(),
+            refusals: Vec::new(),
         };
-        for path in skeleton {
-            tree.imply(path);
+        let mut system: &[&str] = &[];
+        if tree.userland.is_some() {
+            system = layout::SYSTEM;
+            for path in layout::SKELETON {
+                tree.imply(path);
+            }
         }
         for path in system.iter().chain(layout::LIBRARIES) {
             tree.mount(path, &format!("/{path}"));
@@ -189,9 +202,8 @@ impl Tree {
         if !Tree::is_skeleton(&path) {
             return self.mount_with_installation(&path, name);
         }
-        // The results of earlier runs must not change later ones.
         for entry in self.inputs.list(name) {
-            if entry != "detsim-out" {
+            if entry != RESULTS {
                 self.show(&format!("{name}/{entry}"));
             }
         }
@@ -199,9 +211,12 @@ impl Tree {
 
     /// Shows an argument if it is a script, along with the packages that Node would find for it.
     pub fn show_script(&mut self, argument: &str) {
-        if is_code(argument) {
-            self.show(argument);
-            for path in ancestors(argument).filter(|_| argument.ends_with("js")) {
+        if !is_code(argument) {
+            return;
+        }
+        self.show(argument);
+        if argument.ends_with("js") {
+            for path in ancestors(argument) {
                 for name in NODE {
                     self.show(&beside(path, name));
                 }
@@ -213,15 +228,17 @@ impl Tree {
     /// input exists. The guest's working directory and its two parents correspond to those of
     /// detsim, except for dotfiles in the parents.
     fn hidden_input(&self, path: &str) -> Option<String> {
-        let relative = ancestors(WORK).zip([".", "..", "../.."]).find_map(|(directory, name)| {
-            let rest =
-                path.strip_prefix(directory).filter(|_| Path::new(path).starts_with(directory))?;
-            Some(format!("{name}{rest}")).filter(|_| name == "." || !rest.starts_with("/."))
-        });
-        relative
-            .into_iter()
-            .chain([format!("/{path}")])
-            .find(|it| self.inputs.look_up(it).is_some())
+        let mut candidates = vec![format!("/{path}")];
+        for (directory, name) in ancestors(WORK).zip([".", "..", "../.."]) {
+            if Path::new(path).starts_with(directory)
+                && let Some(rest) = path.strip_prefix(directory)
+                && (name == "." || !rest.starts_with("/."))
+            {
+                candidates.insert(0, format!("{name}{rest}"));
+                break;
+            }
+        }
+        candidates.into_iter().find(|name| self.inputs.look_up(name).is_some())
     }
 
     /// Whether an input is a Python module, or has one at most so many levels below it.
@@ -247,7 +264,7 @@ impl Tree {
         }
         let Some(name) = self.hidden_input(&path) else { return false };
         // Files in the real `/tmp` are leftovers, and not the program's code.
-        if is_executed || is_code(&name) && split(&path).0 != "tmp" {
+        if is_executed || (is_code(&name) && split(&path).0 != "tmp") {
             self.show_script(&name);
             self.show(&name);
             return self.input_at(&path).is_some();
@@ -265,14 +282,17 @@ impl Tree {
     /// as a refusal.
     pub fn before_listing(&mut self, path: &str) {
         let is_partial = self.userland.is_some() && (path == WORK || !Tree::is_skeleton(path));
-        let Some(name) = is_partial.then(|| self.hidden_input(path)).flatten() else { return };
-        for entry in self.inputs.list(&name).into_iter().filter(|it| it != "detsim-out") {
+        if !is_partial {
+            return;
+        }
+        let Some(name) = self.hidden_input(path) else { return };
+        for entry in self.inputs.list(&name).into_iter().filter(|entry| entry != RESULTS) {
             let input = format!("{name}/{entry}");
             if self.node(&join(path, &entry)).is_some() {
                 continue;
             } else if !self.runs_python && self.inputs.look_up(&input).is_some() {
                 return self.refusals.push(format!("list all of {name}/ unless `files=` names it"));
-            } else if self.has_module(&input, 4) {
+            } else if self.has_module(&input, PACKAGE_DEPTH_MAX) {
                 self.show(&input);
             }
         }
@@ -287,7 +307,7 @@ impl Tree {
         // The defaults are private, because etcd warns about a data directory that others may read.
         let mode = mode.unwrap_or(if len.is_some() { S_IFREG | 0o600 } else { S_IFDIR | 0o700 });
         let (owner, group) = owner.unwrap_or((layout::USER, layout::USER));
-        let links = len.map_or(1, |_| self.disk.links(inode) as u32);
+        let links = if len.is_some() { self.disk.links(inode) as u32 } else { 1 };
         let length = len.unwrap_or(0) + target.len() as u64;
         let status = Status {
             inode,
@@ -308,7 +328,8 @@ impl Tree {
         let Input { mode, length, modified, target, .. } = input;
         let time = modified.unwrap_or(INSTALLED).saturating_mul(1_000_000_000);
         let status = Status {
-            // The dynamic linker tells libraries apart by their inodes.
+            // The dynamic linker tells libraries apart by their inodes. Bit 48 keeps the number
+            // apart from those of the disk, which count from 0.
             inode: 1 << 48 | digest(path.as_bytes()) >> 16,
             mode,
             links: 1,
@@ -359,8 +380,9 @@ impl Tree {
         // An implied directory keeps its inode number when it is created on the disk.
         let mut node =
             beside_disk(Source::Implied, Input { mode: S_IFDIR | 0o700, ..Input::default() })?;
-        node.status =
-            on_disk.map_or(node.status, |it| Status { inode: node.status.inode, ..it.status });
+        if let Some(Node { status, .. }) = on_disk {
+            node.status = Status { inode: node.status.inode, ..status };
+        }
         Some(node)
     }
 
@@ -384,7 +406,7 @@ impl Tree {
         let mut place = root(self);
         while let Some(name) = rest.pop() {
             match &place.node {
-                Some(it) if it.status.kind() != S_IFDIR => return Err(ENOTDIR.into()),
+                Some(node) if node.status.kind() != S_IFDIR => return Err(ENOTDIR.into()),
                 _ if name.is_empty() => continue,
                 _ if name.len() > NAME_MAX => return Err(ENAMETOOLONG.into()),
                 directory => self.require(&directory.as_ref().ok_or(ENOENT)?.status, X_OK)?,

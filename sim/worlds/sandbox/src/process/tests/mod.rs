@@ -109,7 +109,7 @@ impl Hosts {
     fn output(&mut self, host: HostId) -> &str {
         self.pass(10_000 * SECOND);
         let Guest { printed, end, .. } = &self.guests[host.0];
-        assert!(matches!(end, Some(Report::Exited(Ok(0)))), "{end:?} after {printed:?}");
+        assert!(matches!(end, Some(Report::Exited(Ending::Code(0)))), "{end:?} after {printed:?}");
         printed
     }
 }
@@ -295,7 +295,7 @@ fn signals_reach_their_handlers_or_end_the_program() {
     }
     hosts.pass(SECOND);
     assert_eq!(hosts.guests[host.0].printed, "fault at 0x10\nsignal 15\n6 s left\n");
-    assert!(matches!(hosts.guests[host.0].end, Some(Report::Exited(Err(15)))));
+    assert!(matches!(hosts.guests[host.0].end, Some(Report::Exited(Ending::Signal(15)))));
 }
 
 #[test]

@@ -45,7 +45,10 @@ impl RaftLog {
 
     /// The log from index 1 on; `None` if it has a gap or has forked.
     pub fn into_chain(mut self, generation: usize, cluster: u64) -> Option<Vec<Committed>> {
-        let (&(mut term, last), _) = self.entries.last_key_value().filter(|_| !self.is_forked)?;
+        if self.is_forked {
+            return None;
+        }
+        let (mut term, last) = *self.entries.keys().next_back()?;
         let mut chain = Vec::new();
         for index in (1..=last).rev() {
             let Entry { at, kind, data, previous_term } = self.entries.remove(&(term, index))?;
@@ -62,7 +65,9 @@ impl RaftLog {
                 op: None,
                 caller,
             });
-            term = previous_term.or((index == 1).then_some(0))?;
+            if index > 1 {
+                term = previous_term?;
+            }
         }
         chain.reverse();
         Some(chain)

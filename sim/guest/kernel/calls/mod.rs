@@ -20,6 +20,7 @@ use crate::abi::*;
 use crate::buffers::Buffers;
 use crate::machine::user;
 use crate::outcome::{Outcome, done, privileged, refuse, unsupported};
+use crate::parts::clock::TimeFormat::{Timespec, Timeval};
 use crate::parts::clock::{milliseconds, timespec};
 use crate::parts::descriptors::{Counter, Object};
 use crate::parts::paths::changes::{new_mode, new_owner};
@@ -130,8 +131,11 @@ impl Kernel {
             EPOLL_PWAIT2 => self.with_mask(e).epoll_wait(a, b, c, timespec(d)),
             POLL => self.poll_calls().poll(a, b, milliseconds(c)),
             PPOLL => self.with_mask(d).poll_calls().poll(a, b, timespec(c)),
-            SELECT => self.select(arguments, 1_000),
-            PSELECT6 => self.with_mask(if f == 0 { 0 } else { user::read(f) }).select(arguments, 1),
+            SELECT => self.select(arguments, Timeval),
+            // The last argument points to the address of the mask, if there is one.
+            PSELECT6 => {
+                self.with_mask(user::read_optional(f).unwrap_or(0)).select(arguments, Timespec)
+            }
             _ => self.dispatch_descriptor(number, arguments),
         }
     }
@@ -235,10 +239,10 @@ impl Kernel {
             LCHOWN => paths.change(named, new_owner(b, c), AT_SYMLINK_NOFOLLOW),
             FCHOWN => paths.change(open, new_owner(b, c), AT_EMPTY_PATH),
             FCHOWNAT => paths.change(at, new_owner(c, d), e),
-            UTIME => paths.set_times(named, b, 0, 0),
-            UTIMES => paths.set_times(named, b, 1_000, 0),
-            FUTIMESAT => paths.set_times(at, c, 1_000, 0),
-            UTIMENSAT => paths.set_times(at, c, 1, d),
+            UTIME => paths.set_times(named, b, None, 0),
+            UTIMES => paths.set_times(named, b, Some(Timeval), 0),
+            FUTIMESAT => paths.set_times(at, c, Some(Timeval), 0),
+            UTIMENSAT => paths.set_times(at, c, Some(Timespec), d),
             TRUNCATE => paths.truncate(a, b),
             INOTIFY_ADD_WATCH => paths.add_watch(a, b),
             _ => self.dispatch_process(number, arguments),

@@ -5,7 +5,7 @@ use crate::Kernel;
 use crate::abi::EINTR;
 use crate::machine::user;
 use crate::outcome::{Channel, Outcome, Stop, Wait};
-use crate::parts::clock::SECOND;
+use crate::parts::clock::TimeFormat;
 use crate::parts::readiness::count_or_wait;
 
 impl Kernel {
@@ -22,7 +22,7 @@ impl Kernel {
         let outcome = self.settle(Err(wait.into()));
         if let Err(Stop::Errno(EINTR)) = outcome {
             let left = self.scheduler.time_left();
-            user::write_optional(remainder, [left / SECOND, left % SECOND]);
+            user::write_optional(remainder, TimeFormat::Timespec.encode(left));
         }
         outcome
     }
@@ -32,26 +32,22 @@ impl Kernel {
         self.poll_calls().epoll_wait(epoll, to, room as u32, timeout)
     }
 
-    /// Serves `select` and `pselect6`. `unit` is the length in nanoseconds of the timeout's second
-    /// field: 1,000 for a `timeval`, and 1 for a `timespec`.
+    /// Serves `select` and `pselect6`. They differ in the `format` of the timeout.
     pub fn select(
         &mut self,
         [limit, input, output, urgent, timeout, _]: [u64; 6],
-        unit: u64,
+        format: TimeFormat,
     ) -> Outcome {
         let limit = u64::from(limit as u32);
         let selection = self.poll_calls().select(limit, [input, output, urgent])?;
-        let span = (timeout != 0).then(|| user::read::<[u64; 2]>(timeout));
-        let span =
-            span.map(|[seconds, part]| seconds.saturating_mul(SECOND).saturating_add(part * unit));
+        let span = user::read_optional(timeout).map(|time| format.decode(time));
         let outcome = self.settle(count_or_wait(selection.count(), Channel::Poll, span));
         // Linux updates the timeout with the time left. It stays as it is if descriptors were ready
         // at once.
         if !matches!(outcome, Err(Stop::Blocked))
             && (selection.count() == 0 || self.scheduler.call().is_woken)
         {
-            let left = self.scheduler.time_left();
-            user::write_optional(timeout, [left / SECOND, left % SECOND / unit]);
+            user::write_optional(timeout, format.encode(self.scheduler.time_left()));
         }
         if outcome.is_ok() {
             selection.write();

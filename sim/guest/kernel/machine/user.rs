@@ -20,6 +20,11 @@ pub fn read<T: Plain>(address: u64) -> T {
     unsafe { (address as *const T).read_unaligned() }
 }
 
+/// Reads unless the address is null.
+pub fn read_optional<T: Plain>(address: u64) -> Option<T> {
+    (address != 0).then(|| read(address))
+}
+
 pub fn write<T: Plain>(address: u64, value: T) {
     // SAFETY: the program does not know the kernel's addresses, and a fault never returns.
     unsafe { (address as *mut T).write_unaligned(value) }

@@ -1,5 +1,6 @@
 //! The program's virtual clocks, extrapolated from the values and rates that the simulator sends.
 
+use self::TimeFormat::{Timespec, Timeval};
 use crate::abi::EINVAL;
 use crate::machine::user;
 use crate::outcome::Outcome;
@@ -10,6 +11,9 @@ pub const SECOND: u64 = 1_000_000_000;
 /// A host's uptime at the start of a run. It is not 0, because some programs treat a reading of 0
 /// as missing.
 const UPTIME_NS: u64 = 1_000 * SECOND;
+
+/// How long a turn goes on after `Clock::hurry`. It is about as long as a cached disk operation.
+const HURRY_NS: u64 = 20_000;
 
 pub const CLOCK_REALTIME: u64 = 0;
 pub const CLOCK_MONOTONIC: u64 = 1;
@@ -59,7 +63,7 @@ impl Clock {
 
     /// Ends the turn soon, because a thread waits for an answer that should take microseconds.
     pub fn hurry(&mut self) {
-        self.horizon = self.horizon.min(self.now + 20_000);
+        self.horizon = self.horizon.min(self.now + HURRY_NS);
     }
 
     /// How far a clock has advanced in this turn, if it advances by `span` in a whole quantum.
@@ -104,14 +108,12 @@ impl Clock {
         if clock as i32 > CLOCK_TAI as i32 {
             return Err(EINVAL.into());
         }
-        let time = self.reading(clock);
-        user::write(to, [time / SECOND, time % SECOND]);
+        user::write(to, Timespec.encode(self.reading(clock)));
         Ok(0)
     }
 
     pub fn gettimeofday(&self, to: u64) -> Outcome {
-        let time = self.reading(CLOCK_REALTIME);
-        user::write_optional(to, [time / SECOND, time % SECOND / 1_000]);
+        user::write_optional(to, Timeval.encode(self.reading(CLOCK_REALTIME)));
         Ok(0)
     }
 
@@ -122,10 +124,29 @@ impl Clock {
     }
 }
 
+/// The two structures that hold seconds and a fraction. The value is the fraction's unit in
+/// nanoseconds.
+#[derive(Clone, Copy)]
+pub enum TimeFormat {
+    Timespec = 1,
+    Timeval = 1_000,
+}
+
+impl TimeFormat {
+    /// The nanoseconds of a structure. They saturate, because programs ask for times that stand for
+    /// "never".
+    pub fn decode(self, [seconds, fraction]: [u64; 2]) -> u64 {
+        seconds.saturating_mul(SECOND).saturating_add(fraction.saturating_mul(self as u64))
+    }
+
+    pub fn encode(self, nanos: u64) -> [u64; 2] {
+        [nanos / SECOND, nanos % SECOND / self as u64]
+    }
+}
+
 /// The nanoseconds of a `timespec`, unless the pointer is null.
 pub fn timespec(address: u64) -> Option<u64> {
-    let [seconds, nanos]: [u64; 2] = (address != 0).then(|| user::read(address))?;
-    Some(seconds.saturating_mul(SECOND).saturating_add(nanos))
+    Some(Timespec.decode(user::read_optional(address)?))
 }
 
 /// The nanoseconds of a timeout in milliseconds, unless that is negative.

@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::clock::{CLOCK_MONOTONIC, Clock, SECOND};
+use super::clock::{CLOCK_MONOTONIC, Clock, SECOND, TimeFormat};
 use super::signals::Signal;
 use crate::abi::*;
 use crate::buffers::Buffers;
@@ -106,22 +106,23 @@ impl Timers {
         new: u64,
         old: u64,
     ) -> Outcome {
-        let unit = if let TimerId::Interval(..) = id { 1_000 } else { 1 };
+        let format =
+            if let TimerId::Interval(..) = id { TimeFormat::Timeval } else { TimeFormat::Timespec };
         let index = self.find(id)?;
-        let given: Option<[[u64; 2]; 2]> = (new != 0).then(|| user::read(new));
-        if given.iter().flatten().any(|[_, part]| *part >= SECOND / unit) {
+        let given: Option<[[u64; 2]; 2]> = user::read_optional(new);
+        if given.iter().flatten().any(|[_, fraction]| format.decode([0, *fraction]) >= SECOND) {
             return Err(EINVAL.into());
         }
-        let nanos =
-            |[seconds, part]: [u64; 2]| seconds.saturating_mul(SECOND).saturating_add(part * unit);
-        let mut given = given.map(|times| times.map(nanos));
+        let mut given = given.map(|times| times.map(|time| format.decode(time)));
         // An absolute time becomes a relative one of at least 1 ns, because 0 would disarm the
         // timer.
-        if let Some([_, time @ (1..)]) = given.as_mut().filter(|_| flags & TIMER_ABSTIME != 0) {
+        if flags & TIMER_ABSTIME != 0
+            && let Some([_, time @ (1..)]) = &mut given
+        {
             *time = time.saturating_sub(clock.reading(self.0[index].clock_id)).max(1);
         }
         let before = self.0[index].swap(clock.monotonic(), given);
-        done(user::write_optional(old, before.map(|span| [span / SECOND, span % SECOND / unit])))
+        done(user::write_optional(old, before.map(|span| format.encode(span))))
     }
 
     pub fn setitimer(

@@ -2,7 +2,7 @@
 
 use crate::abi::EAGAIN;
 use crate::outcome::{Channel, Stop};
-use crate::parts::clock::{Clock, SECOND};
+use crate::parts::clock::{Clock, SECOND, TimeFormat};
 use crate::parts::scheduler::NextTurn;
 use crate::parts::timers::{Expiry, TimerId, Timers};
 use crate::protocol::{Clocks, NEVER, QUANTUM_NS};
@@ -84,4 +84,11 @@ fn an_alarm_survives_execve_and_a_posix_timer_does_not() {
     assert_eq!(timers.deadline(), 5 * SECOND);
     timers.remove_at_exit(1);
     assert_eq!(timers.deadline(), NEVER);
+}
+
+#[test]
+fn a_timeout_that_is_too_long_saturates() {
+    assert_eq!(TimeFormat::Timeval.decode([1, 2]), SECOND + 2_000);
+    assert_eq!(TimeFormat::Timeval.decode([0, u64::MAX / 2]), NEVER);
+    assert_eq!(TimeFormat::Timeval.encode(SECOND + 2_999), [1, 2]);
 }

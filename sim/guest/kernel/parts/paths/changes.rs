@@ -7,7 +7,7 @@ use super::{At, PathCalls, text};
 use crate::abi::*;
 use crate::machine::user;
 use crate::outcome::{Outcome, done, privileged, refuse};
-use crate::parts::clock::SECOND;
+use crate::parts::clock::{SECOND, TimeFormat};
 use crate::parts::descriptors::Object;
 use crate::protocol::{Change, FileOperation};
 
@@ -99,16 +99,24 @@ impl PathCalls<'_> {
         self.on_disk(|| operation).and(Ok(0))
     }
 
-    /// Serves `utimensat`, `utimes` and `utime`. `unit` is the length in nanoseconds of each time's
-    /// second field, or 0 if a time has only seconds.
-    pub fn set_times(&mut self, at: At, times: u64, unit: u64, flags: u64) -> Outcome {
+    /// Serves `utimensat`, `utimes` and `utime`. The times of the last have only seconds, and so
+    /// no `format`.
+    pub fn set_times(
+        &mut self,
+        at: At,
+        times: u64,
+        format: Option<TimeFormat>,
+        flags: u64,
+    ) -> Outcome {
         const UTIME_NOW: u64 = (1 << 30) - 1;
         const UTIME_OMIT: u64 = UTIME_NOW - 1;
-        let times = match (times, unit) {
+        let times = match (times, format) {
             (0, _) => [[0, UTIME_NOW]; 2],
-            (_, 0) => user::read::<[u64; 2]>(times).map(|seconds| [seconds, 0]),
+            (_, None) => user::read::<[u64; 2]>(times).map(|seconds| [seconds, 0]),
             _ => user::read(times),
         };
+        // Unlike a timeout, the time of a file may be negative.
+        let unit = format.unwrap_or(TimeFormat::Timespec) as u64;
         let [accessed, modified] = times.map(|[seconds, part]| match part {
             UTIME_NOW => Some(self.scheduler.clock().wall()),
             UTIME_OMIT => None,
@@ -119,7 +127,8 @@ impl PathCalls<'_> {
             ),
         });
         // With a null path, the call means the descriptor itself.
-        let flags = if at.1 == 0 { AT_EMPTY_PATH } else { flags };
+        let (_, name) = at;
+        let flags = if name == 0 { AT_EMPTY_PATH } else { flags };
         self.change(at, Change { accessed, modified, ..Change::default() }, flags)
     }
 }
@@ -130,6 +139,6 @@ pub fn new_mode(mode: u64) -> Change {
 
 /// The change that `chown` asks for. An ID of -1 is left as it is.
 pub fn new_owner(user: u64, group: u64) -> Change {
-    let [owner, group] = [user, group].map(|id| Some(id as u32).filter(|id| *id != u32::MAX));
+    let [owner, group] = [user, group].map(|id| (id as u32 != u32::MAX).then_some(id as u32));
     Change { owner, group, ..Change::default() }
 }

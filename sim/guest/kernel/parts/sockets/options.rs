@@ -10,7 +10,7 @@ use crate::abi::{EINVAL, ENOPROTOOPT, EOPNOTSUPP};
 use crate::machine::user;
 use crate::names::{self, ip::*, ipv6::*, socket::*, tcp::*};
 use crate::outcome::{DescriptionId, Outcome, done, refuse};
-use crate::parts::clock::SECOND;
+use crate::parts::clock::TimeFormat;
 use crate::protocol::Call;
 
 pub const SOL_IP: u32 = 0;
@@ -95,10 +95,8 @@ impl Options {
 
     /// The `timeval` of a timeout option in nanoseconds, or `None` if it is zero.
     fn timeout(&self, option: u32) -> Option<u64> {
-        let time = Some(self.get((SOL_SOCKET, option))).filter(|time| *time != 0)?;
-        Some(
-            (time as u64).saturating_mul(SECOND).saturating_add((time >> 64) as u32 as u64 * 1_000),
-        )
+        let time = self.get((SOL_SOCKET, option));
+        (time != 0).then(|| TimeFormat::Timeval.decode([time as u64, (time >> 64) as u32 as u64]))
     }
 }
 

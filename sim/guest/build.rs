@@ -20,14 +20,15 @@ const OPTIONS: [&str; 9] = [
 fn main() {
     println!("cargo::rerun-if-changed=kernel");
     println!("cargo::rerun-if-changed=src");
-    let variable = |name: &str| env::var(name).unwrap_or_default();
+    let variable = |name: &str| env::var(name).expect("Cargo sets it");
     let image = PathBuf::from(variable("OUT_DIR")).join("detsim-guest");
     if variable("CARGO_CFG_TARGET_ARCH") != "x86_64" || variable("CARGO_CFG_TARGET_OS") != "linux" {
         return std::fs::write(image, []).expect("the output directory is writable");
     }
     // Under `cargo clippy`, the wrapper is clippy's driver, so the guest kernel is linted too.
-    let mut programs = [variable("RUSTC_WORKSPACE_WRAPPER"), variable("RUSTC")].into_iter();
-    let mut rustc = Command::new(programs.find(|it| !it.is_empty()).expect("Cargo names rustc"));
+    let wrapper = env::var("RUSTC_WORKSPACE_WRAPPER").unwrap_or_default();
+    let mut programs = [wrapper, variable("RUSTC")].into_iter().filter(|path| !path.is_empty());
+    let mut rustc = Command::new(programs.next().expect("Cargo names rustc"));
     rustc.args(programs).args([
         "kernel/main.rs",
         "--edition=2024",
@@ -43,6 +44,8 @@ fn main() {
         rustc.args(["-C", option]);
     }
     rustc.arg("-o").arg(image);
-    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    if let Ok(linker) = env::var("RUSTC_LINKER") {
+        rustc.arg(format!("-Clinker={linker}"));
+    }
     assert!(rustc.status().expect("rustc runs").success(), "the guest kernel does not compile");
 }

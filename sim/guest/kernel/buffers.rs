@@ -46,6 +46,10 @@ impl Buffers {
         bytes
     }
 
+    pub fn to_vec(self) -> Vec<u8> {
+        self.gather(0, usize::MAX)
+    }
+
     /// Copies bytes into the buffers from an offset on, and returns how many of them fit.
     pub fn scatter(self, offset: u64, mut bytes: &[u8]) -> u64 {
         let offered = bytes.len();

@@ -143,7 +143,7 @@ fn boot(argument_count: u64) -> Kernel {
     let mut kernel = Kernel { cpu: Cpu::detect(), ..Kernel::default() };
     if argument_count > 1 {
         let answer = alloc::format!("{} {}", kernel.cpu.name(), machine::entry::trap(u32::MAX));
-        machine::host::write_all(1, answer.as_bytes());
+        machine::host::write_output(answer.as_bytes());
         machine::host::exit(0);
     }
     kernel.await_turn();

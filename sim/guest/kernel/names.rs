@@ -8,9 +8,11 @@ macro_rules! tables {
 
             /// The name of a number, or else its digits.
             pub fn name(number: u32) -> alloc::string::String {
-                let all = [$(($name, stringify!($name))),*];
-                let found = all.iter().find(|(known, _)| *known == number);
-                found.map_or_else(|| alloc::format!("{number:#x}"), |(_, name)| (*name).into())
+                let known = match number {
+                    $($name => stringify!($name),)*
+                    _ => return alloc::format!("{number:#x}"),
+                };
+                known.into()
             }
         }
     )*};

@@ -23,6 +23,7 @@ impl Stream {
         Stream(mix(seed, purpose as u64))
     }
 
+    /// The next output of SplitMix64.
     pub fn word(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(0, self.0)
@@ -50,6 +51,8 @@ pub struct Entropy {
 
 impl Entropy {
     pub fn new(seed: u64) -> Entropy {
+        // The counter has 40 bits, so the host has run for up to 18 minutes at 1 GHz. The 4 follows
+        // the numbers of `Purpose`.
         Entropy { stream: Stream::new(seed, Purpose::Entropy), ticks_at_boot: mix(seed, 4) >> 24 }
     }
 }

@@ -17,7 +17,8 @@ use crate::parts::timers::Expiry;
 use crate::parts::world::give_up;
 use crate::protocol::{Call, NEVER};
 
-/// The virtual time of a system call, and of any other entry.
+/// The virtual time of a system call, and of any other entry. They have the order of magnitude of
+/// a real call, and of a clock read through the vDSO.
 const CALL_NS: u64 = 1_000;
 const ENTRY_NS: u64 = 100;
 
@@ -178,8 +179,8 @@ impl Kernel {
         };
         let (result, restart) = match self.settle(outcome) {
             Ok(value) => (value, None),
-            Err(Stop::Errno(ERESTART)) => (i64::from(-EINTR.0) as u64, Some(number)),
-            Err(Stop::Errno(errno)) => (i64::from(-errno.0) as u64, None),
+            Err(Stop::Errno(ERESTART)) => (-EINTR.0 as u64, Some(number)),
+            Err(Stop::Errno(errno)) => (-errno.0 as u64, None),
             Err(Stop::Blocked | Stop::ThreadEnded) => return Ok(false),
             Err(Stop::Action(_)) => unreachable!("it is settled"),
         };

@@ -74,7 +74,7 @@ impl Kernel {
         let output = host::File::open_for_writing(output);
         let memory = self.spaces.current().memory();
         let shares_memory = baton::is_shared() || !self.segments.is_empty();
-        let mapped = self.files.inodes_to_copy(memory).filter(|_| !shares_memory);
+        let mapped = if shares_memory { None } else { self.files.inodes_to_copy(memory) };
         let (Ok(input), Ok(output), Some(mapped)) = (input, output, mapped) else {
             return Some(0);
         };

@@ -26,6 +26,7 @@ constants! { u64, core::convert::identity;
     O_NONBLOCK = 0o4000  O_DSYNC = 0o10000  O_DIRECTORY = 0o200000  O_NOFOLLOW = 0o400000
     O_CLOEXEC = 0o2000000  O_PATH = 0o10000000  O_RDONLY = 0  O_WRONLY = 1  O_RDWR = 2
     AT_SYMLINK_NOFOLLOW = 0x100  AT_EMPTY_PATH = 0x1000
+    SEEK_SET = 0  SEEK_CUR = 1  SEEK_END = 2  SEEK_DATA = 3  SEEK_HOLE = 4
     S_IFMT = 0o170000  S_IFIFO = 0o10000  S_IFCHR = 0o20000  S_IFDIR = 0o40000  S_IFREG = 0o100000
     S_IFLNK = 0o120000  S_IFSOCK = 0o140000  R_OK = 4  W_OK = 2  X_OK = 1
     PROT_READ = 1  PROT_WRITE = 2  PROT_RW = 3  PROT_EXEC = 4  PROT_RWX = 7
@@ -33,7 +34,8 @@ constants! { u64, core::convert::identity;
     MAP_NORESERVE = 0x4000  MAP_POPULATE = 0x8000  MAP_FIXED_NOREPLACE = 0x10_0000
     SIGILL = 4  SIGTRAP = 5  SIGBUS = 7  SIGFPE = 8  SIGKILL = 9  SIGSEGV = 11  SIGCHLD = 17
     SIGCONT = 18  SIGURG = 23  SIGVTALRM = 26  SIGWINCH = 28  SIGSYS = 31
-    SIGUSR1 = 10  SIGPIPE = 13  SIGALRM = 14  SIGSTOP = 19  SIGTTOU = 22
+    SIGUSR1 = 10  SIGPIPE = 13  SIGALRM = 14  SIGSTOP = 19  SIGTTOU = 22  SIGRTMIN = 32
+    SIGRTMAX = 64
     SA_SIGINFO = 4  SA_RESTORER = 0x400_0000  SA_ONSTACK = 0x800_0000  SA_NODEFER = 0x4000_0000
     SA_RESETHAND = 0x8000_0000  SA_RESTART = 0x1000_0000  SA_NOCLDSTOP = 1  SA_NOCLDWAIT = 2
     POLLIN = 1  POLLOUT = 4  POLLERR = 8  POLLHUP = 0x10  POLLNVAL = 0x20  POLLRDHUP = 0x2000
@@ -52,8 +54,11 @@ pub mod sys {
 
             /// A call's name, as in its manual page; or its number, if it is newer than this table.
             pub fn name(number: u64) -> String {
-                let found = [$(($number, stringify!($name))),*].iter().find(|it| it.0 == number);
-                found.map_or_else(|| format!("{number}"), |it| it.1.to_ascii_lowercase())
+                let known = match number {
+                    $($number => stringify!($name),)*
+                    _ => return format!("{number}"),
+                };
+                known.to_ascii_lowercase()
             }
         };
     }

@@ -42,6 +42,12 @@ pub const LOADED_MAX: u64 = 64 << 20;
 /// Where the world answers DNS queries, on each host: 127.0.0.53.
 pub const NAME_SERVER: Address = Address { ip: 0x7f00_0035, port: 53 };
 
+/// The streams of `Call::Print`: standard output, standard error, and `/dev/claims`, to which an
+/// application's assertion SDK writes.
+pub const STDOUT: u32 = 1;
+pub const STDERR: u32 = 2;
+pub const CLAIMS: u32 = 3;
+
 /// A time that never comes.
 pub const NEVER: u64 = u64::MAX;
 
@@ -419,7 +425,7 @@ messages! {
 
     /// A message from a guest to its world.
     pub enum Call {
-        /// Writes to standard output (1) or standard error (2).
+        /// Writes to `STDOUT`, `STDERR` or `CLAIMS`.
         Print { stream: u32, bytes: Vec<u8> } = 0,
         /// Accepts connections or datagrams at an address.
         Listen { socket: u32, address: Address, is_udp: bool } = 1,
@@ -524,7 +530,7 @@ messages! {
 /// The request in a guest's batch, if that is an aside.
 pub fn aside(mut batch: &[u8]) -> Option<Aside> {
     // An aside's time is 0, so this check saves decoding almost all other batches twice.
-    u64::take(&mut batch).filter(|time| *time == 0)?;
+    let Some(0) = u64::take(&mut batch) else { return None };
     if let Call::Aside { request } = Call::take(&mut batch)? { Some(request) } else { None }
 }
 
@@ -563,8 +569,11 @@ pub fn receive(buffer: &mut Vec<u8>, mut read: impl FnMut(&mut [u8]) -> usize) -
     let mut filled = 0;
     let mut wanted = HEAD;
     while filled < wanted {
+        // With room for all that a pipe holds, most batches take one read.
         buffer.resize(buffer.len().max(wanted).max(64 << 10), 0);
-        filled += Some(read(&mut buffer[filled..])).filter(|count| *count > 0)?;
+        let count @ 1.. = read(&mut buffer[filled..]) else { return None };
+        filled += count;
+        // Until the length is complete, only that is wanted.
         wanted = HEAD + u32::take(&mut &buffer[..filled]).unwrap_or(0) as usize;
     }
     Some(&buffer[HEAD..wanted])

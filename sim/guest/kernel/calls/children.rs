@@ -15,7 +15,7 @@ use crate::parts::futexes;
 use crate::parts::paths::At;
 use crate::parts::processes::CLONE_VFORK;
 use crate::parts::scheduler::{Pending, Thread};
-use crate::protocol::{Call, Executable};
+use crate::protocol::{Call, Executable, STDERR, STDOUT};
 
 const CLONE_VM: u64 = 0x100;
 const CLONE_THREAD: u64 = 0x1_0000;
@@ -28,7 +28,7 @@ pub const VFORK_FLAGS: u64 = CLONE_VM | CLONE_VFORK | SIGCHLD;
 /// The `Pending::progress` of the `clone` call that a new process finishes when it first runs.
 const IN_CHILD: u64 = u64::MAX;
 
-/// The virtual time after which a new thread first runs.
+/// The virtual time after which a new thread first runs. It is chosen to be like a wake-up.
 const START_NS: u64 = 20_000;
 
 impl Kernel {
@@ -38,8 +38,8 @@ impl Kernel {
         let executable = core::mem::take(&mut self.program.executable);
         let frame = self.load(executable);
         self.scheduler.spawn(0, frame, 0);
-        for device in [Device::Null, Device::Output(1), Device::Output(2)] {
-            assert!(self.open_object(Object::Device(device), O_RDWR).is_ok(), "the table is empty");
+        for device in [Device::Null, Device::Output(STDOUT), Device::Output(STDERR)] {
+            self.open_object(Object::Device(device), O_RDWR).expect("the table is empty");
         }
     }
 

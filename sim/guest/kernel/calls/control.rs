@@ -108,6 +108,7 @@ impl Kernel {
             F_GETLK | F_SETLK | F_SETLKW => Owner::Process(self.processes.current().id()),
             _ => Owner::Description(id),
         };
+        // Only a regular file has an offset.
         let offset = self.files.get(id).map_or(0, |file| file.offset);
         let wanted = Lock::read(at, owner, self.known_status(id), offset)?;
         match command {
@@ -120,7 +121,8 @@ impl Kernel {
     /// otherwise fails with EAGAIN.
     fn lock(&mut self, id: DescriptionId, wanted: Lock, waits: bool) -> Outcome {
         // Locks that belong to a process stay inside this guest, because etcd and bbolt use none.
-        let on_host = self.files.handle(id).filter(|_| !matches!(wanted.owner, Owner::Process(_)));
+        let on_host =
+            if let Owner::Process(_) = wanted.owner { None } else { self.files.handle(id) };
         if let Some(handle) = on_host
             && self.program.is_sidecar
         {
@@ -140,12 +142,13 @@ impl Kernel {
             self.tell(&Call::Locked { handle });
         }
         self.locks.grant(wanted);
-        self.scheduler.wake(Channel::Lock, u64::MAX);
+        self.scheduler.wake_all(Channel::Lock);
         Ok(0)
     }
 
     /// Takes or releases a lock that the other guests of this host see.
     fn lock_on_host(&mut self, handle: u32, kind: u16, waits: bool) -> Outcome {
+        /// A chosen period, which trades the delay of a waiter against its calls to the world.
         const POLL_NS: u64 = 10_000_000;
         let is_exclusive = (kind != F_UNLCK).then_some(kind == F_WRLCK);
         let lock = || FileOperation::Lock { handle, is_exclusive };
@@ -165,7 +168,7 @@ impl Kernel {
     pub fn unlock_file(&mut self, id: DescriptionId, owner: Owner) {
         if self.locks.has_any_of(owner) {
             self.locks.release(owner, self.known_status(id).inode);
-            self.scheduler.wake(Channel::Lock, u64::MAX);
+            self.scheduler.wake_all(Channel::Lock);
         }
     }
 }

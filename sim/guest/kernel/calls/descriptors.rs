@@ -175,9 +175,10 @@ impl Kernel {
         self.unlock_file(id, Owner::Description(id));
         match self.descriptions.remove(id) {
             Object::File => {
-                let handle = self.files.close(id);
+                let on_disk = self.files.handle(id);
+                self.files.close(id);
                 self.forget_unused_inodes();
-                if handle != 0 {
+                if let Some(handle) = on_disk {
                     self.tell(&Call::Release { handle });
                 }
             }

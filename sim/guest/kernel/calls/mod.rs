@@ -25,6 +25,7 @@ use crate::parts::clock::{milliseconds, timespec};
 use crate::parts::descriptors::{Counter, Object};
 use crate::parts::paths::changes::{new_mode, new_owner};
 use crate::parts::paths::reading::write_file_system;
+use crate::parts::processes::NO_USAGE;
 use crate::parts::timers::{TIMER_ABSTIME, TimerId};
 use crate::parts::{futexes, memory, system};
 
@@ -88,7 +89,7 @@ impl Kernel {
         const RWF_NOWAIT: u32 = 8;
         let [a, b, c, d, e, f] = arguments;
         // For `preadv2` and `pwritev2`, an offset of -1 means the file's current offset.
-        let offset = Some(d).filter(|offset| *offset != u64::MAX);
+        let offset = (d != u64::MAX).then_some(d);
         match number {
             READ => self.read(a, Buffers::One(b, c), None),
             WRITE => self.write(a, Buffers::One(b, c), None),
@@ -292,10 +293,10 @@ impl Kernel {
             GETRLIMIT => self.processes.prlimit(0, a, 0, b),
             SETRLIMIT => self.processes.prlimit(0, a, b, 0),
             PRLIMIT64 => self.processes.prlimit(a, b, c, d),
+            // The raw call returns 20 minus the nice value, so that it is never negative.
             GETPRIORITY => Ok((20 - process.settings.nice) as u64),
             SETPRIORITY => done(process.settings.nice = (c as i32).clamp(-20, 19)),
-            // The 18 words of `struct rusage` are zero, because computing takes no time.
-            GETRUSAGE => done(user::write(b, [0_u64; 18])),
+            GETRUSAGE => done(user::write(b, NO_USAGE)),
             TIMES => system::times(self.scheduler.clock(), a),
             SCHED_GETAFFINITY => system::sched_getaffinity(self.cores.count(), b, c),
             SCHED_RR_GET_INTERVAL => done(user::write(b, [0_u64; 2])),

@@ -60,7 +60,7 @@ impl Kernel {
             Object::Device(Device::Full) => Err(ENOSPC.into()),
             _ if offset.is_some() => Err(ESPIPE.into()),
             &mut Object::Device(Device::Output(stream)) => {
-                let bytes = from.gather(0, usize::MAX);
+                let bytes = from.to_vec();
                 self.tell(&Call::Print { stream, bytes });
                 Ok(from.length())
             }
@@ -87,7 +87,7 @@ impl Kernel {
         const BYTES_MAX: u64 = 64 << 10;
         let source = self.find(from)?;
         let file_offset = self.files.get(source)?.offset;
-        let offset = if offset_at == 0 { file_offset } else { user::read(offset_at) };
+        let offset = user::read_optional(offset_at).unwrap_or(file_offset);
         if self.scheduler.call().staging_buffer == 0 {
             self.scheduler.call().staging_buffer =
                 self.mmap([0, BYTES_MAX, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0])?;
@@ -133,6 +133,7 @@ impl Kernel {
         let id = self.socket_calls().hold_socket(descriptor)?;
         let (count, mut message) = self.receive(id, header.buffers, flags)?;
         self.release_all(header.truncate_rights(&mut message));
+        // As on Linux, a description for which the table has no room is dropped.
         let installed =
             message.rights.iter().flat_map(|right| self.install(*right, 0, header.open_flags()));
         let descriptors = installed.map(|descriptor| descriptor as u32).collect();

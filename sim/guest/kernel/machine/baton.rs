@@ -40,6 +40,7 @@ pub fn fork() -> Option<u64> {
 /// Lets another process run, and waits for the baton to come back.
 pub(super) fn pass(to: u64) {
     header().baton.store(to, Release);
+    // If the receiver has died, `wait` notices that.
     // SAFETY: it touches no memory.
     let _ = unsafe { host::call(sys::KILL, [to, SIGUSR1]) };
     wait();
@@ -49,8 +50,10 @@ pub(super) fn pass(to: u64) {
 pub(super) fn wait() {
     let own = host::process_id();
     let set = [WAKE_UP];
+    // A `timespec` of two seconds: how soon the death of the holder is noticed.
     let timeout = [2_u64, 0];
     while header().baton.load(Acquire) != own {
+        // The last argument is the size of a signal set.
         let arguments = [set.as_ptr() as u64, 0, timeout.as_ptr() as u64, 8];
         // SAFETY: it only reads the set and the timeout.
         let waited = unsafe { host::call(sys::RT_SIGTIMEDWAIT, arguments) };

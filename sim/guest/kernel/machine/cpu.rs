@@ -57,17 +57,19 @@ impl Cpu {
             unsafe { asm!("wrfsbase {}", in(reg) pointer, options(nostack, nomem)) };
         } else {
             // SAFETY: the kernel does not use `fs`.
-            let _ = unsafe { host::call(sys::ARCH_PRCTL, [ARCH_SET_FS, pointer]) };
+            unsafe { host::call(sys::ARCH_PRCTL, [ARCH_SET_FS, pointer]) }
+                .expect("it is an address");
         }
     }
 }
 
 /// Whether `AT_HWCAP2` says that Linux allows `wrfsbase`, as it does from 5.9 on.
 fn has_wrfsbase() -> bool {
-    let mut vector = [0; 1024];
-    let length = host::File::open("/proc/self/auxv").map_or(0, |it| it.read_at(0, &mut vector));
+    let Ok(vector) = host::File::open("/proc/self/auxv").map(|file| file.read_all()) else {
+        return false;
+    };
     // Each entry is a key and a value of 8 bytes. AT_HWCAP2 is 26, and HWCAP2_FSGSBASE is 2.
-    vector[..length].as_chunks::<16>().0.iter().any(|pair| pair[0] == 26 && pair[8] & 2 != 0)
+    vector.as_chunks::<16>().0.iter().any(|pair| pair[0] == 26 && pair[8] & 2 != 0)
 }
 
 /// The emulated result of `CPUID`: `eax`, `ebx`, `ecx` and `edx`. The vendor is AMD, because glibc
@@ -76,6 +78,7 @@ pub fn cpuid(leaf: u32, features: u32, has_clflush: bool) -> [u32; 4] {
     let [b, d, c] = [*b"Auth", *b"enti", *b"cAMD"].map(u32::from_le_bytes);
     match leaf {
         0 => [1, b, c, d],
+        // The family 10h, and lines of 64 bytes for CLFLUSH.
         1 => [0x0010_0f00, 0x0800, features, FEATURES_EDX | if has_clflush { CLFLUSH } else { 0 }],
         0x8000_0000 => [0x8000_0006, b, c, d],
         // LAHF; SYSCALL, NX and long mode.

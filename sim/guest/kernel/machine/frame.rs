@@ -2,6 +2,7 @@
 
 use super::user;
 
+/// The most addresses in a backtrace. It also ends a chain of frame pointers that has a cycle.
 const STACK_DEPTH: usize = 24;
 
 /// A thread's registers. The assembly in `entry` depends on this layout. `general` has the order of
@@ -11,6 +12,7 @@ const STACK_DEPTH: usize = 24;
 pub struct Frame {
     /// MXCSR and the x87 control word, which hold the rounding modes.
     pub control: [u64; 2],
+    /// `xmm0` to `xmm15`, with two words each.
     pub xmm: [u64; 32],
     pub general: [u64; 18],
 }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::arch::asm;
 
-use crate::abi::{EINTR, Errno, sys};
+use crate::abi::{EINTR, ENOMEM, ENXIO, Errno, O_WRONLY, SEEK_DATA, SIGCHLD, sys};
 use crate::layout::{HEAP, KERNEL};
 
 /// `MREMAP_MAYMOVE | MREMAP_FIXED`.
@@ -22,6 +22,7 @@ pub unsafe fn call<const N: usize>(number: u64, given: [u64; N]) -> Result<u64, 
         asm!("syscall", inlateout("rax") number => result, in("rdi") a, in("rsi") b, in("rdx") c,
             in("r10") d, in("r8") e, in("r9") f, out("rcx") _, out("r11") _, options(nostack));
     }
+    // Linux reserves these results for error numbers.
     if (-4095..0).contains(&result) { Err(Errno(-result as i32)) } else { Ok(result as u64) }
 }
 
@@ -37,7 +38,8 @@ pub fn process_id() -> u64 {
     unsafe { call(sys::GETPID, []) }.expect("it cannot fail")
 }
 
-/// Allows as many open files as possible: each library and each mapped file takes one.
+/// Allows as many open files as possible: each library and each mapped file takes one. If
+/// that fails, the present limit serves most programs.
 pub fn raise_file_limit() {
     const RLIMIT_NOFILE: u64 = 7;
     let mut limit = [0_u64; 2];
@@ -53,7 +55,7 @@ pub fn raise_file_limit() {
 pub fn fork() -> Result<u64, Errno> {
     const CLONE_PARENT: u64 = 0x8000;
     // SAFETY: the process has one thread, and the copy goes on in memory of its own.
-    unsafe { call(sys::CLONE, [CLONE_PARENT | crate::abi::SIGCHLD]) }
+    unsafe { call(sys::CLONE, [CLONE_PARENT | SIGCHLD]) }
 }
 
 /// A file descriptor of the host.
@@ -65,7 +67,7 @@ impl File {
     }
 
     pub fn open_for_writing(path: &str) -> Result<File, Errno> {
-        File::open_with(path, crate::abi::O_WRONLY)
+        File::open_with(path, O_WRONLY)
     }
 
     fn open_with(path: &str, flags: u64) -> Result<File, Errno> {
@@ -94,6 +96,8 @@ impl File {
         file
     }
 
+    /// Returns how many bytes it has read. An error counts as the end of the file: the loader then
+    /// rejects the program, and the files of the real `/proc` are optional.
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> usize {
         let arguments = [self.0, buffer.as_mut_ptr() as u64, buffer.len() as u64, offset];
         // SAFETY: it writes within the buffer.
@@ -111,10 +115,10 @@ impl File {
 
     /// The first offset at or after this one that is not in a hole, or `None` if only holes follow.
     pub fn next_data(&self, offset: u64) -> Option<u64> {
-        const SEEK_DATA: u64 = 3;
         // SAFETY: it touches no memory.
         match unsafe { call(sys::LSEEK, [self.0, offset, SEEK_DATA]) } {
-            Err(crate::abi::ENXIO) => None,
+            Err(ENXIO) => None,
+            // If the host cannot tell, the offset counts as data, which is only slower.
             found => Some(found.unwrap_or(offset)),
         }
     }
@@ -139,25 +143,24 @@ impl Drop for File {
     }
 }
 
-/// Reads the available bytes, and blocks if there are none. Returns 0 at the end of the file, and
-/// on an error.
-pub fn read(descriptor: u64, buffer: &mut [u8]) -> usize {
+/// Reads the available bytes of standard input, and blocks if there are none. Returns 0 at its end
+/// and on an error, which both mean that the simulator is gone.
+pub fn read_input(buffer: &mut [u8]) -> usize {
     loop {
         // SAFETY: it writes within the buffer.
-        match unsafe {
-            call(sys::READ, [descriptor, buffer.as_mut_ptr() as u64, buffer.len() as u64])
-        } {
+        match unsafe { call(sys::READ, [0, buffer.as_mut_ptr() as u64, buffer.len() as u64]) } {
             Err(EINTR) => {}
             read => return read.unwrap_or(0) as usize,
         }
     }
 }
 
-/// Writes all bytes. An error means that the simulator is gone, so the process then exits.
-pub fn write_all(descriptor: u64, mut bytes: &[u8]) {
+/// Writes all bytes to standard output. An error means that the simulator is gone, so the process
+/// then exits.
+pub fn write_output(mut bytes: &[u8]) {
     while !bytes.is_empty() {
         // SAFETY: it only reads the bytes.
-        match unsafe { call(sys::WRITE, [descriptor, bytes.as_ptr() as u64, bytes.len() as u64]) } {
+        match unsafe { call(sys::WRITE, [1, bytes.as_ptr() as u64, bytes.len() as u64]) } {
             Ok(written) => bytes = &bytes[written as usize..],
             Err(EINTR) => {}
             Err(_) => exit(1),
@@ -168,7 +171,7 @@ pub fn write_all(descriptor: u64, mut bytes: &[u8]) {
 /// Whether the program may use a range of addresses: it must avoid the kernel's code and heap.
 fn is_for_program(start: u64, length: u64) -> bool {
     let end = start.saturating_add(length);
-    end <= KERNEL.start || start >= KERNEL.end && end <= HEAP.start
+    end <= KERNEL.start || (start >= KERNEL.end && end <= HEAP.start)
 }
 
 /// `mmap`, `munmap`, `mprotect` or `madvise` on the program's memory. Its first two arguments are
@@ -176,7 +179,7 @@ fn is_for_program(start: u64, length: u64) -> bool {
 pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result<u64, Errno> {
     assert!([sys::MMAP, sys::MUNMAP, sys::MPROTECT, sys::MADVISE].contains(&number));
     if !is_for_program(arguments[0], arguments[1]) {
-        return Err(crate::abi::ENOMEM);
+        return Err(ENOMEM);
     }
     // SAFETY: the range is none of the kernel's, and no slice of it outlives a call.
     unsafe { call(number, arguments) }
@@ -185,7 +188,7 @@ pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result
 /// Moves a mapping of the program, in place of whatever is at `to`.
 pub fn move_memory((from, length): (u64, u64), (to, new_length): (u64, u64)) -> Result<u64, Errno> {
     if !is_for_program(from, length) || !is_for_program(to, new_length) {
-        return Err(crate::abi::ENOMEM);
+        return Err(ENOMEM);
     }
     // SAFETY: neither range is the kernel's, and no slice of them outlives a call.
     unsafe { call(sys::MREMAP, [from, length, new_length, MAYMOVE_AND_FIXED, to]) }

@@ -13,6 +13,9 @@ use crate::protocol::INTERCEPTED;
 /// Replaces the first byte of an intercepted instruction. It is privileged, and so it faults.
 pub const HLT: u8 = 0xf4;
 
+/// The opcode of a jump with a distance of 32 bits.
+const JMP: u8 = 0xe9;
+
 /// The length of `Patches::emit_entry`'s code.
 const ENTRY_BYTES: u64 = 28;
 
@@ -45,7 +48,7 @@ fn jump(opcode: &[u8], at: u64, to: u64) -> Vec<u8> {
 fn divert(at: u64, to: u64) {
     let start = at / PAGE * PAGE;
     host::change_memory(sys::MPROTECT, [start, at + 5 - start, PROT_RWX]).expect("it is mapped");
-    user::bytes(at, 5).copy_from_slice(&jump(&[0xe9], at, to));
+    user::bytes(at, 5).copy_from_slice(&jump(&[JMP], at, to));
 }
 
 /// Makes the instruction at this address fault, in a private mapping with this protection.
@@ -81,7 +84,7 @@ impl Patches {
         self.emit(&operands(GATE.rip.as_ptr(), resume as u32));
         self.emit(&[0xc7, 0x04, 0x25]);
         self.emit(&operands(GATE.cause.as_ptr(), cause));
-        self.emit_jump(&[0xe9], enter as *const () as u64);
+        self.emit_jump(&[JMP], enter as *const () as u64);
     }
 
     /// Makes a `clock_gettime` for the vDSO, and returns its address.
@@ -101,7 +104,9 @@ impl Patches {
         if end >= STUBS.start || number == sys::RT_SIGRETURN || !self.seen.insert(end) {
             return end;
         }
-        let (before, after): ([u8; 7], [u8; 6]) = (user::read(end - 9), user::read(end));
+        // These are the bytes before and after the two of `syscall`.
+        let before: [u8; 7] = user::read(end - 9);
+        let after: [u8; 6] = user::read(end);
         let loads_number = before[3..] == (number as u32).to_le_bytes();
         let load = match before {
             // mov rax, number
@@ -120,7 +125,7 @@ impl Patches {
             // cmp rax, constant
             self.emit_entry(CALL, stub + ENTRY_BYTES);
             self.emit(&after);
-            self.emit_jump(&[0xe9], end + 6);
+            self.emit_jump(&[JMP], end + 6);
             divert(end - 2, stub);
             stub + ENTRY_BYTES
         } else {
@@ -139,19 +144,23 @@ impl Patches {
         }
         // A function that is counted begins with a jump to a copy of its check.
         let site = match user::read::<[u8; 5]>(at) {
-            [0xe9, distance @ ..] => {
+            [JMP, distance @ ..] => {
                 (at + 5).wrapping_add_signed(i32::from_le_bytes(distance).into())
             }
             _ => at,
         };
         let site = if STUBS.contains(&site) { site } else { at };
-        self.after_stack_check(site, |patches, end| {
+        let is_patched = self.after_stack_check(site, |patches, end| {
             // The function's address is stored just before the resume address, for
             // `hooked_function`.
             patches.emit_entry(HOOK, patches.next + ENTRY_BYTES + 4);
             patches.emit(&(at as u32).to_le_bytes());
-            patches.emit_jump(&[0xe9], end);
-        }) && self.hooked.insert(at)
+            patches.emit_jump(&[JMP], end);
+        });
+        if is_patched {
+            self.hooked.insert(at);
+        }
+        is_patched
     }
 
     /// Makes a Go function count its entries in `GATE`, if it checks its stack.
@@ -169,6 +178,7 @@ impl Patches {
     /// check, and gets the address at which the function continues. Returns false if the function
     /// has no stack check.
     fn after_stack_check(&mut self, at: u64, emit: impl FnOnce(&mut Patches, u64)) -> bool {
+        // The longest check has four instructions, of 9, 8, 4 and 6 bytes.
         let code: [u8; 27] = user::read(at);
         // Before Go 1.17, the goroutine is first loaded: mov rcx, fs:[-8]
         let load = if code.starts_with(&[0x64, 0x48, 0x8b, 0x0c, 0x25]) { 9 } else { 0 };
@@ -197,7 +207,7 @@ impl Patches {
         self.emit_jump(&[0x0f, 0x86], end.wrapping_add_signed(distance.into()));
         emit(self, end);
         // The loader has mapped the executable writable, and Go leaves it so.
-        user::bytes(at, 5).copy_from_slice(&jump(&[0xe9], at, stub));
+        user::bytes(at, 5).copy_from_slice(&jump(&[JMP], at, stub));
         true
     }
 }

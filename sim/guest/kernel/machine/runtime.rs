@@ -77,6 +77,7 @@ pub fn share_heap() -> bool {
     result == HEAP.start
 }
 
+/// The size of the block for an allocation. It always has room for the link of a free list.
 fn block_size(layout: Layout) -> u64 {
     layout.size().max(layout.align()).max(16).next_power_of_two() as u64
 }

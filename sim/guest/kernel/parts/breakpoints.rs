@@ -70,7 +70,8 @@ impl Breakpoints {
             return Some(Hit::Stall);
         }
         let index = self.coverage.binary_search_by_key(&address, |(site, _)| *site).ok()?;
-        user::write(address, self.coverage[index].1);
+        let (_, original) = self.coverage[index];
+        user::write(address, original);
         Some(Hit::Coverage)
     }
 
@@ -80,6 +81,7 @@ impl Breakpoints {
     pub fn rest(&mut self, address: u64, now: u64, span: u64) {
         let count = self.counts.entry(address).or_default();
         *count += u64::from(span > 0);
+        // The 2 makes even a lone site rest for twice as long as it has stalled.
         let rest = span.saturating_mul(*count * (self.resting.len() as u64 + 2));
         self.resting.insert((now.saturating_add(rest), address));
     }

@@ -28,7 +28,8 @@ pub fn futex(
     let channel = channel_of(spaces, address, operation);
     let value = value as u32;
     // The low seven bits are the command, and the others are flags.
-    let timeout = match operation & 127 {
+    let command = operation & 127;
+    let timeout = match command {
         WAKE => return Ok(scheduler.wake(channel, value.into())),
         WAKE_BITSET if last as u32 == u32::MAX => return Ok(scheduler.wake(channel, value.into())),
         CMP_REQUEUE if user::read::<u32>(address) != last as u32 => return Err(EAGAIN.into()),
@@ -43,7 +44,7 @@ pub fn futex(
         Ok(0)
     } else if user::read::<u32>(address) != value {
         Err(EAGAIN.into())
-    } else if operation & 127 == WAIT && spaces.current().is_go() {
+    } else if command == WAIT && spaces.current().is_go() {
         // Go's runtime repeats the call by itself.
         Err(Wait::interruptible(channel, timeout).into())
     } else {

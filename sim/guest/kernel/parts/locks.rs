@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::abi::EINVAL;
+use crate::abi::{EINVAL, SEEK_CUR, SEEK_END, SEEK_SET};
 use crate::machine::user;
 use crate::outcome::{DescriptionId, Outcome};
 use crate::protocol::Status;
@@ -40,10 +40,13 @@ impl Lock {
     pub fn read(from: u64, owner: Owner, status: Status, offset: u64) -> Outcome<Lock> {
         let [kind, whence]: [u16; 2] = user::read(from);
         let [start, length]: [u64; 2] = user::read(from + 8);
-        let base = *[0, offset, status.length]
-            .get(usize::from(whence))
-            .filter(|_| kind <= F_UNLCK)
-            .ok_or(EINVAL)?;
+        let base = match whence.into() {
+            _ if kind > F_UNLCK => return Err(EINVAL.into()),
+            SEEK_SET => 0,
+            SEEK_CUR => offset,
+            SEEK_END => status.length,
+            _ => return Err(EINVAL.into()),
+        };
         let start = base.checked_add_signed(start as i64).ok_or(EINVAL)?;
         let end = if length == 0 {
             u64::MAX
@@ -54,10 +57,11 @@ impl Lock {
     }
 
     fn is_blocked_by(&self, held: &Lock) -> bool {
-        (self.inode == held.inode && self.owner != held.owner)
-            && matches!(self.owner, Owner::Flock(_)) == matches!(held.owner, Owner::Flock(_))
-            && (self.range.start < held.range.end && held.range.start < self.range.end)
-            && matches!((self.kind, held.kind), (F_WRLCK, _) | (F_RDLCK, F_WRLCK))
+        let is_flock = |lock: &Lock| matches!(lock.owner, Owner::Flock(_));
+        let are_rivals = self.owner != held.owner && is_flock(self) == is_flock(held);
+        let overlap = self.range.start < held.range.end && held.range.start < self.range.end;
+        let exclude = matches!((self.kind, held.kind), (F_WRLCK, _) | (F_RDLCK, F_WRLCK));
+        self.inode == held.inode && are_rivals && overlap && exclude
     }
 }
 

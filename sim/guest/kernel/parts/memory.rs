@@ -226,6 +226,7 @@ impl Memory {
         if flags & (MAP_FIXED | MAP_FIXED_NOREPLACE) != 0 {
             return at(hint, 0);
         }
+        // A hint is followed only between the code, which lies below 4 GiB, and the mappings.
         let is_free = hint >= 1 << 32 && hint.saturating_add(length) <= MAPPINGS.start;
         if is_free && let Ok(address) = at(hint / PAGE * PAGE, MAP_FIXED_NOREPLACE) {
             return Ok(address);
@@ -240,6 +241,7 @@ impl Memory {
             return Err(ENOMEM);
         }
         let address = at(free.start, MAP_FIXED_NOREPLACE)?;
+        // The alignment of 64 KiB is arbitrary, but addresses are part of every run.
         free.start += length.next_multiple_of(16 * PAGE);
         Ok(address)
     }

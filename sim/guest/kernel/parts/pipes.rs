@@ -13,6 +13,9 @@ use crate::outcome::{Action, DescriptionId, Outcome, Stop};
 /// A write of at most this many bytes is atomic.
 const PIPE_BUF: usize = 4096;
 
+/// Linux's default capacity.
+const CAPACITY_BYTES: usize = 64 << 10;
+
 /// The pipes that have an open end, by their inodes.
 #[derive(Default)]
 pub struct Pipes(BTreeMap<u64, Pipe>);
@@ -50,7 +53,8 @@ impl Pipes {
         let id = descriptions.add(Object::Pipe(inode), flags);
         let reads = descriptions[id].is_readable();
         let writes = descriptions[id].is_writable();
-        let pipe = self.0.entry(inode).or_insert(Pipe { capacity: 64 << 10, ..Pipe::default() });
+        let pipe =
+            self.0.entry(inode).or_insert(Pipe { capacity: CAPACITY_BYTES, ..Pipe::default() });
         pipe.ends.push(End { id, reads, writes });
         pipe.has_had_writer |= writes;
         id

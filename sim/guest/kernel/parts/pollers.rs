@@ -84,8 +84,8 @@ impl Pollers {
     /// Wakes the threads and epoll instances that wait for a description. `ready` has its current
     /// events.
     pub fn changed(&mut self, scheduler: &mut Scheduler, id: DescriptionId, ready: u64) {
-        scheduler.wake(Channel::Description(id), u64::MAX);
-        scheduler.wake(Channel::Poll, u64::MAX);
+        scheduler.wake_all(Channel::Description(id));
+        scheduler.wake_all(Channel::Poll);
         for index in 0..self.interests.get(id).map_or(0, Vec::len) {
             let interest = &mut self.interests[id][index];
             if !interest.is_queued && with_synonyms(ready) & interest.events != 0 {

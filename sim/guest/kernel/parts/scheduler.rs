@@ -29,6 +29,10 @@ const SLICE_MAX: u64 = 80;
 const WAKE_UP_MIN_NS: u64 = 2_000;
 const WAKE_UP_SPREAD_NS: u64 = 28_000;
 
+/// How long `sched_yield` takes. Like the slice and the wake-up times, it is a chosen value, and
+/// changing it changes the run of every seed.
+const YIELD_NS: u64 = 5_000;
+
 /// Linux's default timer slack.
 const SLACK_NS: u64 = 50_000;
 
@@ -259,8 +263,8 @@ impl Scheduler {
         if count == 0 {
             return None;
         }
-        let chosen = runnable.nth(self.random.below(count as u64) as usize);
-        self.current = chosen.expect("it was counted").0;
+        let nth = self.random.below(count as u64) as usize;
+        (self.current, _) = runnable.nth(nth).expect("it was counted");
         self.slice = 1 + self.random.below(SLICE_MAX);
         let thread = self.current();
         thread.channel = Channel::None;
@@ -319,7 +323,7 @@ impl Scheduler {
         if core::mem::replace(&mut self.call().is_woken, true) {
             return Ok(0);
         }
-        self.retry_after(5_000)
+        self.retry_after(YIELD_NS)
     }
 
     /// Blocks the current thread on a channel, without a timeout and without checking for signals.
@@ -341,7 +345,8 @@ impl Scheduler {
         let monotonic = self.clock.monotonic();
         let deadline = *self.call().deadline.get_or_insert(match timeout {
             Some(0) => monotonic,
-            _ => timeout.map_or(NEVER, |span| span.saturating_add(monotonic + SLACK_NS)),
+            Some(span) => span.saturating_add(monotonic + SLACK_NS),
+            None => NEVER,
         });
         (deadline > monotonic).then_some(deadline)
     }
@@ -361,6 +366,10 @@ impl Scheduler {
             }
         }
         count
+    }
+
+    pub fn wake_all(&mut self, channel: Channel) {
+        self.wake(channel, u64::MAX);
     }
 
     /// Wakes the first matching thread that is in a wait which signals can interrupt.

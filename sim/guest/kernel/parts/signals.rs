@@ -61,6 +61,7 @@ impl Signal {
         let Signal { number, code, fields: [sender, status] } = self;
         let mut words = [0; 32];
         words[..5].copy_from_slice(&[number, 0, code as u64, sender, sender >> 32]);
+        // The same word is `ssi_status` for SIGCHLD, and `ssi_int` for a queued signal.
         words[10..12].fill(status);
         words.map(|word| word as u32)
     }
@@ -77,7 +78,7 @@ impl Queue {
 
     /// Only a real-time signal can be pending more than once.
     pub fn add(&mut self, signal: Signal) {
-        if signal.number >= 32 || self.as_set() & bit(signal.number) == 0 {
+        if signal.number >= SIGRTMIN || self.as_set() & bit(signal.number) == 0 {
             self.0.push(signal);
         }
     }
@@ -215,8 +216,7 @@ impl ThreadSignals {
 
     pub fn sigaltstack(&mut self, frame: &Frame, new: u64, old: u64) -> Outcome {
         let before = self.stack(frame.general[RSP]);
-        if new != 0 {
-            let [start, flags, size]: [u64; 3] = user::read(new);
+        if let Some([start, flags, size]) = user::read_optional::<[u64; 3]>(new) {
             self.stack = (flags & SS_DISABLE == 0).then_some((start, size));
         }
         user::write_optional(old, before);
@@ -249,7 +249,9 @@ impl ThreadSignals {
         user::write(context + 16, stack);
         user::write(context + REGISTERS, frame.general);
         user::write(context + FPSTATE_POINTER, context + FPSTATE);
-        if let Some(number) = restart.filter(|_| flags & SA_RESTART != 0) {
+        if let Some(number) = restart
+            && flags & SA_RESTART != 0
+        {
             user::write(context + RESTART, [frame.general[RIP], number]);
         }
         user::write(context + MASK, self.saved_mask.take().unwrap_or(self.mask));
@@ -258,7 +260,7 @@ impl ThreadSignals {
         user::write(context + MXCSR, frame.control[0] as u32);
         user::write(context + XMM, frame.xmm);
         let own = if flags & SA_NODEFER == 0 { bit(signal.number) } else { 0 };
-        self.mask |= (mask | own) & !UNBLOCKABLE;
+        self.set_mask(self.mask | mask | own);
         frame.control = DEFAULT_CONTROL;
         let registers = &mut frame.general;
         registers[RDI] = signal.number;
@@ -278,7 +280,7 @@ impl ThreadSignals {
         frame.general = user::read(context + REGISTERS);
         frame.xmm = user::read(context + XMM);
         frame.control = [MXCSR, FPSTATE].map(|at| user::read::<u16>(context + at).into());
-        self.mask = user::read::<u64>(context + MASK) & !UNBLOCKABLE;
+        self.set_mask(user::read(context + MASK));
         let [at, number]: [u64; 2] = user::read(context + RESTART);
         // The call is not restarted if the handler has changed the instruction pointer.
         (at == frame.general[RIP]).then_some(number)

@@ -41,7 +41,9 @@ impl Stalls {
         let first = stalls.functions.first().map(|function| function + 1);
         stalls.functions.retain(|function| patches.function(*function));
         stalls.functions.sort_unstable();
-        if let Some(first) = first.filter(|_| stalls.functions.is_empty()) {
+        if let Some(first) = first
+            && stalls.functions.is_empty()
+        {
             let what = "stall in a function that calls no other";
             give_up(what.into(), alloc::vec![first]);
         }

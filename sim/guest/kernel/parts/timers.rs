@@ -154,7 +154,7 @@ impl Timers {
             0 => (free.into(), [SIGALRM as u32, 0, 0]),
             _ => (user::read(event), user::read(event + 8)),
         };
-        if how != SIGEV_NONE && !(1..=64).contains(&number) {
+        if how != SIGEV_NONE && !(1..=SIGRTMAX).contains(&number.into()) {
             return Err(EINVAL.into());
         }
         let signal = Signal { number: number.into(), code: SI_TIMER, fields: [free.into(), value] };

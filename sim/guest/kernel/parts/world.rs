@@ -86,8 +86,12 @@ impl World {
     /// Asks the world something at once, in the middle of a turn.
     pub fn aside(&mut self, request: Aside) -> Vec<u64> {
         send_alone(&Call::Aside { request });
-        let answer = protocol::receive(&mut self.inbox, |to| host::read(0, to));
-        answer.and_then(|mut batch| Field::take(&mut batch)).unwrap_or_else(|| host::exit(0))
+        Field::take(&mut self.await_batch()).expect("the world answers with a list of numbers")
+    }
+
+    /// Waits for the world's next batch. Ends the process if the world is gone.
+    fn await_batch(&mut self) -> &[u8] {
+        protocol::receive(&mut self.inbox, host::read_input).unwrap_or_else(|| host::exit(0))
     }
 
     /// Adds a word to the hash that ends each turn.
@@ -101,13 +105,12 @@ impl World {
     }
 
     pub fn flush(&mut self) {
-        self.outbox.send(|bytes| host::write_all(1, bytes));
+        self.outbox.send(host::write_output);
     }
 
-    /// Waits for a batch, and appends its events. Ends the process if the world is gone.
+    /// Waits for a batch, and appends its events.
     pub fn receive(&mut self, events: &mut Vec<Event>) {
-        let batch = protocol::receive(&mut self.inbox, |to| host::read(0, to));
-        let mut batch = batch.unwrap_or_else(|| host::exit(0));
+        let mut batch = self.await_batch();
         events.extend(core::iter::from_fn(|| Event::take(&mut batch)));
     }
 }
@@ -119,6 +122,7 @@ pub fn give_up(what: String, stack: Vec<u64>) -> ! {
 
 /// Ends the guest, because the thread with this stack spins.
 pub fn give_up_spinning(stack: Vec<u64>) -> ! {
+    // Without the mappings, the message only lacks the names of functions.
     let maps = host::File::open("/proc/self/maps").map(|file| file.read_all()).unwrap_or_default();
     end_with(&Call::Spins { stack, maps: String::from_utf8_lossy(&maps).into() })
 }
@@ -126,7 +130,7 @@ pub fn give_up_spinning(stack: Vec<u64>) -> ! {
 fn end_with(call: &Call) -> ! {
     send_alone(call);
     // Wait for the world's next batch, so that writing it does not raise SIGPIPE in the simulator.
-    protocol::receive(&mut Vec::new(), |to| host::read(0, to));
+    protocol::receive(&mut Vec::new(), host::read_input);
     host::exit(1)
 }
 
@@ -134,5 +138,5 @@ fn send_alone(call: &Call) {
     let mut batch = Batch::default();
     batch.push(&0_u64);
     batch.push(call);
-    batch.send(|bytes| host::write_all(1, bytes));
+    batch.send(host::write_output);
 }

@@ -3,14 +3,14 @@
 use alloc::rc::Rc;
 use alloc::vec::Vec;
 
-use super::Files;
+use super::{Files, LOCAL};
 use crate::abi::*;
 use crate::buffers::Buffers;
 use crate::outcome::{Channel, DescriptionId, Outcome, done};
 use crate::parts::descriptors::{Descriptions, Device, Object};
 use crate::parts::scheduler::Scheduler;
 use crate::parts::world::World;
-use crate::protocol::{AT_END, Call, FileOperation, Program};
+use crate::protocol::{AT_END, CLAIMS, Call, FileOperation, Program};
 
 pub struct FileCalls<'a> {
     pub files: &'a mut Files,
@@ -51,13 +51,11 @@ impl FileCalls<'_> {
         let count = from.length();
         let offset = if flags & O_APPEND != 0 { AT_END } else { self.lock_offset(id, at)? };
         let syncs = flags & O_DSYNC != 0;
-        let write =
-            || FileOperation::Write { handle, offset, bytes: from.gather(0, usize::MAX), syncs };
-        // A local file has the handle 0, and is not on the disk.
+        let write = || FileOperation::Write { handle, offset, bytes: from.to_vec(), syncs };
         let end = match (handle, offset) {
             _ if count == 0 => return Ok(0),
-            (0, AT_END) => self.files.inode(inode).status.length + count,
-            (0, _) => offset + count,
+            (LOCAL, AT_END) => self.files.inode(inode).status.length + count,
+            (LOCAL, _) => offset + count,
             _ => self.world.on_disk(self.scheduler, write)?.end,
         };
         self.files.inode(inode).note_write(from, count, end);
@@ -76,15 +74,14 @@ impl FileCalls<'_> {
             }
             _ => return Ok(0),
         };
-        let new = match whence {
-            // SEEK_SET, SEEK_CUR and SEEK_END.
-            0..=2 => {
-                [0, offset, length][whence as usize].checked_add_signed(distance).ok_or(EINVAL)?
-            }
-            // SEEK_DATA and SEEK_HOLE, as on a file system that does not report holes.
-            3 | 4 if distance as u64 >= length => return Err(ENXIO.into()),
-            3 => distance as u64,
-            4 => length,
+        let new = match whence.into() {
+            SEEK_SET => u64::try_from(distance).or(Err(EINVAL))?,
+            SEEK_CUR => offset.checked_add_signed(distance).ok_or(EINVAL)?,
+            SEEK_END => length.checked_add_signed(distance).ok_or(EINVAL)?,
+            // These behave as on a file system that does not report holes.
+            SEEK_DATA | SEEK_HOLE if distance as u64 >= length => return Err(ENXIO.into()),
+            SEEK_DATA => distance as u64,
+            SEEK_HOLE => length,
             _ => return Err(EINVAL.into()),
         };
         match &mut self.descriptions[id].object {
@@ -96,11 +93,7 @@ impl FileCalls<'_> {
 
     pub fn fsync(&mut self, id: DescriptionId) -> Outcome {
         if let Object::Node(node) = &self.descriptions[id].object {
-            let operation = FileOperation::SyncDirectory { path: node.path.clone() };
-            return self
-                .world
-                .ask(self.scheduler, |thread| Call::File { thread, operation })
-                .and(Ok(0));
+            return self.await_sync(FileOperation::SyncDirectory { path: node.path.clone() });
         }
         self.sync_file(id)
     }
@@ -112,11 +105,15 @@ impl FileCalls<'_> {
 
     fn sync_file(&mut self, id: DescriptionId) -> Outcome {
         let (handle, inode) = self.handle_and_inode(id)?;
-        if handle == 0 {
+        if handle == LOCAL {
             return Ok(0);
         }
         self.files.inode(inode).write_back(self.world, self.scheduler.now());
-        let operation = FileOperation::Sync { handle };
+        self.await_sync(FileOperation::Sync { handle })
+    }
+
+    /// Like `World::on_disk`, but the turn goes on, because a sync takes longer than a turn.
+    fn await_sync(&mut self, operation: FileOperation) -> Outcome {
         self.world.ask(self.scheduler, |thread| Call::File { thread, operation }).and(Ok(0))
     }
 
@@ -127,13 +124,13 @@ impl FileCalls<'_> {
 
     pub fn truncate(&mut self, id: DescriptionId, length: u64) -> Outcome {
         // Some assertion SDKs truncate `/dev/claims` first, and stop using it if that fails.
-        if let Object::Device(Device::Output(3)) = self.descriptions[id].object {
+        if let Object::Device(Device::Output(CLAIMS)) = self.descriptions[id].object {
             return Ok(0);
         }
         let (handle, inode) = self.handle_and_inode(id)?;
         if !self.descriptions[id].is_writable() || (length as i64) < 0 {
             return Err(EINVAL.into());
-        } else if handle != 0 {
+        } else if handle != LOCAL {
             self.world.on_disk(self.scheduler, || FileOperation::SetLength { handle, length })?;
         }
         done(self.files.resize(inode, length))
@@ -159,7 +156,8 @@ impl FileCalls<'_> {
     ) -> Outcome<Rc<u64>> {
         let stores = flags & MAP_SHARED != 0 && protection & PROT_WRITE != 0;
         let (handle, number) = self.handle_and_inode(id).map_err(|_| ENODEV)?;
-        if !self.descriptions[id].is_readable() || stores && !self.descriptions[id].is_writable() {
+        if !self.descriptions[id].is_readable() || (stores && !self.descriptions[id].is_writable())
+        {
             return Err(EACCES.into());
         }
         while self.files.inode(number).page_cache.is_none() {

@@ -28,8 +28,11 @@ use crate::outcome::{Channel, DescriptionId, Outcome};
 use crate::protocol::{Reply, Status};
 use crate::slots::Slots;
 
+/// The handle of a local file, which the world does not hold open.
+const LOCAL: u32 = 0;
+
 pub struct OpenFile {
-    /// The world's handle for the file, or 0 for a local file.
+    /// The world's handle for the file, or `LOCAL`.
     pub handle: u32,
     inode: Rc<u64>,
     path: String,
@@ -69,7 +72,7 @@ impl Files {
             number: Rc::new(status.inode),
             mapped: Rc::new(status.inode),
             status,
-            is_local: handle == 0,
+            is_local: handle == LOCAL,
             page_cache: (!target.is_empty()).then(real),
             sites,
             ..Inode::default()
@@ -93,9 +96,8 @@ impl Files {
         self.inode(status.inode).page_cache = Some(host::File::holding(content));
     }
 
-    /// Removes an open file, and returns its handle.
-    pub fn close(&mut self, id: DescriptionId) -> u32 {
-        self.open.remove(id).handle
+    pub fn close(&mut self, id: DescriptionId) {
+        self.open.remove(id);
     }
 
     /// Fails unless the description is that of a regular file.
@@ -105,7 +107,7 @@ impl Files {
 
     /// The world's handle for a description, if that is a regular file on the disk.
     pub fn handle(&self, id: DescriptionId) -> Option<u32> {
-        self.open.get(id).map(|file| file.handle).filter(|handle| *handle != 0)
+        self.open.get(id).map(|file| file.handle).filter(|handle| *handle != LOCAL)
     }
 
     pub fn set_offset(&mut self, id: DescriptionId, offset: u64) {
@@ -118,7 +120,7 @@ impl Files {
             && file.offset_locker == Some(thread)
         {
             file.offset_locker = None;
-            scheduler.wake(Channel::Description(id), u64::MAX);
+            scheduler.wake_all(Channel::Description(id));
         }
     }
 

@@ -91,6 +91,7 @@ impl PathCalls<'_> {
 
     fn status_of_special(&self, path: &str, special: &Special) -> Status {
         let user = self.program.user;
+        // `status::of_own` explains the high bits. The low 40 are a hash of the path.
         let inode = 4 << 40 | path.bytes().map(u64::from).fold(0, crate::random::mix) >> 24;
         match special {
             Special::Open(id) => self.files.known_status(self.descriptions, *id, user),
@@ -101,48 +102,57 @@ impl PathCalls<'_> {
         }
     }
 
-    /// A file's status, its path without symbolic links, and its target if it is one.
-    fn look_up(&mut self, at: At, flags: u64) -> Outcome<(Status, String, String)> {
+    fn look_up(&mut self, at: At, flags: u64) -> Outcome<Found> {
         let (path, special) = self.locate(at, flags)?;
-        let answer = |reply: Reply| {
-            (reply.status.expect("the world has found it"), reply.path, reply.target)
-        };
         let Some(special) = special else {
             let follows = flags & AT_SYMLINK_NOFOLLOW == 0;
-            return self.on_disk(|| FileOperation::Stat { path, follows }).map(answer);
+            return self.on_disk(|| FileOperation::Stat { path, follows }).map(Found::of);
         };
-        let known = self.status_of_special(&path, &special);
-        let operation = match special {
-            Special::Link(target) => return Ok((known, path, target)),
-            // For an application, the status of an open file on the disk (an inode below 2^40) is
-            // fetched again. A server does not need that: it is alone with its files, and ignores
-            // their times.
-            Special::Open(id) if !self.program.is_minimal && known.inode < 1 << 40 => {
-                match &self.descriptions[id].object {
-                    Object::File => {
-                        Some(FileOperation::StatOpen { handle: self.files.get(id)?.handle })
-                    }
-                    Object::Node(_) => {
-                        Some(FileOperation::Stat { path: path.clone(), follows: false })
-                    }
-                    _ => None,
-                }
-            }
-            _ => None,
+        let status = self.status_of_special(&path, &special);
+        let known = Found { status, path, target: String::new() };
+        // For an application, the status of an open file on the disk (an inode below 2^40) is
+        // fetched again. A server does not need that: it is alone with its files, and ignores their
+        // times.
+        let id = match special {
+            Special::Link(target) => return Ok(Found { target, ..known }),
+            Special::Open(id) if !self.program.is_minimal && status.inode < 1 << 40 => id,
+            _ => return Ok(known),
         };
-        match operation.map(|operation| self.on_disk(|| operation).map(answer)) {
-            Some(Ok((status, _, target))) => Ok((status, path, target)),
-            Some(Err(Stop::Blocked)) => Err(Stop::Blocked),
-            // The known status is used if there was nothing to ask, or if an open directory was
-            // removed.
-            _ => Ok((known, path, String::new())),
+        let operation = match self.descriptions[id].object {
+            Object::File => FileOperation::StatOpen { handle: self.files.get(id)?.handle },
+            Object::Node(_) => FileOperation::Stat { path: known.path.clone(), follows: false },
+            _ => return Ok(known),
+        };
+        match self.on_disk(|| operation) {
+            Ok(reply) => Ok(Found { path: known.path, ..Found::of(reply) }),
+            Err(Stop::Blocked) => Err(Stop::Blocked),
+            // The open directory was removed.
+            Err(_) => Ok(known),
         }
+    }
+}
+
+/// A file that was looked up.
+struct Found {
+    status: Status,
+    /// Its path, without symbolic links.
+    path: String,
+    /// Its target, if it is a symbolic link.
+    target: String,
+}
+
+impl Found {
+    fn of(Reply { status, path, target, .. }: Reply) -> Found {
+        Found { status: status.expect("the world has found it"), path, target }
     }
 }
 
 /// The path at an address.
 fn text(address: u64) -> Outcome<String> {
-    match (address != 0).then(|| str::from_utf8(user::string(address))).ok_or(EFAULT)? {
+    if address == 0 {
+        return Err(EFAULT.into());
+    }
+    match str::from_utf8(user::string(address)) {
         Ok(text) if text.len() >= PATH_MAX => Err(ENAMETOOLONG.into()),
         Ok(text) => Ok(text.into()),
         Err(_) => refuse("use a path that is not UTF-8", EINVAL),

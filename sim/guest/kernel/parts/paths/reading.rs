@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::special::Special;
-use super::{At, PathCalls, text};
+use super::{At, Found, PathCalls, text};
 use crate::abi::*;
 use crate::machine::user;
 use crate::outcome::{DescriptionId, Outcome, done, refuse};
@@ -111,11 +111,11 @@ impl PathCalls<'_> {
     }
 
     pub fn stat(&mut self, at: At, to: u64, flags: u64) -> Outcome {
-        write_status(to, self.look_up(at, flags)?.0)
+        write_status(to, self.look_up(at, flags)?.status)
     }
 
     pub fn access(&mut self, at: At, wanted: u64, flags: u64) -> Outcome {
-        match self.look_up(at, flags)?.0 {
+        match self.look_up(at, flags)?.status {
             status if status.is_read_only && wanted & W_OK != 0 => Err(EROFS.into()),
             status if status.permits(self.program.user, wanted & 7) => Ok(0),
             _ => Err(EACCES.into()),
@@ -124,7 +124,7 @@ impl PathCalls<'_> {
 
     pub fn readlink(&mut self, at: At, to: u64, room: u64) -> Outcome {
         match self.look_up(at, AT_SYMLINK_NOFOLLOW)? {
-            (status, _, target) if status.kind() == S_IFLNK => {
+            Found { status, target, .. } if status.kind() == S_IFLNK => {
                 Ok(user::write_bytes(to, room, target.as_bytes()))
             }
             _ => Err(EINVAL.into()),
@@ -132,11 +132,14 @@ impl PathCalls<'_> {
     }
 
     pub fn chdir(&mut self, at: At, flags: u64) -> Outcome {
-        match self.look_up(at, flags)? {
-            (status, ..) if status.kind() != S_IFDIR => Err(ENOTDIR.into()),
-            (status, ..) if !status.permits(self.program.user, X_OK) => Err(EACCES.into()),
-            (_, path, _) => done(self.processes.current_mut().directory = path),
+        let Found { status, path, .. } = self.look_up(at, flags)?;
+        if status.kind() != S_IFDIR {
+            return Err(ENOTDIR.into());
         }
+        if !status.permits(self.program.user, X_OK) {
+            return Err(EACCES.into());
+        }
+        done(self.processes.current_mut().directory = path)
     }
 
     fn node(&mut self, id: DescriptionId) -> Outcome<&mut Node> {
@@ -181,7 +184,7 @@ impl PathCalls<'_> {
     /// Serves `inotify_add_watch`, and returns the watch descriptor. Only read-only files can be
     /// watched, because no events are ever generated.
     pub fn add_watch(&mut self, descriptor: u64, name: u64) -> Outcome {
-        let (status, path, _) = self.look_up((AT_FDCWD, name), 0)?;
+        let Found { status, path, .. } = self.look_up((AT_FDCWD, name), 0)?;
         let id = self.processes.current().descriptors.find(descriptor)?;
         let Object::Watches(inodes) = &mut self.descriptions[id].object else {
             return Err(EINVAL.into());

@@ -15,6 +15,7 @@ use crate::parts::processes::Process;
 use crate::parts::processes::settings::{RLIMIT_NOFILE, RLIMIT_STACK, Settings};
 use crate::parts::spaces::Spaces;
 use crate::parts::system::{MEMORY_BYTES, RELEASE};
+use crate::protocol::CLAIMS;
 use crate::random::Entropy;
 
 /// The resident memory that every process claims. The real figure would differ between runs.
@@ -105,17 +106,13 @@ impl PathCalls<'_> {
                         refuse(format!("provide {path}"), ENOENT)
                     };
                 }
-                (Some(Special::Open(id)), []) if follows => {
-                    return Ok((
-                        self.files.link_to(self.descriptions, id),
-                        Some(Special::Open(id)),
-                    ));
-                }
-                (Some(Special::Open(id)), []) => {
-                    return Ok((
-                        path,
-                        Some(Special::Link(self.files.link_to(self.descriptions, id))),
-                    ));
+                (Some(open @ Special::Open(id)), []) => {
+                    let target = self.files.link_to(self.descriptions, id);
+                    return Ok(if follows {
+                        (target, Some(open))
+                    } else {
+                        (path, Some(Special::Link(target)))
+                    });
                 }
                 (Some(Special::Open(id)), _) => self.files.link_to(self.descriptions, id),
                 (Some(Special::Link(target)), _) if follows || !rest.is_empty() => {
@@ -144,7 +141,7 @@ impl PathCalls<'_> {
             ["dev", "full"] => Special::Device(Device::Full),
             ["dev", "random" | "urandom"] => Special::Device(Device::Random),
             // For the SDKs with which applications make assertions.
-            ["dev", "claims"] => Special::Device(Device::Output(3)),
+            ["dev", "claims"] => Special::Device(Device::Output(CLAIMS)),
             ["dev", "stdin"] => open(0)?,
             ["dev", "stdout"] => open(1)?,
             ["dev", "stderr"] => open(2)?,
@@ -288,10 +285,12 @@ fn meminfo() -> String {
     full.concat() + &empty.map(|name| format!("{name}: 0 kB")).join("\n")
 }
 
+/// A process's name, cut as Linux cuts it.
 fn comm(process: &Process) -> String {
     process.name.chars().take(15).collect()
 }
 
+/// The content of `/proc/PID/stat`. All counters and times are zero, and the start time is fixed.
 fn stat(process: &Process, state: &str, threads: usize) -> String {
     let stack = MAPPINGS.start + STACK_BYTES - 8;
     let zeros = |count| " 0".repeat(count);

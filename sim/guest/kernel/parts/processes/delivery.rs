@@ -30,13 +30,13 @@ pub struct SignalCalls<'a> {
 impl SignalCalls<'_> {
     pub fn sigaction(&mut self, signal: u64, new: u64, old: u64) -> Outcome {
         let signal = u64::from(signal as u32);
-        if !(1..=64).contains(&signal) || new != 0 && bit(signal) & UNBLOCKABLE != 0 {
+        if !(1..=SIGRTMAX).contains(&signal) || (new != 0 && bit(signal) & UNBLOCKABLE != 0) {
             return Err(EINVAL.into());
         }
         let signals = &mut self.processes.current_mut().signals;
         let before = signals.disposition(signal);
-        if new != 0 {
-            signals.set_disposition(signal, user::read(new));
+        if let Some(disposition) = user::read_optional(new) {
+            signals.set_disposition(signal, disposition);
             if signals.ignores(signal) {
                 // Ignoring a signal discards its pending instances.
                 while self.take_signal(bit(signal)).is_some() {}
@@ -49,8 +49,7 @@ impl SignalCalls<'_> {
     pub fn sigprocmask(&mut self, how: u64, new: u64, old: u64) -> Outcome {
         let signals = &mut self.scheduler.current().signals;
         let before = signals.mask();
-        if new != 0 {
-            let set: u64 = user::read(new);
+        if let Some(set) = user::read_optional::<u64>(new) {
             // SIG_BLOCK, SIG_UNBLOCK and SIG_SETMASK.
             let masks = [before | set, before & !set, set];
             signals.set_mask(*masks.get(how as u32 as usize).ok_or(EINVAL)?);
@@ -81,7 +80,7 @@ impl SignalCalls<'_> {
         Err(wait.timing_out_with(Err(EAGAIN)).into())
     }
 
-    /// Reads one `signalfd_siginfo`, or fails with EAGAIN.
+    /// Reads one `signalfd_siginfo` of 128 bytes, or fails with EAGAIN.
     pub fn read_signalfd(&mut self, set: u64, to: Buffers) -> Outcome {
         if to.length() < 128 {
             return Err(EINVAL.into());
@@ -102,7 +101,7 @@ impl SignalCalls<'_> {
         };
         match u64::from(number as u32) {
             0 => Ok(None),
-            number @ 1..=64 => Ok(Some(Signal { number, code, fields })),
+            number @ 1..=SIGRTMAX => Ok(Some(Signal { number, code, fields })),
             _ => Err(EINVAL.into()),
         }
     }
@@ -257,7 +256,7 @@ impl SignalCalls<'_> {
             let signal = child.signal(change);
             self.raise(parent, None, signal)?;
         }
-        self.scheduler.wake(Channel::Child, u64::MAX);
+        self.scheduler.wake_all(Channel::Child);
         Ok(())
     }
 }

@@ -36,6 +36,9 @@ const WEXITED: u64 = 4;
 const WCONTINUED: u64 = 8;
 const WNOWAIT: u64 = 0x100_0000;
 
+/// A `struct rusage`. It is all zeros, because computing takes no time.
+pub const NO_USAGE: [u64; 18] = [0; 18];
+
 /// A change in the state of a process, with an exit code or a signal.
 #[derive(Clone, Copy)]
 enum Change {
@@ -150,7 +153,7 @@ impl Process {
     /// Wakes the parent if it waits in `vfork`.
     pub fn release_parent(&mut self, scheduler: &mut Scheduler) {
         if core::mem::take(&mut self.holds_parent) {
-            scheduler.wake(Channel::Vfork, u64::MAX);
+            scheduler.wake_all(Channel::Vfork);
         }
     }
 
@@ -351,7 +354,7 @@ impl Processes {
         let found = self.await_child(selector as i32, options | WEXITED)?;
         let Some((signal, status)) = found else { return Ok(0) };
         user::write_optional(to, status as u32);
-        user::write_optional(usage, [0_u64; 18]);
+        user::write_optional(usage, NO_USAGE);
         // This is `si_pid`, the child's ID.
         Ok(signal.fields[0] & 0xffff_ffff)
     }
@@ -362,7 +365,7 @@ impl Processes {
         let found =
             self.await_child(*selectors.get(kind as u32 as usize).ok_or(EINVAL)?, options)?;
         user::write_optional(to, found.map_or([0; 16], |(signal, _)| signal.info()));
-        user::write_optional(usage, [0_u64; 18]);
+        user::write_optional(usage, NO_USAGE);
         Ok(0)
     }
 
@@ -410,7 +413,10 @@ impl IndexMut<usize> for Processes {
 
 /// Reads a null-terminated array of strings, such as `argv`. A null address means an empty array.
 fn strings(array: u64) -> Vec<Vec<u8>> {
-    let pointers = (array..).step_by(8).take_while(|_| array != 0).map(user::read::<u64>);
+    if array == 0 {
+        return Vec::new();
+    }
+    let pointers = (array..).step_by(8).map(user::read::<u64>);
     pointers
         .take_while(|pointer| *pointer != 0)
         .map(|pointer| user::string(pointer).to_vec())
@@ -418,5 +424,5 @@ fn strings(array: u64) -> Vec<Vec<u8>> {
 }
 
 fn file_name(path: &str) -> String {
-    path.rsplit('/').next().unwrap_or_default().into()
+    path.rsplit('/').next().unwrap_or(path).into()
 }

@@ -6,7 +6,7 @@ use alloc::format;
 use super::{Process, Processes};
 use crate::abi::*;
 use crate::machine::user;
-use crate::names;
+use crate::names::prctl::*;
 use crate::outcome::{Outcome, done, privileged, refuse, unsupported};
 use crate::parts::memory::STACK_BYTES;
 use crate::parts::scheduler::Thread;
@@ -16,10 +16,14 @@ pub const RLIMIT_STACK: usize = 3;
 pub const RLIMIT_NOFILE: usize = 7;
 
 /// The settings of `prctl` that are stored but have no effect. Each row has the operation that sets
-/// one, the operation that gets it, and its default. They are DUMPABLE, KEEPCAPS, TIMERSLACK,
-/// NO_NEW_PRIVS and THP_DISABLE.
-const REMEMBERED: [(u32, u32, u64); 5] =
-    [(4, 3, 1), (8, 7, 0), (29, 30, 50_000), (38, 39, 0), (41, 42, 0)];
+/// one, the operation that gets it, and Linux's default.
+const REMEMBERED: [(u32, u32, u64); 5] = [
+    (PR_SET_DUMPABLE, PR_GET_DUMPABLE, 1),
+    (PR_SET_KEEPCAPS, PR_GET_KEEPCAPS, 0),
+    (PR_SET_TIMERSLACK, PR_GET_TIMERSLACK, 50_000),
+    (PR_SET_NO_NEW_PRIVS, PR_GET_NO_NEW_PRIVS, 0),
+    (PR_SET_THP_DISABLE, PR_GET_THP_DISABLE, 0),
+];
 
 #[derive(Clone)]
 pub struct Settings {
@@ -63,14 +67,14 @@ impl Process {
         value: u64,
         room: u64,
     ) -> Outcome {
-        use names::prctl::*;
+        // A name has at most 15 bytes, and is padded with zeros.
         let padded = |name: &[u8]| -> [u8; 16] {
             core::array::from_fn(|at| name.get(at).copied().filter(|_| at < 15).unwrap_or(0))
         };
         let own_name = padded(self.name.as_bytes());
         let settings = &mut self.settings;
         match operation {
-            PR_SET_PDEATHSIG if value > 64 => Err(EINVAL.into()),
+            PR_SET_PDEATHSIG if value > SIGRTMAX => Err(EINVAL.into()),
             PR_SET_PDEATHSIG => done(settings.parent_death_signal = value),
             PR_GET_PDEATHSIG => done(user::write(value, settings.parent_death_signal as u32)),
             PR_SET_NAME => done(thread.name = Some(padded(user::string(value)))),
@@ -107,12 +111,12 @@ impl Processes {
     pub fn prlimit(&mut self, id: u64, resource: u64, new: u64, old: u64) -> Outcome {
         let process = self.find(id)?;
         let resource = resource as u32 as usize;
-        let before = *self.all[process].settings.limits.get(resource).ok_or(EINVAL)?;
-        if new != 0 {
-            let [soft, hard]: [u64; 2] = user::read(new);
+        let before @ [_, old_hard] =
+            *self.all[process].settings.limits.get(resource).ok_or(EINVAL)?;
+        if let Some([soft, hard]) = user::read_optional::<[u64; 2]>(new) {
             if soft > hard {
                 return Err(EINVAL.into());
-            } else if hard > before[1] && self.current().user != 0 {
+            } else if hard > old_hard && self.current().user != 0 {
                 return Err(EPERM.into());
             } else if resource == RLIMIT_FSIZE && soft != u64::MAX {
                 return unsupported("limit the size of files with RLIMIT_FSIZE");

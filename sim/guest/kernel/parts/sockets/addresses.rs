@@ -17,6 +17,10 @@ pub const LOOPBACK: u32 = 0x7f00_0001;
 /// Stands for `::1`.
 pub const LOOPBACK_6: u32 = 0x7fff_fffe;
 
+pub const fn is_loopback(ip: u32) -> bool {
+    ip >> 24 == 127
+}
+
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Name {
     #[default]
@@ -31,7 +35,11 @@ impl Name {
     pub fn read(family: u16, from: u64, length: u64) -> Result<Name, Errno> {
         let length = u64::from(length as u32);
         let with_port = |ip| Ok(Name::Ip(Address { ip, port: u16::from_be(user::read(from + 2)) }));
-        match (family, (length >= 2).then(|| user::read(from)).ok_or(EINVAL)?) {
+        // Each `sockaddr` begins with its family, in two bytes.
+        if length < 2 {
+            return Err(EINVAL);
+        }
+        match (family, user::read(from)) {
             (AF_NETLINK, _) | (_, AF_UNSPEC) => Ok(Name::None),
             (AF_UNIX, AF_UNIX) => Ok(Name::Unix(match &*user::bytes(from + 2, length - 2) {
                 name @ [0, ..] => name.to_vec(),

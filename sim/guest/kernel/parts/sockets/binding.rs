@@ -71,7 +71,10 @@ impl SocketCalls<'_> {
             Name::Ip(address) => {
                 Ok(Address { ip: if address.ip == 0 { ip } else { address.ip }, ..address })
             }
-            _ => self.bind_to(id, Address::default()).and_then(|_| self.bind_implicitly(id, ip)),
+            _ => {
+                self.bind_to(id, Address::default())?;
+                self.bind_implicitly(id, ip)
+            }
         }
     }
 

@@ -17,7 +17,9 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use self::addresses::{AF_INET, AF_INET6, AF_NETLINK, AF_UNIX, LOOPBACK, LOOPBACK_6, Name};
+use self::addresses::{
+    AF_INET, AF_INET6, AF_NETLINK, AF_UNIX, LOOPBACK, LOOPBACK_6, Name, is_loopback,
+};
 pub use self::connections::Connection;
 use self::options::Options;
 pub use self::receiving::{MSG_WAITFORONE, ReceiveHeader};
@@ -159,7 +161,7 @@ impl Socket {
         let Name::Ip(own) = self.local else { return false };
         let has_version =
             if to.ip == LOOPBACK_6 { self.family == AF_INET6 } else { !self.options.is_v6_only() };
-        self.is_bound && own.port == to.port && (own.ip == to.ip || own.ip == 0 && has_version)
+        self.is_bound && own.port == to.port && (own.ip == to.ip || (own.ip == 0 && has_version))
     }
 
     /// Whether some address reaches both sockets, so that their bindings conflict.
@@ -195,7 +197,7 @@ impl Sockets {
         let has_backlog = matches!(&socket.peer, Peer::Listener(backlog) if !backlog.is_empty());
         let has_room = match socket.peer {
             Peer::Local(Some(other)) => self.all[other].room() > 0,
-            _ => socket.kind == SOCK_DGRAM || socket.is_connected && !socket.is_full,
+            _ => socket.kind == SOCK_DGRAM || (socket.is_connected && !socket.is_full),
         };
         events_if([
             (POLLIN, has_backlog || socket.has_input()),
@@ -237,7 +239,8 @@ impl Sockets {
     }
 }
 
-/// The ephemeral port of the socket with this number.
+/// The ephemeral port of the socket with this number. It lies within Linux's default range, from
+/// 32768 to 60999.
 const fn ephemeral(socket: u32) -> u16 {
     (32_768 + socket % 28_000) as u16
 }
@@ -266,6 +269,7 @@ impl SocketCalls<'_> {
 
     fn create(&mut self, family: u64, flags: u64, protocol: u64) -> Outcome<DescriptionId> {
         let family = family as u16;
+        // The low four bits are the type, and the others are flags of `open`.
         let kind = flags as u32 & 0xf;
         let kind = match (family, kind, protocol as u32) {
             // Protocol 6 is TCP, 17 is UDP, and 0 is the default.
@@ -398,14 +402,14 @@ impl SocketCalls<'_> {
     }
 
     const fn is_own(&self, ip: u32) -> bool {
-        ip >> 24 == 127 || ip == self.program.ip
+        is_loopback(ip) || ip == self.program.ip
     }
 
     /// The address from which this host reaches another.
     const fn source_for(&self, ip: u32) -> u32 {
         match ip {
             LOOPBACK_6 => ip,
-            _ if ip >> 24 == 127 && !self.program.is_minimal => LOOPBACK,
+            _ if is_loopback(ip) && !self.program.is_minimal => LOOPBACK,
             _ => self.program.ip,
         }
     }

@@ -21,35 +21,44 @@ const SOL_IPV6: u32 = 41;
 /// A level and a name.
 type Key = (u32, u32);
 
-/// The size in bytes and the default of each option that can be set.
-const fn settable(key: Key) -> Option<(u64, u128)> {
+/// The size of an option's value in bytes.
+const fn size_of_value(key: Key) -> u64 {
+    match key {
+        // A `timeval`, a `ucred` and a `linger`. All other options are an `int`.
+        (SOL_SOCKET, SO_RCVTIMEO | SO_SNDTIMEO) => 16,
+        (SOL_SOCKET, SO_PEERCRED) => 12,
+        (SOL_SOCKET, SO_LINGER) => 8,
+        _ => 4,
+    }
+}
+
+/// The default of an option, or `None` if it cannot be set.
+const fn default(key: Key) -> Option<u128> {
     Some(match key {
-        (SOL_SOCKET, SO_RCVTIMEO | SO_SNDTIMEO) => (16, 0),
-        (SOL_SOCKET, SO_LINGER) => (8, 0),
-        (SOL_SOCKET, SO_REUSEADDR | SO_REUSEPORT | SO_KEEPALIVE) | (SOL_IPV6, IPV6_V6ONLY) => {
-            (4, 0)
-        }
-        (SOL_IP, IP_PKTINFO) => (4, 0),
-        (SOL_TCP, TCP_KEEPIDLE) => (4, 7_200),
-        (SOL_TCP, TCP_KEEPINTVL) => (4, 75),
-        (SOL_TCP, TCP_KEEPCNT) => (4, 9),
-        (SOL_TCP, TCP_USER_TIMEOUT) => (4, 0),
+        (SOL_SOCKET, SO_RCVTIMEO | SO_SNDTIMEO | SO_LINGER)
+        | (SOL_SOCKET, SO_REUSEADDR | SO_REUSEPORT | SO_KEEPALIVE)
+        | (SOL_IPV6, IPV6_V6ONLY)
+        | (SOL_IP, IP_PKTINFO)
+        | (SOL_TCP, TCP_USER_TIMEOUT) => 0,
+        (SOL_TCP, TCP_KEEPIDLE) => 7_200,
+        (SOL_TCP, TCP_KEEPINTVL) => 75,
+        (SOL_TCP, TCP_KEEPCNT) => 9,
         // The remaining options are only stored. Buffer sizes need no tuning, and segments are sent
         // at once.
-        (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) => (4, 256 << 10),
-        (SOL_SOCKET, SO_RCVLOWAT) | (SOL_TCP, TCP_QUICKACK) => (4, 1),
-        (SOL_TCP, TCP_MAXSEG) => (4, 1_460),
+        (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) => 256 << 10,
+        (SOL_SOCKET, SO_RCVLOWAT) | (SOL_TCP, TCP_QUICKACK) => 1,
+        (SOL_TCP, TCP_MAXSEG) => 1_460,
         (SOL_TCP, TCP_NODELAY | TCP_CORK | TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_NOTSENT_LOWAT) => {
-            (4, 0)
+            0
         }
-        (SOL_TCP, TCP_SYNCNT) => (4, 6),
+        (SOL_TCP, TCP_SYNCNT) => 6,
         // The network has no routers, priorities, fragments, broadcasts or urgent data.
-        (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => (4, 64),
+        (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => 64,
         (SOL_SOCKET, SO_BROADCAST | SO_DONTROUTE | SO_OOBINLINE | SO_PRIORITY)
         | (SOL_IP, IP_TOS | IP_MTU_DISCOVER | IP_RECVERR | IP_BIND_ADDRESS_NO_PORT | IP_RECVTOS)
         | (SOL_IP, IP_MULTICAST_ALL | IP_MULTICAST_TTL | IP_MULTICAST_LOOP)
         | (SOL_IPV6, IPV6_TCLASS | IPV6_MTU_DISCOVER | IPV6_RECVERR | IPV6_RECVPKTINFO)
-        | (SOL_IPV6, IPV6_MULTICAST_ALL | IPV6_MULTICAST_HOPS | IPV6_MULTICAST_LOOP) => (4, 0),
+        | (SOL_IPV6, IPV6_MULTICAST_ALL | IPV6_MULTICAST_HOPS | IPV6_MULTICAST_LOOP) => 0,
         _ => return None,
     })
 }
@@ -60,7 +69,7 @@ pub struct Options(BTreeMap<Key, u128>);
 
 impl Options {
     fn get(&self, key: Key) -> u128 {
-        self.0.get(&key).copied().unwrap_or_else(|| settable(key).expect("it can be set").1)
+        self.0.get(&key).copied().or(default(key)).expect("it can be set")
     }
 
     pub fn is_v6_only(&self) -> bool {
@@ -113,35 +122,39 @@ impl SocketCalls<'_> {
         self.tell(&Call::Timeouts { socket, idle, interval, count, user });
     }
 
-    /// The size of an option's value in bytes. Fails if this socket does not support the option.
-    fn option_size(&self, id: DescriptionId, key: Key) -> Outcome {
-        let option = match (self.socket(id).family, key, settable(key)) {
-            (AF_UNIX, (SOL_IP | SOL_TCP | SOL_IPV6, _), _) => return Err(EOPNOTSUPP.into()),
-            (AF_INET, (SOL_IPV6, _), _) => return Err(ENOPROTOOPT.into()),
-            (_, _, Some((size, _))) => return Ok(size),
+    /// Fails unless this socket can have the option set.
+    fn require_option(&self, id: DescriptionId, key @ (level, number): Key) -> Outcome<()> {
+        match (self.socket(id).family, level) {
+            (AF_UNIX, SOL_IP | SOL_TCP | SOL_IPV6) => return Err(EOPNOTSUPP.into()),
+            (AF_INET, SOL_IPV6) => return Err(ENOPROTOOPT.into()),
+            _ if default(key).is_some() => return Ok(()),
+            _ => {}
+        }
+        let option = match key {
             // Runtimes ask for these only to learn whether the kernel is new enough.
-            (
-                _,
-                (SOL_TCP, TCP_INQ | TCP_FASTOPEN_CONNECT)
-                | (SOL_SOCKET, SO_INCOMING_NAPI_ID | SO_ZEROCOPY),
-                _,
-            ) => {
-                return Err(ENOPROTOOPT.into());
-            }
-            (_, (SOL_SOCKET, number), _) => names::socket::name(number),
-            (_, (SOL_TCP, number), _) => names::tcp::name(number),
-            (_, (SOL_IP, number), _) => names::ip::name(number),
-            (_, (SOL_IPV6, number), _) => names::ipv6::name(number),
-            (_, (level, number), _) => format!("{number} of level {level}"),
+            (SOL_TCP, TCP_INQ | TCP_FASTOPEN_CONNECT)
+            | (SOL_SOCKET, SO_INCOMING_NAPI_ID | SO_ZEROCOPY) => return Err(ENOPROTOOPT.into()),
+            (SOL_SOCKET, _) => names::socket::name(number),
+            (SOL_TCP, _) => names::tcp::name(number),
+            (SOL_IP, _) => names::ip::name(number),
+            (SOL_IPV6, _) => names::ipv6::name(number),
+            _ => format!("{number} of level {level}"),
         };
         refuse(format!("serve the socket option {option}"), ENOPROTOOPT)
     }
 
-    pub fn setsockopt(&mut self, descriptor: u64, key: Key, from: u64, length: u32) -> Outcome {
+    pub fn setsockopt(
+        &mut self,
+        descriptor: u64,
+        key @ (level, _): Key,
+        from: u64,
+        length: u32,
+    ) -> Outcome {
         let id = self.hold_socket(descriptor)?;
-        let size = self.option_size(id, key)?;
+        self.require_option(id, key)?;
+        let size = size_of_value(key);
         // Linux accepts a single byte for the options of SOL_IP.
-        if u64::from(length) < size && key.0 != SOL_IP {
+        if u64::from(length) < size && level != SOL_IP {
             return Err(EINVAL.into());
         }
         let given = user::bytes(from, size.min(length.into()));
@@ -162,25 +175,41 @@ impl SocketCalls<'_> {
         let id = self.hold_socket(descriptor)?;
         let user = u128::from(self.program.user);
         let socket = self.socket_mut(id);
-        let (size, value) = match key {
-            (SOL_SOCKET, SO_ERROR) => (4, socket.error.take().map_or(0, |errno| errno.0 as u128)),
-            (SOL_SOCKET, SO_TYPE) => (4, socket.kind.into()),
-            (SOL_SOCKET, SO_DOMAIN) => (4, socket.family.into()),
-            (SOL_SOCKET, SO_ACCEPTCONN) => (4, socket.is_listener().into()),
-            (SOL_SOCKET, SO_PROTOCOL) if ![AF_INET, AF_INET6].contains(&socket.family) => (4, 0),
-            (SOL_SOCKET, SO_PROTOCOL) => (4, if socket.kind == SOCK_STREAM { 6 } else { 17 }),
+        let value = match key {
+            (SOL_SOCKET, SO_ERROR) => socket.error.take().map_or(0, |errno| errno.0 as u128),
+            (SOL_SOCKET, SO_TYPE) => socket.kind.into(),
+            (SOL_SOCKET, SO_DOMAIN) => socket.family.into(),
+            (SOL_SOCKET, SO_ACCEPTCONN) => socket.is_listener().into(),
+            (SOL_SOCKET, SO_PROTOCOL) if ![AF_INET, AF_INET6].contains(&socket.family) => 0,
+            // The protocol 6 is TCP, and 17 is UDP.
+            (SOL_SOCKET, SO_PROTOCOL) => {
+                if socket.kind == SOCK_STREAM {
+                    6
+                } else {
+                    17
+                }
+            }
             // `tcp_info` has grown over time, so programs accept a short one. It has only the
             // state: TCP_LISTEN (10), TCP_ESTABLISHED (1) or TCP_CLOSE (7).
-            (SOL_TCP, TCP_INFO) if socket.is_listener() => (4, 10),
-            (SOL_TCP, TCP_INFO) => (4, if socket.is_connected { 1 } else { 7 }),
+            (SOL_TCP, TCP_INFO) if socket.is_listener() => 10,
+            (SOL_TCP, TCP_INFO) => {
+                if socket.is_connected {
+                    1
+                } else {
+                    7
+                }
+            }
             (SOL_SOCKET, SO_PEERCRED) => {
                 let peer = if let Peer::Local(Some(other)) = socket.peer { other } else { id };
                 // A `struct ucred`: the IDs of the process, the user and the group.
-                (12, u128::from(self.socket(peer).creator) | user << 32 | user << 64)
+                u128::from(self.socket(peer).creator) | user << 32 | user << 64
             }
-            _ => (self.option_size(id, key)?, self.socket(id).options.get(key)),
+            _ => {
+                self.require_option(id, key)?;
+                self.socket(id).options.get(key)
+            }
         };
-        let room = size.min(user::read::<u32>(length).into());
+        let room = size_of_value(key).min(user::read::<u32>(length).into());
         done(user::write(length, user::write_bytes(to, room, &value.to_le_bytes()) as u32))
     }
 }

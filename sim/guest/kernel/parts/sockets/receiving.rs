@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::addresses::{AF_NETLINK, AF_UNIX, Name};
+use super::addresses::{AF_NETLINK, AF_UNIX, Name, is_loopback};
 use super::options::{SOL_IP, SOL_SOCKET};
 use super::{MSG_OOB, Message, Peer, SCM_RIGHTS, SOCK_DGRAM, SOCK_STREAM, SocketCalls};
 use crate::abi::*;
@@ -104,7 +104,7 @@ impl SocketCalls<'_> {
         let socket = self.socket_mut(id);
         let outcome = match socket.error.take_if(|_| moved == 0) {
             Some(errno) => Err(errno.into()),
-            None if socket.is_ended || is_stream && to.length() == 0 => Ok(moved),
+            None if socket.is_ended || (is_stream && to.length() == 0) => Ok(moved),
             None if socket.kind != SOCK_DGRAM
                 && matches!(socket.peer, Peer::None | Peer::Listener(_)) =>
             {
@@ -155,11 +155,12 @@ impl SocketCalls<'_> {
         self.write_sender(id, message, name, address + 8);
         let is_truncated = self.socket(id).kind != SOCK_STREAM
             && message.span.end - message.span.start > buffers.length();
+        // The control message with an `in_pktinfo` has 28 bytes.
         let (kind, words) = match message.destination {
             Some(ip) if room >= 28 && self.socket(id).options.wants_packet_info() => (
                 [SOL_IP, IP_PKTINFO],
                 // An `in_pktinfo`: the index of the interface, and the local address twice.
-                alloc::vec![if ip >> 24 == 127 { 1 } else { 2 }, ip.to_be(), ip.to_be()],
+                alloc::vec![if is_loopback(ip) { 1 } else { 2 }, ip.to_be(), ip.to_be()],
             ),
             _ => ([SOL_SOCKET, SCM_RIGHTS], descriptors),
         };

@@ -23,6 +23,7 @@ const MSG_FASTOPEN: u64 = 0x2000_0000;
 const WRITE_BYTES_MAX: usize = 64 << 10;
 /// The time between two pieces of one call, in which the world can report a full window.
 const PIECE_NS: u64 = 50_000;
+/// The largest IPv4 packet, without the headers of IP and UDP.
 const UDP_BYTES_MAX: u64 = 65_507;
 
 impl SocketCalls<'_> {
@@ -48,9 +49,10 @@ impl SocketCalls<'_> {
         // A `cmsghdr` has 16 bytes. Control messages travel with the first piece, so later pieces
         // skip them.
         while control + 16 <= end && self.scheduler.call().progress == 0 {
-            let length = Some(user::read(control))
-                .filter(|length| (16..=end - control).contains(length))
-                .ok_or(EINVAL)?;
+            let length: u64 = user::read(control);
+            if length < 16 || length > end - control {
+                return Err(EINVAL.into());
+            }
             match user::read::<[u32; 2]>(control + 8) {
                 [SOL_SOCKET, SCM_RIGHTS] if self.socket(id).family == AF_UNIX => {
                     for at in (control + 16..control + length).step_by(4) {
@@ -90,7 +92,7 @@ impl SocketCalls<'_> {
         };
         // Go's runtime would only discard the signal.
         let is_silent =
-            flags & MSG_NOSIGNAL != 0 || self.is_go && self.socket(id).family != AF_UNIX;
+            flags & MSG_NOSIGNAL != 0 || (self.is_go && self.socket(id).family != AF_UNIX);
         match or_progress(outcome, self.scheduler.call().progress) {
             Err(Stop::Errno(EPIPE)) if !is_silent => Err(Stop::Action(Action::BrokenPipe)),
             outcome => outcome,
@@ -159,8 +161,7 @@ impl SocketCalls<'_> {
         let receiver = match (&message.name, &socket.peer, &socket.remote) {
             _ if total > BUFFER_BYTES as u64 => return Err(EMSGSIZE.into()),
             _ if socket.family == AF_NETLINK => {
-                let answer =
-                    interfaces::answer_netlink(self.program.ip, &from.gather(0, usize::MAX))?;
+                let answer = interfaces::answer_netlink(self.program.ip, &from.to_vec())?;
                 self.deliver(id, answer, Some(Message::default()));
                 return Ok(total);
             }
@@ -175,7 +176,7 @@ impl SocketCalls<'_> {
             return self.await_room(id, flags);
         }
         let message = Message { name: self.socket(id).local.clone(), ..message };
-        self.deliver(receiver, from.gather(0, usize::MAX), Some(message));
+        self.deliver(receiver, from.to_vec(), Some(message));
         Ok(total)
     }
 
@@ -187,7 +188,7 @@ impl SocketCalls<'_> {
             return refuse("send a multicast or a broadcast", ENETUNREACH);
         }
         let from = self.bind_implicitly(id, self.source_for(to.ip))?;
-        let bytes = content.gather(0, usize::MAX);
+        let bytes = content.to_vec();
         if !self.is_own(to.ip) || to == crate::protocol::NAME_SERVER {
             self.tell(&Call::Datagram { from, to, bytes });
         } else if !self.deliver_datagram(from, to, bytes) && self.socket(id).is_connected {
@@ -207,7 +208,9 @@ impl SocketCalls<'_> {
                 && (!socket.is_connected || socket.remote == name)
         };
         let found = self.sockets.all.select(is_receiver).pop();
-        if let Some(id) = found.filter(|id| self.socket(*id).room() > 0) {
+        if let Some(id) = found
+            && self.socket(id).room() > 0
+        {
             self.deliver(
                 id,
                 bytes,

@@ -11,7 +11,8 @@ use crate::machine::{host, user};
 use crate::parts::world::World;
 use crate::protocol::Aside;
 
-/// How many times a program's first generated code is inspected, and how much of it.
+/// How many times a program's first generated code is inspected, and how much of it. HotSpot asks
+/// for the processor's features early in its start, so later code is left alone.
 const INSPECTIONS: u32 = 8;
 const INSPECTED_BYTES: u64 = 64 << 10;
 

@@ -96,7 +96,9 @@ fn map_segment(
     if stored > 0 {
         // Check that the last byte exists, because a truncated file would otherwise fault much
         // later.
-        (file.read_at(offset + stored - 1, &mut [0]) == 1).then_some(())?;
+        if file.read_at(offset + stored - 1, &mut [0]) == 0 {
+            return None;
+        }
         let arguments =
             [start, slack + stored, protection, flags, file.0, offset.checked_sub(slack)?];
         host::change_memory(sys::MMAP, arguments).ok()?;

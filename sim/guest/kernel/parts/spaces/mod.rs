@@ -162,7 +162,7 @@ impl Space {
             self.generated.watch(address..address + length);
         }
         // Go grows its heap by fixed mappings of this size. Huge pages for them save a tenth of the
-        // real time.
+        // real time. A host without them refuses, and is only slower.
         if protection != 0
             && (2 * HUGE_PAGE..=32 * HUGE_PAGE).contains(&length)
             && flags & MAP_FIXED != 0
@@ -205,6 +205,7 @@ impl Space {
         &mut self,
         [from, length, new_length, flags, to, _]: [u64; 6],
     ) -> Outcome<Option<u64>> {
+        // No mapping is larger than user space, and the limit keeps the rounding from overflowing.
         let [length, new_length] =
             [length, new_length].map(|bytes| bytes.min(1 << 47).next_multiple_of(PAGE));
         if length == 0 || !self.memory.is_mapped(from) {

@@ -43,7 +43,7 @@ impl Segment {
     /// Checks access to the segment. All processes run as the same user, so only the owner's
     /// permissions count.
     fn require(&self, user: u32, wanted: u64) -> Result<(), Errno> {
-        (user == 0 || u64::from(self.mode >> 6) & wanted == wanted).then_some(()).ok_or(EACCES)
+        if user == 0 || u64::from(self.mode >> 6) & wanted == wanted { Ok(()) } else { Err(EACCES) }
     }
 
     /// Writes a `shmid_ds`.

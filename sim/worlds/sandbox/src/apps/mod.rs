@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use detsim_client::app::{self, Output, Stream};
 use detsim_client::tap::Taps;
+use detsim_guest::protocol::{CLAIMS, STDOUT};
 use detsim_hosts::{Event, OnKernel, host_of};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
@@ -21,16 +22,13 @@ use self::disks::Databases;
 use self::sidecars::Commands;
 use crate::affinity::Pinned;
 use crate::process::{
-    CERTIFICATES, Command, Ending, Process, Report, STDOUT, Traffic, Userland, WORK, is_code,
-    lexical,
+    CERTIFICATES, Command, Ending, Process, Report, Traffic, Userland, WORK, is_code, lexical,
 };
 use crate::symbols;
 use crate::{Checkpoints, Inputs, probe};
 
 /// The device to which an application's assertion SDK writes.
 const SDK_DEVICE: &str = "/dev/claims";
-/// The stream number that `Report::Printed` has for `SDK_DEVICE`.
-const SDK_STREAM: u32 = 3;
 
 /// Placeholders are replaced only in files up to this size. A larger file is assumed to be data.
 const CONFIGURATION_BYTES_MAX: u64 = 1 << 20;
@@ -186,7 +184,7 @@ impl<W: OnKernel> WithApps<W> {
             Report::Printed(stream, bytes) => {
                 let stream = match stream {
                     STDOUT => Stream::Out,
-                    SDK_STREAM => Stream::Sdk,
+                    CLAIMS => Stream::Sdk,
                     _ => Stream::Error,
                 };
                 self.app(host).output.write(stream, &bytes, (now, now))

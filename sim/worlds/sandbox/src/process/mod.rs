@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use detsim_guest::abi::ENOENT;
-use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
+use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS, STDERR};
 use detsim_hosts::{Event, Kernel, Task, Testbed, host_of};
 use detsim_kernel::{HostId, Monotonic, Time};
 use detsim_record::MemberIndex;
@@ -48,10 +48,6 @@ const SIGTERM: u32 = 15;
 const SIGQUIT: u32 = 3;
 /// How many turns a program gets to print its goroutines after SIGQUIT: five seconds.
 const QUIT_TURNS: u64 = 20_000;
-
-/// The numbers of the standard streams in `Report::Printed`.
-pub const STDOUT: u32 = 1;
-const STDERR: u32 = 2;
 
 /// Linux's limit on the length of a host's name.
 const HOST_NAME_MAX: usize = 64;
@@ -219,7 +215,7 @@ pub enum Traffic {
 /// An event of a process that the world must handle.
 #[derive(Debug)]
 pub enum Report {
-    /// It has written to the stream with this number.
+    /// It has written to a stream, as in `Call::Print`.
     Printed(u32, Vec<u8>),
     /// Traffic on the socket with this number, if the process is tapped.
     Traffic(u32, Traffic),

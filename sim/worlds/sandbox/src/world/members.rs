@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use detsim_guest::protocol::{self, Processor};
+use detsim_guest::protocol::{self, Processor, STDOUT};
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
 use detsim_hosts::{Event, Task, host_of, resolve};
 use detsim_kernel::HostId;
@@ -22,7 +22,7 @@ use litemap::LiteMap;
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
 use super::{LOOPBACK, SandboxWorld};
-use crate::process::{CERTIFICATES, Command, Ending, Process, Report, STDOUT};
+use crate::process::{CERTIFICATES, Command, Ending, Process, Report};
 use crate::{NAME, cannot, symbols};
 
 /// What every release logs when it begins to serve.

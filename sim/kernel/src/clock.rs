@@ -68,7 +68,7 @@ pub struct Reading {
 /// A change of one host's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockFault {
-    /// The wall clock jumps.
+    /// The wall clock jumps, at most to the end of its range in the year 2262.
     JumpWall {
         /// Milliseconds; negative for a jump back.
         by_ms: i64,
@@ -137,7 +137,7 @@ impl Clocks {
     }
 
     fn wall(&self, time: u64) -> i64 {
-        self.wall + passed(self.since, time, self.wall_ppm) as i64
+        self.wall.saturating_add(passed(self.since, time, self.wall_ppm) as i64)
     }
 
     fn monotonic(&self, time: u64) -> u64 {
@@ -167,14 +167,16 @@ impl Clocks {
 
     /// By how much the wall clock is ahead of virtual time, or behind it.
     pub fn wall_error_ns(&self, time: u64) -> i64 {
-        self.wall(time) - EPOCH_NS - time as i64
+        self.wall(time).saturating_sub(EPOCH_NS + time as i64)
     }
 
     /// Applies a fault at a virtual time. Rates are kept between 0.5 and 1.5 times real time.
     pub fn apply(&mut self, time: u64, fault: ClockFault) {
         let clamp = |ppm: i32| ppm.clamp(-DRIFT_PPM_MAX, DRIFT_PPM_MAX);
         match fault {
-            ClockFault::JumpWall { by_ms } => self.wall += by_ms * 1_000_000,
+            ClockFault::JumpWall { by_ms } => {
+                self.wall = self.wall.saturating_add(by_ms.saturating_mul(1_000_000))
+            }
             ClockFault::Drift { ppm } => self.set_drifts(time, clamp(ppm), clamp(ppm)),
             ClockFault::DriftWall { ppm } => self.set_drifts(time, self.drift_ppm, clamp(ppm)),
             ClockFault::Freeze => self.set_drifts(time, STILL_PPM, STILL_PPM),
@@ -258,5 +260,12 @@ mod tests {
         let after = clocks.at(5);
         assert_eq!(after.monotonic.0, before.monotonic.0);
         assert_eq!(after.wall.0, before.wall.0 - 2_000_000_000);
+    }
+
+    #[test]
+    fn a_jump_beyond_the_range_of_the_wall_clock_stops_at_its_end() {
+        let mut clocks = Clocks::default();
+        clocks.apply(0, ClockFault::JumpWall { by_ms: 100_000 * 86_400_000 });
+        assert_eq!(clocks.at(5).wall, Wall(i64::MAX));
     }
 }

@@ -87,7 +87,8 @@ impl<M, T> Kernel<M, T> {
     /// The processes that run on a host's machine.
     pub fn processes_with(&self, id: HostId) -> Vec<HostId> {
         let all = (0..self.hosts.len()).map(HostId);
-        all.filter(|it| self.machine(*it) == self.machine(id) && self.has_process(*it)).collect()
+        all.filter(|host| self.machine(*host) == self.machine(id) && self.has_process(*host))
+            .collect()
     }
 
     /// Starts a process on a host that has none, and powers the host on.
@@ -131,7 +132,7 @@ impl<M, T> Kernel<M, T> {
         let machine = self.machine(id);
         self.hosts[machine.0].is_powered = false;
         self.disk(machine).power_loss(self.now());
-        for (id, host) in (0..).zip(&mut self.hosts).filter(|(_, it)| it.machine == machine) {
+        for (id, host) in (0..).zip(&mut self.hosts).filter(|(_, host)| host.machine == machine) {
             host.process = None;
             host.storage.forget_process();
             self.network.forget(HostId(id));
@@ -254,7 +255,10 @@ impl<M, T> Kernel<M, T> {
     /// The time at which data sent now leaves the host. It is later than now while the process is
     /// busy.
     pub(crate) fn departure(&self, id: HostId) -> u64 {
-        self.hosts[id.0].process.as_ref().map_or(self.now, |it| it.busy_until.max(self.now))
+        self.hosts[id.0]
+            .process
+            .as_ref()
+            .map_or(self.now, |process| process.busy_until.max(self.now))
     }
 
     /// Returns an event if its process can handle it now, and otherwise lets it wait.

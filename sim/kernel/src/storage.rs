@@ -181,7 +181,7 @@ impl<M, T> Kernel<M, T> {
     /// Sets or clears the point at which the host's process, or a later one, is killed once.
     pub fn set_crash_point(&mut self, id: HostId, point: Option<CrashPoint>) {
         let storage = &mut self.hosts[id.0].storage;
-        storage.disk.await_operation(point.map(|it| (it.kinds, it.count)));
+        storage.disk.await_operation(point.map(|point| (point.kinds, point.count)));
         storage.crash_point = point;
         storage.is_crashing = false;
     }

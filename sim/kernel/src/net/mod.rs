@@ -68,7 +68,7 @@ impl<M> Network<M> {
     }
 
     fn stop_listening(&mut self, host: HostId, should_stop: impl Fn(u32) -> bool) {
-        for binding in self.bindings.values_mut().filter(|it| it.host == host) {
+        for binding in self.bindings.values_mut().filter(|binding| binding.host == host) {
             binding.listener.take_if(|token| should_stop(*token));
         }
     }
@@ -93,7 +93,7 @@ impl<M, T> Kernel<M, T> {
     /// If there is a listener at the address already.
     pub fn listen(&mut self, host: HostId, address: &str, token: u32) -> Result<(), AddressInUse> {
         assert!(self.has_process(host), "only processes listen");
-        if self.network.bindings.get(address).is_some_and(|it| it.listener.is_some()) {
+        if self.network.bindings.get(address).is_some_and(|binding| binding.listener.is_some()) {
             return Err(AddressInUse);
         }
         self.network.bindings.insert(address.to_owned(), Binding { host, listener: Some(token) });
@@ -115,7 +115,7 @@ impl<M, T> Kernel<M, T> {
 
     /// Closes a process's listeners with this token. Their connections stay.
     pub fn stop_listening(&mut self, host: HostId, token: u32) {
-        self.network.stop_listening(host, |it| it == token);
+        self.network.stop_listening(host, |listener| listener == token);
     }
 
     /// A host's addresses; at least one. By default host 1 has `10.0.0.1`, and so on, and host 0

@@ -39,7 +39,7 @@ impl Busy {
 pub(crate) fn runnable() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     // The first two fields are the nanoseconds spent running and waiting to run.
-    text.split(' ').take(2).filter_map(|it| it.parse().ok()).map(Duration::from_nanos).sum()
+    text.split(' ').take(2).filter_map(|field| field.parse().ok()).map(Duration::from_nanos).sum()
 }
 
 #[cfg(test)]

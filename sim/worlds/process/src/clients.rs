@@ -149,7 +149,7 @@ impl ClientHost {
         let limit = Timespec::try_from(limit).expect("it is short");
         let _ = poll(&mut [PollFd::new(self.poll.registry(), PollFlags::IN)], Some(&limit));
         let _ = self.poll.poll(&mut self.events, Some(Duration::ZERO));
-        let ready = self.events.iter().map(|event| event.token()).filter(|it| *it != WAKER);
+        let ready = self.events.iter().map(|event| event.token()).filter(|token| *token != WAKER);
         let ready: Vec<ConnectionId> = ready.map(|token| token.0).collect();
         // Read before firing timers, so that a response that arrived in time counts even if this
         // thread is late.
@@ -163,7 +163,7 @@ impl ClientHost {
     /// Sends what the clients have written.
     pub fn flush(&mut self, clients: &mut Clients) {
         while let Some(id) = self.touched.pop() {
-            if self.open[id].as_mut().is_some_and(|it| it.flush().is_err()) {
+            if self.open[id].as_mut().is_some_and(|connection| connection.flush().is_err()) {
                 // The server may have answered before it closed.
                 self.receive(clients, id);
                 self.report_closed(clients, id);

@@ -50,7 +50,7 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
 pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
     for (name, value) in launch.variables() {
         let is_confined_flag = |flag: String| {
-            ["-dir", "-urls", "-file"].iter().any(|it| flag.ends_with(it))
+            ["-dir", "-urls", "-file"].iter().any(|ending| flag.ends_with(ending))
                 || flag.starts_with("discovery")
                 || ["name", "initial-cluster", LOG_OUTPUTS].contains(&flag.as_str())
         };

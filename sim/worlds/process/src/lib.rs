@@ -249,7 +249,8 @@ impl ProcessWorld {
         } else {
             (capabilities.has(Capability::LinkFaults).then(Relays::default), None)
         };
-        let directory = Scratch::create().map_err(|it| WorldError::Harness(it.to_string()))?;
+        let directory =
+            Scratch::create().map_err(|error| WorldError::Harness(error.to_string()))?;
         Ok(ProcessWorld {
             relays,
             connections,
@@ -396,7 +397,11 @@ impl World for ProcessWorld {
             if self.reaped.elapsed() >= REAP_EVERY {
                 self.reap();
             }
-            if self.audience.take_if(|it| it.interrupt.load(Ordering::Relaxed)).is_some() {
+            if self
+                .audience
+                .take_if(|audience| audience.interrupt.load(Ordering::Relaxed))
+                .is_some()
+            {
                 return WorldEvent::Interrupted;
             }
             if self.waiting.is_empty() {

@@ -199,7 +199,7 @@ impl Relays {
     fn break_connections(&self, link: Link, unnotified: Option<End>) {
         let mut state = self.shared.lock();
         let mut broken = state.break_waiting(link, unnotified);
-        for connection in state.connections.values_mut().filter(|it| it.is_between(link)) {
+        for connection in state.connections.values_mut().filter(|open| open.is_between(link)) {
             connection.unnotified = unnotified.or(connection.unnotified);
             if unnotified != connection.dialer_end {
                 close(&connection.downstream);

@@ -71,7 +71,7 @@ impl ProcessWorld {
         probed.identity = match &outcome {
             Outcome::Ok(reply) => Some(reply.header.member_id),
             _ if probed.identity.is_some() => probed.identity,
-            _ => log::last_role(&probed.host.log(), member).map(|it| it.identity),
+            _ => log::last_role(&probed.host.log(), member).map(|role| role.identity),
         };
         Some(outcome)
     }

@@ -56,8 +56,9 @@ mod linux {
             let load = |processor: &usize| {
                 (taken.iter().filter(|other| *other == processor).count(), *processor != current)
             };
-            let processor =
-                (0..CpuSet::MAX_CPU).filter(|it| allowed.is_set(*it)).min_by_key(load)?;
+            let processor = (0..CpuSet::MAX_CPU)
+                .filter(|processor| allowed.is_set(*processor))
+                .min_by_key(load)?;
             let mut only = CpuSet::new();
             only.set(processor);
             sched_setaffinity(None, &only).ok()?;
@@ -69,7 +70,8 @@ mod linux {
     impl Drop for Pinned {
         fn drop(&mut self) {
             let mut taken = lock(&TAKEN);
-            let own = taken.iter().position(|it| *it == self.processor).expect("it was taken");
+            let own =
+                taken.iter().position(|other| *other == self.processor).expect("it was taken");
             taken.swap_remove(own);
             // This fails only if none of these processors is allowed any more. Linux has then moved
             // the thread already.

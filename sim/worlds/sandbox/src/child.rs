@@ -168,7 +168,7 @@ impl Child {
             Aside::Inspect { code } => return crate::instructions::in_generated(&code),
             Aside::Adopt { process } => self.others.extend(Pid::from_raw(process as i32)),
             Aside::Reap { process } => {
-                for id in self.others.extract_if(.., |it| it.as_raw_pid() == process as i32) {
+                for id in self.others.extract_if(.., |id| id.as_raw_pid() == process as i32) {
                     self.spent += cpu_time(id);
                     end(id);
                 }

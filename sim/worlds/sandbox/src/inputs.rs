@@ -109,12 +109,12 @@ impl Inputs {
     pub(crate) fn list(&self, name: &str) -> BTreeSet<String> {
         let Some(bundle) = &self.bundle else {
             let entries = std::fs::read_dir(real(name)).into_iter().flatten().flatten();
-            return entries.filter_map(|it| it.file_name().into_string().ok()).collect();
+            return entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
         };
         let prefix = format!("{name}/");
         let below =
-            bundle.inputs.range(prefix.clone()..).map_while(|(it, _)| it.strip_prefix(&prefix));
-        below.filter(|it| !it.contains('/') && *it != "..").map(str::to_owned).collect()
+            bundle.inputs.range(prefix.clone()..).map_while(|(path, _)| path.strip_prefix(&prefix));
+        below.filter(|rest| !rest.contains('/') && *rest != "..").map(str::to_owned).collect()
     }
 
     /// Where a file's content is, and its SHA-256. `None` if it cannot be read.
@@ -149,7 +149,7 @@ pub(crate) fn summary(sums: &BTreeSet<String>) -> String {
 /// that is set.
 fn real(name: &str) -> PathBuf {
     match std::env::var_os(SYSROOT) {
-        Some(root) if IN_SYSROOT.iter().any(|it| Path::new(name).starts_with(it)) => {
+        Some(root) if IN_SYSROOT.iter().any(|directory| Path::new(name).starts_with(directory)) => {
             Path::new(&root).join(&name[1..])
         }
         _ => name.into(),
@@ -166,7 +166,7 @@ fn describe(path: &Path) -> Option<Input> {
         S_IFDIR => Input { mode: S_IFDIR | 0o755, ..plain },
         S_IFLNK => Input { mode, target: path.read_link().ok()?.to_str()?.to_owned(), ..plain },
         S_IFREG => {
-            let is_cached = path.extension().is_some_and(|it| it == "py")
+            let is_cached = path.extension().is_some_and(|extension| extension == "py")
                 && path.with_file_name("__pycache__").exists();
             let modified = is_cached.then(|| found.mtime());
             Input { mode: mode & (S_IFMT | 0o755), length: found.len(), modified, ..plain }

@@ -83,7 +83,7 @@ pub fn in_library_file(path: &Path, patched: u32) -> Vec<u64> {
     static KNOWN: Mutex<LiteMap<(PathBuf, u32), Vec<u64>>> = Mutex::new(LiteMap::new());
     let read = || {
         let mut magic = [0; 4];
-        std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut magic)).ok()?;
+        std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic)).ok()?;
         if patched == 0 || magic != *b"\x7fELF" {
             return None;
         }
@@ -120,7 +120,7 @@ fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
     }
     let functions = functions(file);
     let mut sites = Vec::new();
-    for section in file.sections().filter(|it| it.kind() == SectionKind::Text) {
+    for section in file.sections().filter(|section| section.kind() == SectionKind::Text) {
         let (Ok(code), Some((offset, _))) = (section.data(), section.file_range()) else {
             continue;
         };
@@ -149,9 +149,10 @@ fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
 /// The addresses of all functions that the file names. Some are named more than once.
 fn functions(file: &File<'_>) -> Vec<Range<u64>> {
     let symbols = file.symbols().chain(file.dynamic_symbols());
-    let symbols = symbols.filter(|it| it.kind() == SymbolKind::Text);
-    let mut all: Vec<_> =
-        symbols.map(|it| it.address()..it.address().saturating_add(it.size())).collect();
+    let symbols = symbols.filter(|symbol| symbol.kind() == SymbolKind::Text);
+    let mut all: Vec<_> = symbols
+        .map(|symbol| symbol.address()..symbol.address().saturating_add(symbol.size()))
+        .collect();
     let of_go = symbols::of_go(file).unwrap_or_default();
     let ends = of_go.iter().skip(1).map(|(start, _)| *start).chain([u64::MAX]);
     all.extend(of_go.iter().zip(ends).map(|((start, _), end)| *start..end));
@@ -202,8 +203,10 @@ fn reached(code: &[u8], length: u64) -> impl Iterator<Item = u64> + use<> {
     // function is also decoded linearly. That result is used if all its instructions are valid, and
     // their boundaries agree with those that were reached.
     if has_switch {
-        let all: BTreeMap<u64, Instruction> =
-            from(0).take_while(|it| it.ip() < length).map(|it| (it.ip(), it)).collect();
+        let all: BTreeMap<u64, Instruction> = from(0)
+            .take_while(|instruction| instruction.ip() < length)
+            .map(|instruction| (instruction.ip(), instruction))
+            .collect();
         if !all.values().any(Instruction::is_invalid)
             && reached.range(..length).all(|(at, _)| all.contains_key(at))
         {

@@ -73,7 +73,7 @@ impl<'a> Table<'a> {
         // A C linker may merge the table into another section, and put its own code before Go's.
         let is_table = |name: &str| name.ends_with(".gopclntab");
         let section = file.sections().find(|section| section.name().is_ok_and(is_table));
-        let own = section.and_then(|it| Some((it.address(), it.data().ok()?)));
+        let own = section.and_then(|section| Some((section.address(), section.data().ok()?)));
         let (address, bytes) = own.or_else(|| find(".data.rel.ro", HEADER))?;
         let text = find(".go.module", address.to_le_bytes())
             .and_then(|(_, module)| module.get(TEXT_OFFSET..)?.first_chunk().copied())
@@ -85,10 +85,12 @@ impl<'a> Table<'a> {
         let (width, text, first) = match oldest.number(0, 4)? {
             0xffff_fffb => return Some(oldest),
             0xffff_fffa => (8, 0, 3),
-            0xffff_fff0 | 0xffff_fff1 => (4, word(3).filter(|it| *it != 0).unwrap_or(text), 4),
+            0xffff_fff0 | 0xffff_fff1 => {
+                (4, word(3).filter(|start| *start != 0).unwrap_or(text), 4)
+            }
             _ => return None,
         };
-        let offset = |nth: u64| word(first + nth).filter(|it| *it < bytes.len() as u64);
+        let offset = |nth: u64| word(first + nth).filter(|at| *at < bytes.len() as u64);
         let names = offset(0)?;
         let index = offset(4)?;
         let lines = Some(LineTables { units: offset(1)?, files: offset(2)?, values: offset(3)? });
@@ -137,7 +139,7 @@ impl<'a> Table<'a> {
     /// pairs of varints: the change of the value in zigzag form, and the change of the address. The
     /// value starts at -1.
     fn values(&self, function: &Function<'_>, field: u64) -> Option<Spans<u32>> {
-        let offset = self.number(function.fields + field, 4).filter(|it| *it != 0)?;
+        let offset = self.number(function.fields + field, 4).filter(|offset| *offset != 0)?;
         let mut rest = self.bytes.get((self.lines?.values + offset) as usize..)?;
         let mut varint = || prost::encoding::decode_varint(&mut rest).ok();
         let mut spans = Vec::new();

@@ -40,7 +40,8 @@ impl Symbols {
         let text = file.section_by_name(".text")?;
         let mut functions = of_go(&file).unwrap_or_else(|| {
             let code = file.symbols().filter(|symbol| symbol.kind() == SymbolKind::Text);
-            code.filter_map(|it| Some((it.address(), it.name().ok()?.to_owned()))).collect()
+            code.filter_map(|symbol| Some((symbol.address(), symbol.name().ok()?.to_owned())))
+                .collect()
         });
         let bias = if file.kind() == ObjectKind::Dynamic { LOAD_BIAS } else { 0 };
         for (address, _) in &mut functions {
@@ -48,8 +49,9 @@ impl Symbols {
         }
         functions.sort_unstable();
         // Go puts initialized variables without pointers into this section.
-        let numbers = file.section_by_name(".noptrdata").map(|it| it.index());
-        let variables = file.symbols().filter(|it| it.size() == 8 && it.section_index() == numbers);
+        let numbers = file.section_by_name(".noptrdata").map(|section| section.index());
+        let variables =
+            file.symbols().filter(|symbol| symbol.size() == 8 && symbol.section_index() == numbers);
         let variables = variables.filter_map(|symbol| {
             let name = symbol.name().ok().filter(|name| is_etcds(name))?;
             Some((short(name).to_owned(), symbol.address() + bias))
@@ -86,13 +88,13 @@ pub fn short(name: &str) -> &str {
 /// Whether a function is etcd's own, or that of its raft or bbolt libraries, and is not generated.
 pub fn is_etcds(name: &str) -> bool {
     let package = name.strip_prefix("go.etcd.io/").and_then(|rest| rest.split(".(").next());
-    package.is_some_and(|it| !it.ends_with("pb") && !it.contains("pb."))
+    package.is_some_and(|package| !package.ends_with("pb") && !package.contains("pb."))
 }
 
 /// The functions in a file's Go table, at the addresses for which it was linked.
 pub fn of_go(file: &object::File<'_>) -> Option<Vec<(u64, String)>> {
     let functions = Table::of(file)?.functions()?.into_iter();
-    Some(functions.map(|it| (it.addresses.start, it.name.to_owned())).collect())
+    Some(functions.map(|function| (function.addresses.start, function.name.to_owned())).collect())
 }
 
 /// Where in a program a stack is, to follow a sentence: ` (in f, called by g)`. It names at most

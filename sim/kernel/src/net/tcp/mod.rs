@@ -233,8 +233,9 @@ impl<M> Connections<M> {
     /// The sockets that satisfy `test`, which also gets their peers.
     fn select(&self, test: impl Fn(&Socket<M>, &Socket<M>) -> bool) -> Vec<SocketId> {
         let all = (0..).zip(&self.sockets);
-        let found = all.filter(|(index, it)| test(it, &self.sockets[(index ^ 1_u32) as usize]));
-        found.map(|(index, it)| SocketId { index, generation: it.generation }).collect()
+        let found =
+            all.filter(|(index, socket)| test(socket, &self.sockets[(index ^ 1_u32) as usize]));
+        found.map(|(index, socket)| SocketId { index, generation: socket.generation }).collect()
     }
 
     fn open_sockets(&self, host: HostId) -> Vec<SocketId> {
@@ -254,7 +255,7 @@ impl<M> Connections<M> {
 
     /// The link over which segments reach a socket.
     pub fn link_to(&self, id: SocketId) -> Option<(HostId, HostId)> {
-        let [from, to] = [id.peer(), id].map(|it| &self.sockets[it.index as usize]);
+        let [from, to] = [id.peer(), id].map(|end| &self.sockets[end.index as usize]);
         (to.generation == id.generation).then_some((from.host, to.host))
     }
 
@@ -465,7 +466,7 @@ impl<M, T> Kernel<M, T> {
         let here = socket.host;
         let dialer = socket.process;
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
-        let there = binding.map_or(here, |it| self.hosts[it.host.0].machine);
+        let there = binding.map_or(here, |binding| self.hosts[binding.host.0].machine);
         let [socket, peer] = network.connections.owned(id);
         let Some(next_syn) = socket.timeouts.next_syn(self.now - since) else {
             socket.state = TcpState::Reset;

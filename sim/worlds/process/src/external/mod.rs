@@ -175,15 +175,17 @@ impl ExternalWorld {
     /// cluster's revision.
     fn greet(&mut self) -> Result<i64, String> {
         if let Some(login) = self.login() {
-            let reply =
-                self.ask(&login, Duration::ZERO).map_err(|it| format!("cannot log in: {it}"))?;
+            let reply = self
+                .ask(&login, Duration::ZERO)
+                .map_err(|error| format!("cannot log in: {error}"))?;
             self.take_token(&reply);
         }
         let (key, range_end) = self.namespace.all();
         let list = Call::Range(Range { key, range_end, limit: 1, ..Range::default() });
         let prefix = self.namespace.prefix.clone();
-        let reply =
-            self.ask(&list, Duration::ZERO).map_err(|it| format!("cannot read {prefix}: {it}"))?;
+        let reply = self
+            .ask(&list, Duration::ZERO)
+            .map_err(|error| format!("cannot read {prefix}: {error}"))?;
         if !matches!(&reply.body, Body::Range(found) if found.kvs.is_empty()) {
             return Err(format!(
                 "the prefix {prefix} has keys already: run again, which chooses another prefix"
@@ -280,7 +282,7 @@ impl ExternalWorld {
                 ClientEvent::Completed(op, outcome) => self.completed(op, outcome),
                 ClientEvent::Watched(op, message) if op.0 >= OWN_MIN => self.observed(&message),
                 ClientEvent::Watched(op, mut message) => {
-                    fields::of_message(&mut message, &mut |it| self.namespace.inward(it));
+                    fields::of_message(&mut message, &mut |field| self.namespace.inward(field));
                     self.waiting.push_back(WorldEvent::Watched { op, message });
                 }
                 ClientEvent::Saved(..) => unreachable!("no snapshot is asked for"),
@@ -290,14 +292,14 @@ impl ExternalWorld {
 
     fn completed(&mut self, op: OpId, mut outcome: Outcome) {
         let now = self.now();
-        let is_login = self.logging_in.take_if(|it| *it == op).is_some();
+        let is_login = self.logging_in.take_if(|login| *login == op).is_some();
         match &mut outcome {
             Outcome::Ok(reply) if is_login => self.take_token(reply),
             Outcome::Ok(reply) if op.0 < OWN_MIN => {
                 if let Body::LeaseGrant { id, .. } = reply.body {
                     self.leases.insert(id);
                 }
-                fields::of_reply(reply, &mut |it| self.namespace.inward(it));
+                fields::of_reply(reply, &mut |field| self.namespace.inward(field));
             }
             // A token expires, and a member forgets simple ones when it restarts.
             Outcome::Fail(error) if error.contains("auth token") && self.logging_in.is_none() => {
@@ -318,7 +320,7 @@ impl ExternalWorld {
 
     fn observed(&mut self, message: &WatchMessage) {
         let Some(observer) = &mut self.observer else { return };
-        observer.revisions.extend(message.events.iter().map(|it| it.kv.mod_revision));
+        observer.revisions.extend(message.events.iter().map(|event| event.kv.mod_revision));
         observer.next = observer.next.max(observer.revisions.last().map_or(0, |last| last + 1));
         observer.is_compacted |= message.compact_revision > 0;
     }
@@ -422,9 +424,9 @@ impl World for ExternalWorld {
         };
         let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
         let gap = if needs_watch && self.observer.is_some() { self.catch_up().err() } else { None };
-        let mut own = self.observer.take().map(|it| it.revisions).unwrap_or_default();
-        let writes = history.operations.iter().filter(|it| is_change(it));
-        own.extend(writes.filter_map(|it| Some(it.reply()?.header.revision)));
+        let mut own = self.observer.take().map(|observer| observer.revisions).unwrap_or_default();
+        let writes = history.operations.iter().filter(|operation| is_change(operation));
+        own.extend(writes.filter_map(|write| Some(write.reply()?.header.revision)));
         let prefix = self.namespace.prefix.clone();
         let revisions = renumber(history, &own);
         history.external = Some(External { prefix, revisions, gap, unanswered: Vec::new() });
@@ -490,7 +492,7 @@ impl Faults for ExternalWorld {
 impl Clients for ExternalWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
         let mut sent = call.clone();
-        if !fields::of_call(&mut sent, &mut |it| self.namespace.outward(it)) {
+        if !fields::of_call(&mut sent, &mut |field| self.namespace.outward(field)) {
             let what = format!("send {call:?}, which reaches beyond the run's keys");
             let outcome = Outcome::Fail("it was not sent".to_owned());
             self.waiting.push_back(WorldEvent::Completed { op, outcome });

@@ -77,7 +77,7 @@ impl Throttle {
         };
         let statistics = fs::read_to_string(self.group.join(file)).unwrap_or_default();
         let counts = statistics.split(before).skip(1);
-        counts.filter_map(|it| it.split_whitespace().next()?.parse::<u64>().ok()).sum()
+        counts.filter_map(|rest| rest.split_whitespace().next()?.parse::<u64>().ok()).sum()
     }
 }
 

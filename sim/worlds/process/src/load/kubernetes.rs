@@ -140,7 +140,8 @@ impl ApiServer {
         objects: usize,
         tls: Option<&Tls>,
     ) -> io::Result<ApiServer> {
-        let callers = addresses.iter().cycle().take(CONNECTIONS).map(|it| Caller::connect(it, tls));
+        let callers =
+            addresses.iter().cycle().take(CONNECTIONS).map(|address| Caller::connect(address, tls));
         // A megabyte that does not compress: the middle bits of a cubic hash of each position.
         let noise =
             (0..1_u64 << 20).map(|at| (at.wrapping_pow(3).wrapping_mul(STRIDE) >> 29) as u8);
@@ -292,8 +293,8 @@ impl ApiServer {
     fn get(&mut self) -> io::Result<Vec<u64>> {
         let request =
             |_: &ApiServer, number| pb::RangeRequest { key: key(number), ..Default::default() };
-        let take = |_: &mut ApiServer, _, it: pb::RangeResponse| {
-            check_count("objects", it.kvs.len() as u64, 1)
+        let take = |_: &mut ApiServer, _, response: pb::RangeResponse| {
+            check_count("objects", response.kvs.len() as u64, 1)
         };
         self.ask_all(RANGE, self.revisions.len(), request, take)
     }

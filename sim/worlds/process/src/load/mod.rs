@@ -123,7 +123,8 @@ impl Clients {
     ) -> io::Result<Clients> {
         let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
         let connections = connections.min(load.clients + watchers);
-        let callers = addresses.iter().cycle().take(connections).map(|it| Caller::connect(it, tls));
+        let callers =
+            addresses.iter().cycle().take(connections).map(|address| Caller::connect(address, tls));
         let mut indices = (0..connections).cycle();
         let mut clients = Clients {
             load,
@@ -166,7 +167,8 @@ impl Clients {
         } else {
             None
         };
-        let mut arrive = || arrivals.as_mut().map(|it| began + it.next(|_| 0).since(Time::ZERO));
+        let mut arrive =
+            || arrivals.as_mut().map(|arrivals| began + arrivals.next(|_| 0).since(Time::ZERO));
         let mut next = arrive();
         loop {
             let now = Instant::now();
@@ -244,8 +246,10 @@ impl Clients {
 
 /// Waits for input or until `until`; returns the indices of the readable connections.
 fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
-    let mut sockets: Vec<PollFd<'_>> =
-        callers.iter().map(|it| PollFd::from_borrowed_fd(it.socket(), PollFlags::IN)).collect();
+    let mut sockets: Vec<PollFd<'_>> = callers
+        .iter()
+        .map(|caller| PollFd::from_borrowed_fd(caller.socket(), PollFlags::IN))
+        .collect();
     let left = until.map_or(SILENCE, |until| until.saturating_duration_since(Instant::now()));
     let limit = Timespec::try_from(left).map_err(io::Error::other)?;
     let ready = poll(&mut sockets, Some(&limit))?;
@@ -253,5 +257,5 @@ fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
         return Err(io::Error::other("the server has not responded for two minutes"));
     }
     let sockets = sockets.iter().enumerate();
-    Ok(sockets.filter(|(_, it)| !it.revents().is_empty()).map(|(index, _)| index).collect())
+    Ok(sockets.filter(|(_, socket)| !socket.revents().is_empty()).map(|(index, _)| index).collect())
 }

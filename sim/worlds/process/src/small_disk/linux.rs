@@ -72,7 +72,10 @@ fn release_reserved(directory: &Path) -> io::Result<()> {
         let path = entry.path();
         if entry.file_type()?.is_dir() {
             release_reserved(&path)?;
-        } else if path.extension().is_some_and(|end| RESERVED.iter().any(|it| end == *it)) {
+        } else if path
+            .extension()
+            .is_some_and(|end| RESERVED.iter().any(|reserved| end == *reserved))
+        {
             punch_unwritten(&OpenOptions::new().read(true).write(true).open(&path)?)?;
         }
     }

@@ -38,12 +38,12 @@ impl Databases {
                 && let Some((length, _)) = disk.extent(&path)
                 && self.0.insert((length, digest(&meta)))
             {
-                found.extend(database(disk, &path).map(|it| (path, it)));
+                found.extend(database(disk, &path).map(|database| (path, database)));
             } else if in_use != Some(&path) {
                 paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));
             }
         }
-        found.sort_by_key(|(_, it)| Reverse(it.index));
+        found.sort_by_key(|(_, database)| Reverse(database.index));
         found
     }
 }
@@ -65,7 +65,7 @@ pub fn data_directory(disk: &Disk, launch: &Launch) -> Option<DataDirectory> {
         return None;
     }
     let mut wal = WalReader::default();
-    let last = wal.read(disk, &dir).pop().map(|it| (it.entry.term(), it.entry.index()));
+    let last = wal.read(disk, &dir).pop().map(|last| (last.entry.term(), last.entry.index()));
     // The entries of term 1 add the founding members, and no leader has that term. Only `snapshot
     // restore` writes a WAL that ends with such an entry and has a snapshot at its index.
     let restored =
@@ -90,7 +90,7 @@ pub fn copy(from: &Disk, to: &Disk, at: &str) -> io::Result<()> {
         }
         to.sync_dir(at)?;
     }
-    let attributes = from.with_attributes(from.metadata(at)?.inode, |it| it.clone());
-    to.with_attributes(to.metadata(at)?.inode, |it| *it = attributes);
+    let attributes = from.with_attributes(from.metadata(at)?.inode, |stored| stored.clone());
+    to.with_attributes(to.metadata(at)?.inode, |stored| *stored = attributes);
     Ok(())
 }

@@ -43,7 +43,7 @@ struct Open {
 impl Commands {
     /// Forgets the commands of an application whose process has ended.
     pub fn forget(&mut self, app: MemberIndex) {
-        self.open.retain(|_, it| it.app != app);
+        self.open.retain(|_, open| open.app != app);
     }
 }
 
@@ -74,7 +74,9 @@ impl<W: OnKernel> WithApps<W> {
         let address = address(app).to_string().replace(':', "/");
         let forward = include_str!("systemctl.sh").replace("ADDRESS", &address);
         let sudo = ("sudo", include_str!("sudo.sh").to_owned());
-        for (name, script) in FORWARDED.map(|it| (it, forward.clone())).into_iter().chain([sudo]) {
+        for (name, script) in
+            FORWARDED.map(|name| (name, forward.clone())).into_iter().chain([sudo])
+        {
             command.files.insert(format!("opt/detsim/bin/{name}"), script.into());
         }
         command.files.extend(files);
@@ -126,7 +128,7 @@ impl<W: OnKernel> WithApps<W> {
     /// Tells the runner of the databases that an application has written, if a sidecar could
     /// restore them.
     pub(super) fn find_databases(&mut self, app: MemberIndex) {
-        if self.apps.values().all(|it| it.on.is_none()) {
+        if self.apps.values().all(|app| app.on.is_none()) {
             return;
         }
         let testbed = self.inner.testbed();
@@ -139,14 +141,14 @@ impl<W: OnKernel> WithApps<W> {
         };
         let disk = testbed.kernel.disk(host_of(app)).clone();
         let found = self.app(app).databases.find_new(&disk, in_use.as_deref());
-        let stored = |(path, it)| AppEvent::Stored(format!("/{path}"), Box::new(it));
+        let stored = |(path, database)| AppEvent::Stored(format!("/{path}"), Box::new(database));
         self.tell(app, found.into_iter().map(stored).collect());
     }
 
     /// After a crash point has fired in one process, reaps the member and the sidecars on the same
     /// host that the power loss has ended too.
     pub(super) fn reap_powerless(&mut self, crashed: MemberIndex) {
-        let member = self.apps.get(&crashed).and_then(|it| it.on).unwrap_or(crashed);
+        let member = self.apps.get(&crashed).and_then(|app| app.on).unwrap_or(crashed);
         let sidecars =
             self.apps.iter().filter(|(_, app)| app.on == Some(member) && app.process.is_some());
         let mut ended: Vec<_> = sidecars.map(|(host, _)| *host).collect();
@@ -155,7 +157,7 @@ impl<W: OnKernel> WithApps<W> {
         {
             ended.push(member);
         }
-        ended.retain(|it| !self.testbed().kernel.has_process(host_of(*it)));
+        ended.retain(|host| !self.testbed().kernel.has_process(host_of(*host)));
         for host in ended {
             self.killed(host, killed("power loss"));
         }
@@ -163,8 +165,8 @@ impl<W: OnKernel> WithApps<W> {
 
     /// Gives the running sidecars of a member the current versions of the member's files.
     pub(super) fn update_files(&mut self, member: MemberIndex) {
-        let sidecars = self.apps.values_mut().filter(|it| it.on == Some(member));
-        for process in sidecars.filter_map(|it| it.process.as_mut()) {
+        let sidecars = self.apps.values_mut().filter(|app| app.on == Some(member));
+        for process in sidecars.filter_map(|app| app.process.as_mut()) {
             for (path, content) in self.inner.installation(member).files {
                 process.put_file(path, content);
             }
@@ -201,7 +203,7 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
 
     fn answer(&mut self, command: CallId, code: u8, line: &str) {
         let kernel = &mut self.inner.testbed_mut().kernel;
-        for (socket, _) in self.commands.open.extract_if(.., |_, it| it.id == command) {
+        for (socket, _) in self.commands.open.extract_if(.., |_, open| open.id == command) {
             kernel.write(socket, format!("{code}:{line}\n").into());
             kernel.close(socket);
         }
@@ -246,7 +248,7 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
     }
 
     fn copy_snapshot(&mut self, at: &str, name: &str, to: MemberIndex) -> Result<Time, String> {
-        let file = self.testbed().snapshots.get(name).map_err(|it| it.to_string())?.file;
+        let file = self.testbed().snapshots.get(name).map_err(|error| error.to_string())?.file;
         self.write(to, |disk| disks::put(disk, &path(at), &file))
     }
 }

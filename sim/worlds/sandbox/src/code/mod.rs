@@ -106,8 +106,9 @@ impl Code {
         let file = object::File::parse(bytes).ok()?;
         let table = Table::of(&file)?;
         let text = file.section_by_name(".text")?;
-        let own = table.functions()?.into_iter().filter(|it| is_etcds(it.name));
-        let own = Vec::from_iter(own.filter_map(|it| Some((table.files(&it)?, it))));
+        let own = table.functions()?.into_iter().filter(|function| is_etcds(function.name));
+        let own =
+            Vec::from_iter(own.filter_map(|function| Some((table.files(&function)?, function))));
         let names = file_names(&own);
         let mut code = Code::default();
         for (files, function) in &own {
@@ -143,7 +144,7 @@ impl Code {
         let mut function = Function {
             name: name.to_owned(),
             key: digest(short(name).as_bytes()),
-            is_concurrent: CONCURRENT.iter().any(|it| name.contains(it)),
+            is_concurrent: CONCURRENT.iter().any(|package| name.contains(package)),
             ..Function::default()
         };
         let mut lines = BTreeMap::new();
@@ -269,7 +270,9 @@ fn target(instruction: &Instruction) -> Option<u64> {
 fn outcomes(body: &[Instruction], line_at: &[Location]) -> Vec<(usize, usize)> {
     let line_of = |address| from_address(line_at, address).first().map(|location| location.line);
     let mut all = Vec::new();
-    for jump in body.iter().filter(|it| !matches!(it.mnemonic(), Mnemonic::Jmp | Mnemonic::Call)) {
+    for jump in
+        body.iter().filter(|jump| !matches!(jump.mnemonic(), Mnemonic::Jmp | Mnemonic::Call))
+    {
         let Some(taken) = target(jump) else { continue };
         let Some(own) = line_of(jump.ip()) else { continue };
         for line in [taken, jump.next_ip()].into_iter().filter_map(line_of) {

@@ -158,10 +158,12 @@ impl Command {
             })
         })?;
         let is_set = |default: &String| {
-            self.environment.iter().any(|it| it.split('=').next() == default.split('=').next())
+            self.environment
+                .iter()
+                .any(|given| given.split('=').next() == default.split('=').next())
         };
         let defaults =
-            self.userland.iter().flat_map(Userland::environment).filter(|it| !is_set(it));
+            self.userland.iter().flat_map(Userland::environment).filter(|default| !is_set(default));
         let program = Program {
             executable,
             is_minimal: self.userland.is_none(),
@@ -433,7 +435,8 @@ impl Process {
             of_socket => self.on_socket(kernel, of_socket, reports),
         }
         // Refusals are reported first, because nothing may follow the report of the program's end.
-        let new = self.files.tree.refusals.drain(..).filter(|it| self.refused.insert(it.clone()));
+        let new =
+            self.files.tree.refusals.drain(..).filter(|what| self.refused.insert(what.clone()));
         reports.splice(..0, new.map(Report::Refused));
         self.arm(kernel);
     }
@@ -550,10 +553,10 @@ impl Process {
             Call::Connect { socket, address } => self.connect(kernel, socket, address),
             Call::Send { socket, bytes } => self.send(kernel, socket, bytes, reports),
             Call::Consume { socket, count } => {
-                self.sockets.on_connection(socket, |it| kernel.consume(it, count))
+                self.sockets.on_connection(socket, |id| kernel.consume(id, count))
             }
             Call::Shutdown { socket } => {
-                self.sockets.on_connection(socket, |it| kernel.shutdown(it))
+                self.sockets.on_connection(socket, |id| kernel.shutdown(id))
             }
             Call::Close { socket } => self.close(kernel, socket, reports),
             Call::Forked { .. } | Call::Aside { .. } | Call::Covered { .. } => {

@@ -58,7 +58,7 @@ impl Sockets {
     /// Whether the process listens on 0.0.0.0 with this port.
     fn has_wildcard(&self, port: u16) -> bool {
         let wildcard = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port);
-        self.open.values().any(|it| matches!(it, Socket::Listener(at) if *at == wildcard))
+        self.open.values().any(|socket| matches!(socket, Socket::Listener(at) if *at == wildcard))
     }
 }
 
@@ -98,7 +98,8 @@ impl Process {
         if at.ip == 0 {
             all.extend(kernel.addresses(self.host).iter().map(|ip| format!("{ip}:{}", at.port)));
         }
-        all.iter().all(|it| kernel.listen(self.host, &format!("{prefix}{it}"), socket).is_ok())
+        all.iter()
+            .all(|address| kernel.listen(self.host, &format!("{prefix}{address}"), socket).is_ok())
     }
 
     /// Tells a thread whether a TCP address is free, without keeping the address.
@@ -236,7 +237,7 @@ impl Process {
             Event::Task(Task::Datagram(datagram)) => {
                 let (from, to, bytes) = *datagram;
                 let [from, to] =
-                    [from, to].map(|it| Address { ip: it.ip().to_bits(), port: it.port() });
+                    [from, to].map(|end| Address { ip: end.ip().to_bits(), port: end.port() });
                 protocol::Event::Datagram { from, to, bytes }
             }
             other => unreachable!("{other:?} is not of a socket"),

@@ -27,7 +27,8 @@ impl Code<'_> {
         }
         let offset = number(fields.next()?)?;
         // The device and the inode come before the name.
-        let file = fields.nth(2).map(|name| Path::new(name.trim_start())).filter(|it| it.is_file());
+        let file =
+            fields.nth(2).map(|name| Path::new(name.trim_start())).filter(|path| path.is_file());
         Some(Code { addresses: number(start)?..number(end)?, offset, file })
     }
 
@@ -53,11 +54,14 @@ fn function(path: &Path, offset: u64) -> Option<String> {
     })?;
     let of_go = || {
         let mut functions = Table::of(&file)?.functions()?.into_iter();
-        functions.find(|it| it.addresses.contains(&address)).map(|it| it.name.to_owned())
+        functions
+            .find(|function| function.addresses.contains(&address))
+            .map(|function| function.name.to_owned())
     };
     let mut symbols = file.symbols().chain(file.dynamic_symbols());
-    let symbol = symbols.find(|it| (it.address()..it.address() + it.size()).contains(&address));
-    symbol.and_then(|it| it.name().ok()).map(str::to_owned).or_else(of_go)
+    let symbol = symbols
+        .find(|symbol| (symbol.address()..symbol.address() + symbol.size()).contains(&address));
+    symbol.and_then(|symbol| symbol.name().ok()).map(str::to_owned).or_else(of_go)
 }
 
 /// The message for a spinning thread with this stack, which follows "cannot". `maps` is the
@@ -67,7 +71,7 @@ pub fn describe(stack: &[u64], maps: &str, offers_one_cpu: bool) -> String {
     // Without frame pointers, the stack skips callers, and soon has numbers that are not code.
     // So only its first three entries are shown.
     let places = stack.iter().take(3).map_while(|address| {
-        code.iter().find(|it| it.addresses.contains(address)).map(|it| it.place(*address))
+        code.iter().find(|code| code.addresses.contains(address)).map(|code| code.place(*address))
     });
     let mut details = Vec::from_iter(places).join(", reached from ");
     if details.is_empty() {

@@ -32,7 +32,8 @@ impl Backups for SandboxWorld {
         }
         let arguments =
             tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
-        let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
+        let command =
+            self.tool(arguments.map_err(|error| error.in_world(NAME))?, Some(&restore.from))?;
         self.spawn(member, command, restore.wipe, None)?;
         // The tool will copy the snapshot, which may be large. Sharing its pages with the disk
         // saves memory.
@@ -75,7 +76,7 @@ impl Backups for SandboxWorld {
             WorldEvent::Restored { result: Err(exit), .. } => Ok(Err(exit)),
             WorldEvent::Restored { .. } => tool::parse_status(&tool_world.members[member].output)
                 .map(Ok)
-                .map_err(|it| it.in_world(NAME)),
+                .map_err(|error| error.in_world(NAME)),
             WorldEvent::Failed(error) => Err(error),
             _ => Err(WorldError::Harness(format!("`snapshot status` of {name} timed out"))),
         }
@@ -94,7 +95,7 @@ impl Backups for SandboxWorld {
 impl SandboxWorld {
     /// The default server's tool with these arguments, and a snapshot for it to read.
     fn tool(&self, arguments: Vec<String>, snapshot: Option<&str>) -> Result<Command, WorldError> {
-        let file = |name| self.testbed.snapshots.get(name).map(|it| (path(name), it.file));
+        let file = |name| self.testbed.snapshots.get(name).map(|saved| (path(name), saved.file));
         let files = snapshot.into_iter().map(file).collect::<Result<_, _>>()?;
         Ok(Command { program: self.servers[0].utility(), arguments, files, ..Command::default() })
     }

@@ -89,7 +89,7 @@ impl Hosts for SandboxWorld {
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        detsim_servers::check_flags(&self.servers, launch).map_err(|it| it.in_world(NAME))
+        detsim_servers::check_flags(&self.servers, launch).map_err(|error| error.in_world(NAME))
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
@@ -108,8 +108,8 @@ impl Hosts for SandboxWorld {
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
         let server =
-            detsim_servers::choose(&self.servers, launch).map_err(|it| it.in_world(NAME))?;
-        let mut flags = server.flags(launch).map_err(|it| it.in_world(NAME))?;
+            detsim_servers::choose(&self.servers, launch).map_err(|error| error.in_world(NAME))?;
+        let mut flags = server.flags(launch).map_err(|error| error.in_world(NAME))?;
         let settled = self.complete_flags(member, launch, &mut flags);
         let flag = |name: &str| settled.flag(name).unwrap_or_default();
         let endpoint = self.endpoint(member, &settled);
@@ -133,8 +133,9 @@ impl Hosts for SandboxWorld {
         self.dial_at(member, &endpoint);
         let mut monitor = Monitor::new(host_of(member), endpoint, self.tls);
         monitor.use_certificates(self.monitor_certificates());
-        let variable =
-            |(name, it): &(String, String)| format!("{name}={}", self.testbed.with_scheme(it));
+        let variable = |(name, value): &(String, String)| {
+            format!("{name}={}", self.testbed.with_scheme(value))
+        };
         let environment = launch.variables().map(variable).collect();
         let files = Command::certificates(self.tls);
         let plain = Command::default();
@@ -155,7 +156,7 @@ impl Hosts for SandboxWorld {
         let seen = monitor.seen;
         let leads = |member: &Member| member.identity == Some(seen.leader);
         // Several hosts may have run the leader's member ID, so a running one is preferred.
-        let leader = self.members.index_where(|it| leads(it) && it.running.is_some());
+        let leader = self.members.index_where(|host| leads(host) && host.running.is_some());
         MemberStatus {
             running: true,
             ready: seen.is_ready && !is_stopping,
@@ -291,7 +292,8 @@ impl SandboxWorld {
         let checkpoints = self.checkpoints.clone();
         let hostname = self.members[member].hostname.clone();
         let mut command = Command { synced_renames, inputs, checkpoints, hostname, ..command };
-        command.coverage = self.coverage.clone().filter(|it| it.is_of(&command.program));
+        command.coverage =
+            self.coverage.clone().filter(|coverage| coverage.is_of(&command.program));
         command.files.extend(self.members[member].files.clone());
         let process = Process::launch(&mut self.testbed, member, command, wipes);
         let mut process = process.map_err(|unavailable| cannot(unavailable.0))?;

@@ -110,13 +110,14 @@ impl SandboxWorld {
         world.cpu_costs = options.cpu_costs();
         world.variables = options.go_variables();
         for (name, _) in &world.variables {
-            if !servers.iter().any(|it| has_variable(&it.program, name)) {
+            if !servers.iter().any(|server| has_variable(&server.program, name)) {
                 let why = "no server has a 64-bit Go variable of that name; check the name, and \
                            use a build that is not stripped";
                 return Err(cannot(format!("set `{name}`: {why}")));
             }
         }
-        for defect in world.known_defects().iter().filter(|it| !options.reproduces(it.name)) {
+        for defect in world.known_defects().iter().filter(|defect| !options.reproduces(defect.name))
+        {
             if let Some(Workaround::SyncRename(ending)) = defect.workaround {
                 world.synced_renames.push(ending);
             }
@@ -201,7 +202,10 @@ impl OnKernel for SandboxWorld {
                 self.apply_stall(member)?;
             }
             Fault::Disk(member, DiskFault::Recover) if kernel.disk(host_of(member)).is_hung() => {
-                let hung = members[member].running.iter().map(|it| it.process.waiting_operations());
+                let hung = members[member]
+                    .running
+                    .iter()
+                    .map(|running| running.process.waiting_operations());
                 kernel.count_on_host(host_of(member), FaultEffect::OperationHung, hung.sum());
             }
             Fault::Cores(member, cores) => members[member].cores = Some(cores),
@@ -239,13 +243,13 @@ impl OnKernel for SandboxWorld {
             self.trace_memory(member);
             self.read_wal(member);
         }
-        let identities = self.members.iter().map(|it| it.identity.unwrap_or(0)).collect();
+        let identities = self.members.iter().map(|member| member.identity.unwrap_or(0)).collect();
         std::mem::take(&mut self.observer).into_internals(&self.roles, identities)
     }
 
     fn installation(&self, member: MemberIndex) -> Installation {
         let Member { hostname, files, servers, .. } = &self.members[member];
-        let newest = self.servers.iter().find(|it| servers.last() == Some(&it.version));
+        let newest = self.servers.iter().find(|server| servers.last() == Some(&server.version));
         let server = newest.unwrap_or(&self.servers[0]);
         let tools = [
             ("etcd", server.program.clone()),
@@ -282,6 +286,6 @@ impl OnKernel for SandboxWorld {
 
     fn cpu_time(&self) -> Duration {
         let running = self.members.iter().filter_map(|member| member.running.as_ref());
-        self.cpu_time + running.map(|it| it.process.cpu_time()).sum::<Duration>()
+        self.cpu_time + running.map(|running| running.process.cpu_time()).sum::<Duration>()
     }
 }

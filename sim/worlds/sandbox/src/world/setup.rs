@@ -39,7 +39,7 @@ impl SandboxWorld {
         let connections = &mut self.testbed.connections;
         connections.endpoints[member].clone_from(&endpoint.address);
         connections.server_names.remove(&member.0);
-        connections.server_names.extend(endpoint.server_name.clone().map(|it| (member.0, it)));
+        connections.server_names.extend(endpoint.server_name.clone().map(|name| (member.0, name)));
     }
 
     /// Gives an item to a member's host, or to the clients if `end` is not a member.
@@ -48,7 +48,9 @@ impl SandboxWorld {
         // The wall-clock time at which the run began, in seconds. It is read from the clients'
         // clock, which no fault changes.
         let began_s = (kernel.clocks(CLIENTS).wall.0 - kernel.now().0 as i64) / 1_000_000_000;
-        let bundle = |all: &[Certificate]| all.iter().map(|it| pem(it, began_s).0).collect();
+        let bundle = |all: &[Certificate]| {
+            all.iter().map(|certificate| pem(certificate, began_s).0).collect()
+        };
         let End::Member(member) = end else {
             let own = &mut self.certificates;
             match item {
@@ -60,8 +62,10 @@ impl SandboxWorld {
             }
             self.testbed.connections.certificates = Some(Box::new(own.clone()));
             let own = self.monitor_certificates();
-            let monitors =
-                self.members.iter_mut().filter_map(|it| it.running.as_mut()?.monitor.as_mut());
+            let monitors = self
+                .members
+                .iter_mut()
+                .filter_map(|member| member.running.as_mut()?.monitor.as_mut());
             for monitor in monitors {
                 monitor.use_certificates(own.clone());
             }
@@ -118,7 +122,7 @@ impl SandboxWorld {
             address(url).parse().ok().filter(|address: &SocketAddrV4| address.ip().is_loopback())
         };
         let listening = urls("listen-client-urls");
-        let url = listening.iter().find(|it| local(it).is_none()).unwrap_or(&listening[0]);
+        let url = listening.iter().find(|url| local(url).is_none()).unwrap_or(&listening[0]);
         // The certificate must match an advertised HTTPS URL of the same kind, loopback or not.
         let is_alike = |other: &String| {
             other.starts_with("https:") && local(other).is_some() == local(url).is_some()

@@ -35,7 +35,7 @@ fn is_sampled(place: impl Hash, one_in: u32, salt: u64) -> bool {
 /// A sample of some places in concurrent code, ascending.
 fn sample(program: &Path, places: fn(&Function) -> &[u64], one_in: u32, salt: u64) -> Vec<u64> {
     let mut all = BTreeSet::new();
-    for function in Code::of(program).functions.iter().filter(|it| it.is_concurrent) {
+    for function in Code::of(program).functions.iter().filter(|function| function.is_concurrent) {
         let numbered = (0_u32..).zip(places(function));
         let chosen = numbered.filter(|(nth, _)| is_sampled((function.key, nth), one_in, salt));
         all.extend(chosen.map(|(_, address)| *address));
@@ -45,7 +45,7 @@ fn sample(program: &Path, places: fn(&Function) -> &[u64], one_in: u32, salt: u6
 
 /// Fails if a stall names a function that none of the servers has.
 pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError> {
-    let results = servers.iter().map(|it| translate(stall, &it.program).map(drop));
+    let results = servers.iter().map(|server| translate(stall, &server.program).map(drop));
     results.reduce(Result::or).unwrap_or(Ok(()))
 }
 
@@ -82,12 +82,14 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
             functions: require_any(end, functions(&|name| name.ends_with(end)))?,
             ..stalls
         },
-        StallSites::Lines { one_in, salt } => {
-            Stalls { instructions: sample(program, |it| &it.steps, one_in, salt), ..stalls }
-        }
-        StallSites::Unlocks { one_in, salt } => {
-            Stalls { instructions: sample(program, |it| &it.unlocks, one_in, salt), ..stalls }
-        }
+        StallSites::Lines { one_in, salt } => Stalls {
+            instructions: sample(program, |function| &function.steps, one_in, salt),
+            ..stalls
+        },
+        StallSites::Unlocks { one_in, salt } => Stalls {
+            instructions: sample(program, |function| &function.unlocks, one_in, salt),
+            ..stalls
+        },
         StallSites::Places(ref list) => {
             let code = Code::of(program);
             let mut all = BTreeSet::new();
@@ -103,10 +105,12 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
         }
         StallSites::Within(ref end) => {
             let code = Code::of(program);
-            let named = code.functions.iter().filter(|it| it.is_within(end));
-            let all = BTreeSet::from_iter(named.flat_map(|it| it.steps.iter().chain(&it.unlocks)));
+            let named = code.functions.iter().filter(|function| function.is_within(end));
+            let all = BTreeSet::from_iter(
+                named.flat_map(|function| function.steps.iter().chain(&function.unlocks)),
+            );
             let dotted = format!("{end}.");
-            if all.is_empty() && code.functions.iter().any(|it| it.is_within(&dotted)) {
+            if all.is_empty() && code.functions.iter().any(|function| function.is_within(&dotted)) {
                 let hint = format!("for a package or a type, write `within={dotted}`");
                 return Err(cannot(format!("stall in `{end}`, which is not a function: {hint}")));
             }

@@ -28,7 +28,8 @@ impl Files {
     /// Makes an application's files visible, and prepares its program, which is found as a shell
     /// would find it.
     pub fn application(&mut self, name: &str, arguments: &[String]) -> Result<Executable, Failure> {
-        let named = self.tree.userland.as_ref().map(|it| it.named.clone()).unwrap_or_default();
+        let named =
+            self.tree.userland.as_ref().map(|userland| userland.named.clone()).unwrap_or_default();
         let own = name.contains('/').then_some(name);
         for file in named.iter().map(String::as_str).chain(own) {
             self.tree.show(file);

@@ -56,7 +56,7 @@ impl Files {
             Operation::Make { ref path, mode, ref target } => {
                 let path = self.vacancy(path, mode & S_IFMT == S_IFDIR)?;
                 self.make(&path, mode, target)?;
-                reply.status = self.tree.node(&path).map(|it| it.status);
+                reply.status = self.tree.node(&path).map(|node| node.status);
             }
             Operation::Link { ref from, ref to, follows } => self.hard_link(from, to, follows)?,
             Operation::Remove { ref path, is_directory } => self.remove(path, is_directory)?,
@@ -135,7 +135,7 @@ impl Files {
     /// Returns an open file whose content is about to change, and updates its modification time.
     fn modify(&mut self, handle: u32) -> Result<&mut File, Errno> {
         let inode = self.file(handle)?.inode();
-        self.tree.disk.with_attributes(inode, |it| it.modified = self.wall);
+        self.tree.disk.with_attributes(inode, |stored| stored.modified = self.wall);
         self.file(handle)
     }
 
@@ -278,13 +278,13 @@ impl Files {
         let parent = split(path).0;
         let directory = self.tree.node(parent).expect("the path was resolved");
         if directory.status.is_read_only
-            || self.tree.node(path).is_some_and(|it| !matches!(it.source, Source::Disk))
+            || self.tree.node(path).is_some_and(|node| !matches!(node.source, Source::Disk))
         {
             return Err(self.refuse_change(path));
         }
         self.tree.require(&directory.status, W_OK)?;
         let inode = self.changeable(parent, &directory)?;
-        self.tree.disk.with_attributes(inode, |it| it.modified = self.wall);
+        self.tree.disk.with_attributes(inode, |stored| stored.modified = self.wall);
         Ok(())
     }
 
@@ -325,7 +325,7 @@ impl Files {
         let owner = Some((user, user));
         let target = target.to_owned();
         let attributes = Attributes { mode, owner, accessed: now, modified: now, target };
-        disk.with_attributes(disk.metadata(path)?.inode, |it| *it = attributes);
+        disk.with_attributes(disk.metadata(path)?.inode, |stored| *stored = attributes);
         Ok(file)
     }
 

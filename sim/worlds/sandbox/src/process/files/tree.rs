@@ -99,7 +99,8 @@ pub fn is_code(path: &str) -> bool {
 
 /// A path and its directories, except the root.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(path), |it| Some(split(it).0)).take_while(|it| !it.is_empty())
+    std::iter::successors(Some(path), |path| Some(split(path).0))
+        .take_while(|path| !path.is_empty())
 }
 
 /// Deciding what is visible.
@@ -150,18 +151,18 @@ impl Tree {
     /// The input that would be at a path, if that is in a mount.
     fn input_at(&self, path: &str) -> Option<String> {
         ancestors(path)
-            .find_map(|it| Some(format!("{}{}", self.mounts.get(it)?, &path[it.len()..])))
+            .find_map(|mount| Some(format!("{}{}", self.mounts.get(mount)?, &path[mount.len()..])))
     }
 
     /// Whether a directory belongs to the simulated disk's skeleton, so that no input may be
     /// mounted over it.
     fn is_skeleton(path: &str) -> bool {
-        path == "etc" || layout::SKELETON.iter().any(|it| Path::new(it).starts_with(path))
+        path == "etc" || layout::SKELETON.iter().any(|own| Path::new(own).starts_with(path))
     }
 
     fn mount(&mut self, path: &str, input: &str) {
         let is_taken = Tree::is_skeleton(path) || self.input_at(path).is_some();
-        let is_live = ["dev", "proc", "sys"].iter().any(|it| Path::new(path).starts_with(it));
+        let is_live = ["dev", "proc", "sys"].iter().any(|live| Path::new(path).starts_with(live));
         if !is_taken && !is_live && self.inputs.look_up(input).is_some() {
             self.imply(split(path).0);
             self.mounts.insert(path.to_owned(), input.to_owned());
@@ -179,7 +180,7 @@ impl Tree {
             "shims" => &["."],
             _ => &[],
         };
-        let of_directory = Path::new(input).parent().filter(|it| it.ends_with(directory));
+        let of_directory = Path::new(input).parent().filter(|parent| parent.ends_with(directory));
         for part in parts {
             let input = match of_directory.and_then(Path::to_str) {
                 Some(directory) => beside(directory, part),
@@ -257,8 +258,8 @@ impl Tree {
     /// refusal.
     pub fn handle_missing(&mut self, path: &str, is_executed: bool) -> bool {
         let path = lexical("", path);
-        let is_optional =
-            layout::OPTIONAL.iter().any(|it| path.starts_with(it)) || path.contains("__pycache__");
+        let is_optional = layout::OPTIONAL.iter().any(|prefix| path.starts_with(prefix))
+            || path.contains("__pycache__");
         if self.userland.is_none() || is_optional || self.input_at(&path).is_some() {
             return false;
         }
@@ -303,7 +304,7 @@ impl Tree {
 impl Tree {
     pub fn node_on_disk(&self, Metadata { inode, len }: Metadata) -> Node {
         let Attributes { mode, owner, accessed, modified, target } =
-            self.disk.with_attributes(inode, |it| it.clone());
+            self.disk.with_attributes(inode, |stored| stored.clone());
         // The defaults are private, because etcd warns about a data directory that others may read.
         let mode = mode.unwrap_or(if len.is_some() { S_IFREG | 0o600 } else { S_IFDIR | 0o700 });
         let (owner, group) = owner.unwrap_or((layout::USER, layout::USER));
@@ -373,7 +374,7 @@ impl Tree {
         {
             return beside_disk(Source::Machine(name), input);
         }
-        let on_disk = self.disk.metadata(path).ok().map(|it| self.node_on_disk(it));
+        let on_disk = self.disk.metadata(path).ok().map(|metadata| self.node_on_disk(metadata));
         if !self.implied.contains(path) {
             return on_disk;
         }
@@ -428,7 +429,7 @@ impl Tree {
                 }
                 // A link has led into `/dev` or `/proc`, which the guest kernel serves.
                 None if links > 0 && matches!(&*place.path, "dev" | "proc") => {
-                    let whole = rest.iter().rfold(path, |path, it| join(&path, it));
+                    let whole = rest.iter().rfold(path, |path, name| join(&path, name));
                     return Err(Failure::Elsewhere(format!("/{whole}")));
                 }
                 node => place = Place { path, node, has_slash: !rest.is_empty() },
@@ -446,7 +447,7 @@ impl Tree {
     /// The entries of a directory, in the order of their names.
     pub fn list(&self, path: &str) -> Vec<Entry> {
         let mut names = BTreeSet::from_iter(self.disk.names(path));
-        names.extend(self.input_at(path).iter().flat_map(|it| self.inputs.list(it)));
+        names.extend(self.input_at(path).iter().flat_map(|input| self.inputs.list(input)));
         // A server's listing has only what is on the disk, or inside a mount.
         if self.userland.is_some() {
             for known in self.fixed.keys().chain(self.mounts.keys()).chain(&self.implied) {

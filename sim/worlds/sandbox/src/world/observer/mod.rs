@@ -112,7 +112,8 @@ impl Observer {
     /// Returns all observations, with the roles that servers have logged. They are empty if a
     /// server has served without logging a role, because it would seem to have no leader.
     pub fn into_internals(self, roles: &[RaftState], identities: Vec<u64>) -> Internals {
-        let logging: BTreeSet<_> = roles.iter().map(|it| (it.member, it.incarnation)).collect();
+        let logging: BTreeSet<_> =
+            roles.iter().map(|role| (role.member, role.incarnation)).collect();
         if !self.served.is_subset(&logging) {
             return Internals::default();
         }

@@ -138,7 +138,8 @@ impl Kernel {
             let space = self.processes.current().space;
             if space != self.spaces.current_index() {
                 return Ok(Next::Space(self.spaces.switch_to(space)));
-            } else if self.spaces.may_have_unused() {
+            }
+            if self.spaces.may_have_unused() {
                 self.spaces
                     .free_unused(&mut self.world, |space| self.processes.count_in(space) > 0);
                 self.forget_unused_inodes();

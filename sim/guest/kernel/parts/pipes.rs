@@ -88,7 +88,8 @@ impl Pipe {
         if self.has_reader() && self.has_writer() {
             self.notify(pollers, scheduler, |_| true);
             return Ok(0);
-        } else if scheduler.call().is_woken {
+        }
+        if scheduler.call().is_woken {
             // The other end has come and gone.
             return Ok(0);
         }
@@ -124,7 +125,8 @@ impl Pipe {
         self.buffer.drain(..count as usize);
         if count == 0 && to.length() > 0 && self.has_writer() {
             return Err(EAGAIN.into());
-        } else if was_full {
+        }
+        if was_full {
             self.notify(pollers, scheduler, |end| end.writes);
         }
         Ok(count)
@@ -141,7 +143,8 @@ impl Pipe {
         let total = from.length();
         if total == 0 {
             return Ok(0);
-        } else if !self.has_reader() {
+        }
+        if !self.has_reader() {
             return Err(Stop::Action(Action::BrokenPipe));
         }
         let call = scheduler.call();

@@ -53,7 +53,8 @@ impl PollCalls<'_> {
         let is_watched = self.pollers.watches(epoll, target);
         if is_watched && operation == EPOLL_CTL_ADD {
             return Err(EEXIST.into());
-        } else if !is_watched && operation != EPOLL_CTL_ADD {
+        }
+        if !is_watched && operation != EPOLL_CTL_ADD {
             return Err(ENOENT.into());
         }
         self.pollers.unwatch(epoll, target);

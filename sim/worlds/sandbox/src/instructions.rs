@@ -185,7 +185,8 @@ fn reached(code: &[u8], length: u64) -> impl Iterator<Item = u64> + use<> {
             use Mnemonic::{Call, Hlt, INVALID, Int3, Jmp, Ret, Ud2};
             if reached.insert(instruction.ip(), instruction).is_some() {
                 break;
-            } else if instruction.op0_kind() == OpKind::NearBranch64 {
+            }
+            if instruction.op0_kind() == OpKind::NearBranch64 {
                 targets.push(instruction.near_branch64());
             } else {
                 has_switch |= instruction.mnemonic() == Jmp;

@@ -130,7 +130,8 @@ impl FileCalls<'_> {
         let (handle, inode) = self.handle_and_inode(id)?;
         if !self.descriptions[id].is_writable() || (length as i64) < 0 {
             return Err(EINVAL.into());
-        } else if handle != LOCAL {
+        }
+        if handle != LOCAL {
             self.world.on_disk(self.scheduler, || FileOperation::SetLength { handle, length })?;
         }
         done(self.files.resize(inode, length))

@@ -191,7 +191,8 @@ impl PathCalls<'_> {
         };
         if !status.is_read_only {
             return refuse(format!("watch {path} with inotify"), ENOSPC);
-        } else if !inodes.contains(&status.inode) {
+        }
+        if !inodes.contains(&status.inode) {
             inodes.push(status.inode);
         }
         Ok(1 + inodes.iter().take_while(|inode| **inode != status.inode).count() as u64)

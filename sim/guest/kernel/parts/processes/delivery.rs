@@ -154,7 +154,8 @@ impl SignalCalls<'_> {
         let number = signal.number;
         if self.processes[process].end.is_some() {
             return Ok(());
-        } else if number == SIGCONT {
+        }
+        if number == SIGCONT {
             self.set_stopped(process, Change::Continued)?;
         }
         let addressee = thread.map(|index| self.scheduler.threads()[index].id);

@@ -273,9 +273,11 @@ impl Processes {
         // The low byte of the flags is the signal that the parent gets when the child ends.
         if flags & CLONE_NAMESPACES != 0 {
             return refuse("create a namespace", EPERM);
-        } else if flags & CLONE_SHARING != 0 || flags & 0xff != SIGCHLD {
+        }
+        if flags & CLONE_SHARING != 0 || flags & 0xff != SIGCHLD {
             return unsupported(format!("serve `clone` with the flags {flags:#x}"));
-        } else if self.all.iter().count() >= PROCESSES_MAX {
+        }
+        if self.all.iter().count() >= PROCESSES_MAX {
             return refuse(format!("run more than {PROCESSES_MAX} processes"), EAGAIN);
         }
         Ok(())
@@ -377,9 +379,11 @@ impl Processes {
         let is_member = |other: &Process| other.group == group && other.session == target.session;
         if !is_own && target.parent != self.current().id {
             return Err(ESRCH.into());
-        } else if !is_own && target.has_executed {
+        }
+        if !is_own && target.has_executed {
             return Err(EACCES.into());
-        } else if group != target.id && self.all.position(is_member).is_none() {
+        }
+        if group != target.id && self.all.position(is_member).is_none() {
             return Err(EPERM.into());
         }
         self.all[index].group = group;

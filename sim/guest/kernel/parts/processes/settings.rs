@@ -116,9 +116,11 @@ impl Processes {
         if let Some([soft, hard]) = user::read_optional::<[u64; 2]>(new) {
             if soft > hard {
                 return Err(EINVAL.into());
-            } else if hard > old_hard && self.current().user != 0 {
+            }
+            if hard > old_hard && self.current().user != 0 {
                 return Err(EPERM.into());
-            } else if resource == RLIMIT_FSIZE && soft != u64::MAX {
+            }
+            if resource == RLIMIT_FSIZE && soft != u64::MAX {
                 return unsupported("limit the size of files with RLIMIT_FSIZE");
             }
             self.all[process].settings.limits[resource] = [soft, hard];

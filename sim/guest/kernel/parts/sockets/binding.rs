@@ -24,13 +24,15 @@ impl SocketCalls<'_> {
         if let Name::Ip(address) = name {
             if !(address.ip == 0 || self.is_own(address.ip) || self.program.is_minimal) {
                 return Err(EADDRNOTAVAIL.into());
-            } else if address.port != 0 && self.socket(id).kind == SOCK_STREAM {
+            }
+            if address.port != 0 && self.socket(id).kind == SOCK_STREAM {
                 // Another guest on this host may use the port, which only the world knows.
                 self.scheduler.clock_mut().hurry();
                 self.world.ask(self.scheduler, |thread| Call::Bind { thread, address })?;
             }
             return self.bind_to(id, address);
-        } else if let Some(path) = self.path_of(&name) {
+        }
+        if let Some(path) = self.path_of(&name) {
             let mode = S_IFSOCK | 0o777 & !self.processes.current().settings.umask;
             let make = || FileOperation::Make { path, mode, target: String::new() };
             self.socket_mut(id).inode = match self.world.on_disk(self.scheduler, make) {

@@ -138,7 +138,8 @@ impl SocketCalls<'_> {
         let sent = total.min(sent + room as u64);
         if sent == total {
             return Ok(sent);
-        } else if !self.descriptions[id].may_block(flags)
+        }
+        if !self.descriptions[id].may_block(flags)
             && (self.is_go || self.sockets.readiness(id) & POLLOUT == 0)
         {
             // Go gets a short write after each piece. Other programs get one only if the buffer is
@@ -184,7 +185,8 @@ impl SocketCalls<'_> {
         // Multicast and broadcast addresses begin at 224.0.0.0, whose top four bits are 0xe.
         if content.length() > UDP_BYTES_MAX {
             return Err(EMSGSIZE.into());
-        } else if to.ip >> 28 >= 0xe {
+        }
+        if to.ip >> 28 >= 0xe {
             return refuse("send a multicast or a broadcast", ENETUNREACH);
         }
         let from = self.bind_implicitly(id, self.source_for(to.ip))?;

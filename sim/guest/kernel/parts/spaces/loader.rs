@@ -46,7 +46,8 @@ fn map(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Result<Ima
     // (62).
     if field(0, 4) != 0x464c_457f {
         return Err("it is not an ELF executable".into());
-    } else if (field(4, 1), field(18, 2)) != (2, 62) {
+    }
+    if (field(4, 1), field(18, 2)) != (2, 62) {
         return Err(format!("it is built for ELF machine {}, and not for x86-64", field(18, 2)));
     }
     // These fields are `e_type` (3 is ET_DYN), `e_phoff`, `e_entry` and `e_phnum`.

@@ -139,7 +139,8 @@ impl Space {
         if flags & MAP_HUGETLB != 0 {
             // The host has no huge pages in reserve.
             return Err(ENOMEM.into());
-        } else if flags & MAP_FIXED != 0 {
+        }
+        if flags & MAP_FIXED != 0 {
             self.generated.unwatch(hint, length);
         }
         Ok(())

@@ -105,9 +105,11 @@ impl SegmentCalls<'_> {
         const SHM_HUGETLB: u32 = 0o4000;
         if bytes.cast_signed() <= 0 {
             return Err(EINVAL.into());
-        } else if bytes > MEMORY_BYTES || flags & SHM_HUGETLB != 0 {
+        }
+        if bytes > MEMORY_BYTES || flags & SHM_HUGETLB != 0 {
             return Err(ENOMEM.into());
-        } else if self.segments.all.len() == SEGMENTS_MAX {
+        }
+        if self.segments.all.len() == SEGMENTS_MAX {
             return Err(ENOSPC.into());
         }
         let segment = Segment {

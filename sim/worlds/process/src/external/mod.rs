@@ -338,11 +338,13 @@ impl ExternalWorld {
                 // The history ends before the last write.
                 observer.revisions.remove(&last.header.revision);
                 break;
-            } else if observer.is_compacted {
+            }
+            if observer.is_compacted {
                 return Err(
                     "the cluster was compacted before detsim had watched its own writes".to_owned()
                 );
-            } else if self.now() > until {
+            }
+            if self.now() > until {
                 return Err(
                     "the watch with which detsim follows its own writes did not catch up in time"
                         .to_owned(),

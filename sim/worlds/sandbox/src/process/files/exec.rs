@@ -77,7 +77,8 @@ impl Files {
             let mut interpreter = self.interpreter(line, &node.source, depth)?;
             interpreter.prefix.push(installed.unwrap_or_else(|| name.to_owned()));
             return Ok(interpreter);
-        } else if !head.starts_with(b"\x7fELF") {
+        }
+        if !head.starts_with(b"\x7fELF") {
             return Err(ENOEXEC.into());
         }
         if let Some(installed) = installed

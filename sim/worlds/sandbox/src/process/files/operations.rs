@@ -257,7 +257,8 @@ impl Files {
     fn changeable(&mut self, path: &str, node: &Node) -> Result<u64, Failure> {
         if node.status.is_read_only {
             return Err(self.refuse_change(path));
-        } else if let Source::Implied = node.source {
+        }
+        if let Source::Implied = node.source {
             self.tree.disk.provide_dir(path);
         }
         Ok(self.tree.disk.metadata(path)?.inode)
@@ -334,7 +335,8 @@ impl Files {
         let to = self.vacancy(to, false)?;
         if node.status.is_read_only {
             return Err(EXDEV.into());
-        } else if node.status.kind() == S_IFDIR {
+        }
+        if node.status.kind() == S_IFDIR {
             return Err(EPERM.into());
         }
         self.prepare_entry(&to)?;
@@ -382,7 +384,8 @@ impl Files {
         if owner != (status.owner, status.group) && self.tree.user() != 0 {
             self.tree.refusals.push("serve `chown` with the privileges of root".to_owned());
             return Err(EPERM.into());
-        } else if change.permissions.is_some() && status.kind() == S_IFLNK {
+        }
+        if change.permissions.is_some() && status.kind() == S_IFLNK {
             return Err(EOPNOTSUPP.into());
         }
         self.tree.disk.with_attributes(status.inode, |attributes| {

@@ -291,9 +291,11 @@ impl Tree {
             let input = format!("{name}/{entry}");
             if self.node(&join(path, &entry)).is_some() {
                 continue;
-            } else if !self.runs_python && self.inputs.look_up(&input).is_some() {
+            }
+            if !self.runs_python && self.inputs.look_up(&input).is_some() {
                 return self.refusals.push(format!("list all of {name}/ unless `files=` names it"));
-            } else if self.has_module(&input, PACKAGE_DEPTH_MAX) {
+            }
+            if self.has_module(&input, PACKAGE_DEPTH_MAX) {
                 self.show(&input);
             }
         }
@@ -418,7 +420,8 @@ impl Tree {
                     links += 1;
                     if links > LINKS_MAX {
                         return Err(ELOOP.into());
-                    } else if let Source::Machine(input) = &link.source {
+                    }
+                    if let Source::Machine(input) = &link.source {
                         let target = lexical(&place.path, &link.target);
                         self.mount_with_installation(&target, &beside(input, &link.target));
                     }

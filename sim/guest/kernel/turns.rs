@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use crate::Kernel;
+use crate::abi::O_WRONLY;
 use crate::machine::{baton, entry, host, user};
 use crate::outcome::Exit;
 use crate::parts::cores::Cores;
@@ -71,7 +72,7 @@ impl Kernel {
     /// these paths. Returns the copy's ID, or 0 if no copy can be made, and `None` in the copy.
     fn checkpoint(&mut self, input: &str, output: &str) -> Option<u32> {
         let input = host::File::open(input);
-        let output = host::File::open_for_writing(output);
+        let output = host::File::open_with(output, O_WRONLY);
         let memory = self.spaces.current().memory();
         let shares_memory = baton::is_shared() || !self.segments.is_empty();
         let mapped = if shares_memory { None } else { self.files.inodes_to_copy(memory) };

@@ -28,7 +28,8 @@ pub const VFORK_FLAGS: u64 = CLONE_VM | CLONE_VFORK | SIGCHLD;
 /// The `Pending::progress` of the `clone` call that a new process finishes when it first runs.
 const IN_CHILD: u64 = u64::MAX;
 
-/// The virtual time after which a new thread first runs. It is chosen to be like a wake-up.
+/// The virtual time after which a new thread first runs. It is a chosen value, within the range of
+/// the scheduler's wake-up times.
 const START_NS: u64 = 20_000;
 
 impl Kernel {

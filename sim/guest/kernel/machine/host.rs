@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::arch::asm;
 
-use crate::abi::{EINTR, ENOMEM, ENXIO, Errno, O_WRONLY, SEEK_DATA, SIGCHLD, sys};
+use crate::abi::{EINTR, ENOMEM, ENXIO, Errno, O_RDONLY, SEEK_DATA, SIGCHLD, sys};
 use crate::layout::{HEAP, KERNEL};
 
 /// `MREMAP_MAYMOVE | MREMAP_FIXED`.
@@ -63,14 +63,10 @@ pub struct File(pub u64);
 
 impl File {
     pub fn open(path: &str) -> Result<File, Errno> {
-        File::open_with(path, 0)
+        File::open_with(path, O_RDONLY)
     }
 
-    pub fn open_for_writing(path: &str) -> Result<File, Errno> {
-        File::open_with(path, O_WRONLY)
-    }
-
-    fn open_with(path: &str, flags: u64) -> Result<File, Errno> {
+    pub fn open_with(path: &str, flags: u64) -> Result<File, Errno> {
         let path: Vec<u8> = path.bytes().chain([0]).collect();
         // SAFETY: the path is terminated, and only read.
         unsafe { call(sys::OPEN, [path.as_ptr() as u64, flags]) }.map(File)

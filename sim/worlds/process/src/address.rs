@@ -72,22 +72,22 @@ impl Addresses {
 
     /// A member's advertised peer address.
     pub fn peer(&self, member: MemberIndex) -> String {
-        format!("127.0.0.1:{}", self.port(member))
+        self.address(member, 0)
     }
 
     /// A member's peer listen address when it is behind a relay.
     pub fn behind_relay(&self, member: MemberIndex) -> String {
-        format!("127.0.0.1:{}", self.port(member) + 2)
+        self.address(member, 2)
     }
 
     /// A member's advertised client address.
     pub fn client(&self, member: MemberIndex) -> String {
-        format!("127.0.0.1:{}", self.port(member) + 1)
+        self.address(member, 1)
     }
 
     /// A member's client listen address when it is behind a relay.
     pub fn behind_client_relay(&self, member: MemberIndex) -> String {
-        format!("127.0.0.1:{}", self.port(member) + 3)
+        self.address(member, 3)
     }
 
     /// Replaces simulated addresses with real ones. Member 0 has `10.0.0.1:2380` for peers and
@@ -157,9 +157,10 @@ impl Addresses {
         }
     }
 
-    fn port(&self, member: MemberIndex) -> u16 {
+    /// The address with the nth of a member's four ports.
+    fn address(&self, member: MemberIndex, nth: u16) -> String {
         assert!(member.0 < MEMBERS_MAX, "the process world supports at most {MEMBERS_MAX} members");
-        self.base + 4 * member.0 as u16
+        format!("127.0.0.1:{}", self.base + 4 * member.0 as u16 + nth)
     }
 }
 

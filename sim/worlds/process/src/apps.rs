@@ -106,7 +106,7 @@ impl ProcessWorld {
         app.read_at = now;
         app.output.begin_process();
         if let Some(relays) = &self.relays {
-            relays.app(host, member.host.pid());
+            relays.app(host, member.host.pid().expect("it has just started"));
         }
         Ok(())
     }

@@ -22,7 +22,8 @@ impl ProcessWorld {
     /// Collects the members' logs after their processes have ended. The result keeps the run's
     /// directory from being removed.
     pub(super) fn collect_evidence(&mut self) -> Evidence {
-        let mut evidence = Evidence::default();
+        let directory = Some(Directory(Arc::clone(&self.directory)));
+        let mut evidence = Evidence { directory, ..Evidence::default() };
         let began = self.began;
         let time = |at: Instant| Time::ZERO.after(at.duration_since(began));
         for (index, member) in MemberIndex::enumerate(&mut self.members) {
@@ -56,8 +57,7 @@ impl ProcessWorld {
             evidence.logs.push(MemberLog { servers, dropped, lines: lines.into() });
         }
         evidence.roles.sort_by_key(|state| state.at);
-        let directory = Arc::clone(&self.directory);
-        Evidence { directory: Some(Directory(directory)), ..evidence }
+        evidence
     }
 }
 

@@ -72,7 +72,7 @@ struct Links {
     /// Process IDs by member index.
     processes: BTreeMap<MemberIndex, u32>,
     /// The process groups of applications, by host.
-    apps: BTreeMap<MemberIndex, Option<u32>>,
+    apps: BTreeMap<MemberIndex, u32>,
     connections: BTreeMap<u64, Connection>,
     /// Connections that were dialed during a partition and wait for it to heal.
     waiting: BTreeMap<u64, (Link, TcpStream)>,
@@ -121,7 +121,7 @@ impl Relays {
     }
 
     /// Sets the process group of an application.
-    pub fn app(&self, host: MemberIndex, group: Option<u32>) {
+    pub fn app(&self, host: MemberIndex, group: u32) {
         self.shared.lock().apps.insert(host, group);
     }
 
@@ -144,13 +144,9 @@ impl Relays {
         Ok(())
     }
 
-    /// Sets or clears a member's process ID.
-    pub fn process(&self, member: MemberIndex, pid: Option<u32>) {
-        let mut state = self.shared.lock();
-        match pid {
-            Some(pid) => state.processes.insert(member, pid),
-            None => state.processes.remove(&member),
-        };
+    /// Sets a member's process ID.
+    pub fn process(&self, member: MemberIndex, pid: u32) {
+        self.shared.lock().processes.insert(member, pid);
     }
 
     /// Partitions one direction of a link.
@@ -395,9 +391,9 @@ fn relay(
     };
     let answering = {
         let shared = Arc::clone(shared);
-        std::thread::spawn(move || carry(responses, "back", &shared))
+        std::thread::spawn(move || carry(responses, &shared))
     };
-    carry(requests, "there", shared);
+    carry(requests, shared);
     // The thread exits when its sockets close, and does not panic.
     let _ = answering.join();
     shared.lock().connections.remove(&number);
@@ -428,10 +424,10 @@ fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<
         return (Some(End::Clients), false);
     }
     let apps = shared.lock().apps.clone();
-    let groups = || apps.iter().filter_map(|(host, group)| Some((*host, (*group)?)));
-    let app = groups().find(|(_, leader)| holds(*leader));
-    let app = app.or_else(|| groups().find(|(_, group)| owner::group(*group).any(holds)));
-    (Some(app.map_or(End::Clients, |(host, _)| End::Member(host))), true)
+    // The leaders of the groups are tried first, because listing a group reads all of `/proc`.
+    let app = apps.iter().find(|(_, leader)| holds(**leader));
+    let app = app.or_else(|| apps.iter().find(|(_, group)| owner::group(**group).any(holds)));
+    (Some(app.map_or(End::Clients, |(host, _)| End::Member(*host))), true)
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -17,6 +17,11 @@ impl PathCalls<'_> {
         self.path(at, AT_SYMLINK_NOFOLLOW)
     }
 
+    /// Has the world perform an operation whose reply says only whether it has succeeded.
+    fn apply(&mut self, operation: FileOperation) -> Outcome {
+        self.on_disk(|| operation).and(Ok(0))
+    }
+
     /// `mkdir` and `mknod`.
     pub fn make(&mut self, at: At, mode: u64) -> Outcome {
         let mode = match mode & S_IFMT {
@@ -26,7 +31,7 @@ impl PathCalls<'_> {
         };
         let path = self.entry(at)?;
         let mode = mode & 0xffff & !self.processes.current().settings.umask;
-        self.on_disk(|| FileOperation::Make { path, mode, target: String::new() }).and(Ok(0))
+        self.apply(FileOperation::Make { path, mode, target: String::new() })
     }
 
     pub fn symlink(&mut self, target: u64, at: At) -> Outcome {
@@ -35,7 +40,7 @@ impl PathCalls<'_> {
         if target.is_empty() {
             return Err(ENOENT.into());
         }
-        self.on_disk(|| FileOperation::Make { path, mode: S_IFLNK | 0o777, target }).and(Ok(0))
+        self.apply(FileOperation::Make { path, mode: S_IFLNK | 0o777, target })
     }
 
     pub fn link(&mut self, from: At, to: At, flags: u64) -> Outcome {
@@ -43,12 +48,12 @@ impl PathCalls<'_> {
         let from = self.entry(from)?;
         let to = self.entry(to)?;
         let follows = flags & AT_SYMLINK_FOLLOW != 0;
-        self.on_disk(|| FileOperation::Link { from, to, follows }).and(Ok(0))
+        self.apply(FileOperation::Link { from, to, follows })
     }
 
     pub fn remove(&mut self, at: At, is_directory: bool) -> Outcome {
         let path = self.entry(at)?;
-        self.on_disk(|| FileOperation::Remove { path, is_directory }).and(Ok(0))
+        self.apply(FileOperation::Remove { path, is_directory })
     }
 
     pub fn rename(&mut self, from: At, to: At, flags: u32) -> Outcome {
@@ -96,7 +101,7 @@ impl PathCalls<'_> {
             Some(_) if change.modified.is_some() => return Ok(0),
             Some(_) => return Err(EPERM.into()),
         };
-        self.on_disk(|| operation).and(Ok(0))
+        self.apply(operation)
     }
 
     /// Serves `utimensat`, `utimes` and `utime`. The times of the last have only seconds, and so

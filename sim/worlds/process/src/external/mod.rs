@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use detsim_client::{self as client, ClientEvent};
+use detsim_client::{self as client, ClientEvent, Sockets};
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
@@ -67,7 +67,6 @@ pub struct ExternalWorld {
     namespace: Namespace,
     /// The version that the server reports, such as `3.7.5`.
     pub version: String,
-    began: Instant,
     names: Vec<MemberName>,
     clients: client::Clients,
     sockets: ClientHost,
@@ -126,8 +125,7 @@ impl ExternalWorld {
     ///
     /// If no endpoint serves, or the user may not read the prefix.
     pub fn connect(cluster: &Cluster, checked: bool) -> Result<ExternalWorld, WorldError> {
-        let began = Instant::now();
-        let mut sockets = ClientHost::new(began).map_err(polling_error)?;
+        let mut sockets = ClientHost::new(Instant::now()).map_err(polling_error)?;
         for (host, port) in &cluster.endpoints {
             let found = (&**host, *port).to_socket_addrs();
             let found = found.map_err(|error| {
@@ -149,7 +147,6 @@ impl ExternalWorld {
             capabilities,
             namespace: Namespace::new(&cluster.prefix, nonce()),
             version: String::new(),
-            began,
             names: Vec::new(),
             clients: new_clients(),
             sockets,
@@ -402,7 +399,7 @@ impl World for ExternalWorld {
     }
 
     fn now(&self) -> Time {
-        Time::ZERO.after(self.began.elapsed())
+        self.sockets.now()
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {

@@ -1,18 +1,11 @@
 //! Gives a real process a slower disk or fewer cores than this machine has.
 
 #[cfg(target_os = "linux")]
-mod cores;
-#[cfg(target_os = "linux")]
-mod syncs;
-#[cfg(target_os = "linux")]
-mod throttle;
-
-#[cfg(target_os = "linux")]
 mod linux;
 #[cfg(target_os = "linux")]
 pub use linux::{Hardware, lacks};
 
-/// Only Linux has these.
+/// Stubs for other systems. `lacks` denies the capabilities, so no limit is ever asked for.
 #[cfg(not(target_os = "linux"))]
 mod other {
     use std::io;

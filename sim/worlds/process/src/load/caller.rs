@@ -23,12 +23,21 @@ pub struct Caller {
 
 impl Caller {
     /// Connects. The handshake of TLS follows with the first call.
-    pub(crate) fn connect(address: &str, tls: Option<&Tls>) -> io::Result<Caller> {
+    fn connect(address: &str, tls: Option<&Tls>) -> io::Result<Caller> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
         let tls = tls.map(Tls::session);
         let channel = Channel::new(WINDOW_BYTES);
         Ok(Caller { socket, tls, channel, buffer: vec![0; 1 << 16] })
+    }
+
+    /// Opens `count` connections, round-robin over the addresses.
+    pub(crate) fn connect_all(
+        addresses: &[String],
+        count: usize,
+        tls: Option<&Tls>,
+    ) -> io::Result<Vec<Caller>> {
+        addresses.iter().cycle().take(count).map(|address| Caller::connect(address, tls)).collect()
     }
 
     /// The socket, for polling.

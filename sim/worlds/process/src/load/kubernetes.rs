@@ -140,13 +140,11 @@ impl ApiServer {
         objects: usize,
         tls: Option<&Tls>,
     ) -> io::Result<ApiServer> {
-        let callers =
-            addresses.iter().cycle().take(CONNECTIONS).map(|address| Caller::connect(address, tls));
         // A megabyte that does not compress: the middle bits of a cubic hash of each position.
         let noise =
             (0..1_u64 << 20).map(|at| (at.wrapping_pow(3).wrapping_mul(STRIDE) >> 29) as u8);
         let mut server = ApiServer {
-            callers: callers.collect::<io::Result<_>>()?,
+            callers: Caller::connect_all(addresses, CONNECTIONS, tls)?,
             noise: noise.collect(),
             revisions: vec![0; objects],
             watches: BTreeMap::new(),

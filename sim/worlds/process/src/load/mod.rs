@@ -123,12 +123,10 @@ impl Clients {
     ) -> io::Result<Clients> {
         let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
         let connections = connections.min(load.clients + watchers);
-        let callers =
-            addresses.iter().cycle().take(connections).map(|address| Caller::connect(address, tls));
         let mut indices = (0..connections).cycle();
         let mut clients = Clients {
             load,
-            callers: callers.collect::<io::Result<_>>()?,
+            callers: Caller::connect_all(addresses, connections, tls)?,
             idle: indices.by_ref().take(load.clients).collect(),
             waiting: BTreeMap::new(),
             answered: VecDeque::new(),

@@ -42,9 +42,9 @@ pub struct Ends {
     pub to: Option<End>,
 }
 
-/// Relays one direction until the source closes. `way` names its random stream.
-pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
-    let mut draws = Streams::new(ends.number).stream(&format!("relay/{way}"));
+/// Relays one direction until the source closes.
+pub fn carry(ends: Ends, shared: &Arc<Shared>) {
+    let mut draws = Streams::new(ends.number).stream(&format!("relay/{:?}", ends.to));
     // This fails only if the process has no descriptors left, and nothing can be relayed then.
     let Ok(mut source) = ends.source.try_clone() else { return };
     let number = ends.number;

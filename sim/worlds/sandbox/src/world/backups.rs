@@ -13,8 +13,7 @@ use detsim_world::{
     BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent,
 };
 
-use super::SandboxWorld;
-use crate::NAME;
+use super::{SandboxWorld, failed};
 use crate::process::Command;
 
 /// A tool that only reads a snapshot is given up after this much virtual time.
@@ -32,8 +31,7 @@ impl Backups for SandboxWorld {
         }
         let arguments =
             tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
-        let command =
-            self.tool(arguments.map_err(|error| error.in_world(NAME))?, Some(&restore.from))?;
+        let command = self.tool(arguments.map_err(failed)?, Some(&restore.from))?;
         self.spawn(member, command, restore.wipe, None)?;
         // The tool will copy the snapshot, which may be large. Sharing its pages with the disk
         // saves memory.
@@ -74,9 +72,9 @@ impl Backups for SandboxWorld {
         self.cpu_time += tool_world.guest_cpu_time();
         match ended {
             WorldEvent::Restored { result: Err(exit), .. } => Ok(Err(exit)),
-            WorldEvent::Restored { .. } => tool::parse_status(&tool_world.members[member].output)
-                .map(Ok)
-                .map_err(|error| error.in_world(NAME)),
+            WorldEvent::Restored { .. } => {
+                tool::parse_status(&tool_world.members[member].output).map(Ok).map_err(failed)
+            }
             WorldEvent::Failed(error) => Err(error),
             _ => Err(WorldError::Harness(format!("`snapshot status` of {name} timed out"))),
         }

@@ -21,9 +21,9 @@ use litemap::LiteMap;
 
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
-use super::{LOOPBACK, SandboxWorld};
+use super::{LOOPBACK, SandboxWorld, failed};
 use crate::process::{CERTIFICATES, Command, Ending, Process, Report};
-use crate::{NAME, cannot, symbols};
+use crate::{cannot, symbols};
 
 /// What every release logs when it begins to serve.
 const READY: &str = "ready to serve client requests";
@@ -89,7 +89,7 @@ impl Hosts for SandboxWorld {
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        detsim_servers::check_flags(&self.servers, launch).map_err(|error| error.in_world(NAME))
+        detsim_servers::check_flags(&self.servers, launch).map_err(failed)
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
@@ -107,9 +107,8 @@ impl Hosts for SandboxWorld {
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
-        let server =
-            detsim_servers::choose(&self.servers, launch).map_err(|error| error.in_world(NAME))?;
-        let mut flags = server.flags(launch).map_err(|error| error.in_world(NAME))?;
+        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        let mut flags = server.flags(launch).map_err(failed)?;
         let settled = self.complete_flags(member, launch, &mut flags);
         let flag = |name: &str| settled.flag(name).unwrap_or_default();
         let endpoint = self.endpoint(member, &settled);

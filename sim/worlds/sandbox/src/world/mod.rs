@@ -21,8 +21,8 @@ use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality, Stall};
 use detsim_record::{Internals, MemberIndex, PerMember, RaftState, ThreadStall};
-use detsim_servers::Server;
 use detsim_servers::tls::{self, NO_HTTP, Tls};
+use detsim_servers::{Server, ServerError};
 use detsim_spec::defects::Workaround;
 use detsim_world::options::{CpuCosts, Options};
 use detsim_world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
@@ -82,6 +82,10 @@ pub struct SandboxWorld {
     /// The processor time of the guests that have ended.
     cpu_time: Duration,
     _pinned: Option<Pinned>,
+}
+
+fn failed(error: ServerError) -> WorldError {
+    error.in_world(NAME)
 }
 
 fn capabilities(servers: &[Server]) -> Capabilities {

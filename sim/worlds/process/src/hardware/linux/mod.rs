@@ -1,5 +1,9 @@
 //! One host's disk and cores, on Linux.
 
+mod cores;
+mod syncs;
+mod throttle;
+
 use std::io;
 use std::path::Path;
 use std::process::{Child, Command};
@@ -8,9 +12,9 @@ use std::time::Duration;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{DiskFault, DiskModel, SyncTime};
 
-use super::cores::Cores;
-use super::syncs::{Delay, SlowSyncs, own_time};
-use super::throttle::Throttle;
+use self::cores::Cores;
+use self::syncs::{Delay, SlowSyncs, own_time};
+use self::throttle::Throttle;
 
 /// Why this machine lacks a capability for members whose files are in this directory, if it does.
 pub fn lacks(capability: Capability, directory: &Path) -> Option<String> {
@@ -102,7 +106,7 @@ impl Hardware {
     /// Starts a process.
     pub fn spawn(&mut self, mut command: Command) -> io::Result<Child> {
         let cores = self.cores.as_ref().map(Cores::set);
-        let mut spawn = move || super::cores::spawn_on(cores, &mut command);
+        let mut spawn = move || cores::spawn_on(cores, &mut command);
         let mut child = match &mut self.syncs {
             Some(syncs) => syncs.supervise(spawn)?,
             None => spawn()?,

@@ -19,7 +19,8 @@ pub const SECTOR: u64 = 512;
 /// A journal with more entries than this drops its durable prefix, even if the rest is not durable.
 /// The value only trades memory against the time for moving the rest.
 const JOURNAL_MAX: usize = 4096;
-/// How much room for overwritten bytes an empty journal keeps, so that small writes do not allocate.
+/// How much room for overwritten bytes an empty journal keeps, so that small writes do not
+/// allocate.
 const UNDO_KEPT: usize = 256 << 10;
 
 /// One change of content or length.

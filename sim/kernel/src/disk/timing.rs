@@ -282,7 +282,8 @@ impl Queue {
     /// delays the rest of those lanes.
     pub fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
         let duration_ns = waits_ns + self.draw_duration(kind, bytes);
-        // A modelled disk serves its lanes concurrently, unless a fault slows the whole device down.
+        // A modelled disk serves its lanes concurrently, unless a fault slows the whole device
+        // down.
         let requested = self.lanes[self.lane].busy_until;
         let is_faulty = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
         let overlaps = (self.model.is_some() || self.iops_fault.is_some()) && !is_faulty;

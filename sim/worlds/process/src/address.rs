@@ -128,7 +128,8 @@ impl Addresses {
         let is_local = ip.is_loopback() || ip.is_unspecified();
         if is_local && !is_own && TcpStream::connect(address).is_ok() {
             let why = format!(
-                "{url} is in use by a program that this run has not started: stop that program, or choose another port"
+                "{url} is in use by a program that this run has not started: stop that program, or \
+                 choose another port"
             );
             return Err(WorldError::Harness(why));
         }

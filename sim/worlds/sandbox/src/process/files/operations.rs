@@ -1,7 +1,7 @@
 //! Performs a guest's operations on its tree and its open files.
 
 use detsim_guest::abi::*;
-use detsim_guest::protocol::{self, Change, FileOperation, Reply, Status};
+use detsim_guest::protocol::{self, Change, Entry, FileOperation, Reply, Status};
 use detsim_kernel::disk::{Attributes, File, Metadata};
 
 use super::tree::{Node, Place, Source, split};
@@ -43,16 +43,7 @@ impl Files {
                 return self.tree.find(path, follows).map(|(path, node)| found(&path, node));
             }
             Operation::StatOpen { handle } => reply.status = Some(self.status(handle)?),
-            Operation::List { ref path } => {
-                let (path, node) = self.tree.find(path, true)?;
-                if let Source::Disk = node.source {
-                    // The disk only charges the time. The tree knows more entries than it does.
-                    self.tree.disk.list(&path)?;
-                } else if let Source::Implied = node.source {
-                    self.tree.before_listing(&path);
-                }
-                reply.entries = self.tree.list(&path);
-            }
+            Operation::List { ref path } => reply.entries = self.list(path)?,
             Operation::Make { ref path, mode, ref target } => {
                 let path = self.vacancy(path, mode & S_IFMT == S_IFDIR)?;
                 self.make(&path, mode, target)?;
@@ -107,6 +98,17 @@ impl Files {
             Operation::Sync { handle } => self.file(handle)?.sync_data()?,
         }
         Ok(reply)
+    }
+
+    fn list(&mut self, path: &str) -> Result<Vec<Entry>, Failure> {
+        let (path, node) = self.tree.find(path, true)?;
+        if let Source::Disk = node.source {
+            // The disk only charges the time. The tree knows more entries than it does.
+            self.tree.disk.list(&path)?;
+        } else if let Source::Implied = node.source {
+            self.tree.before_listing(&path);
+        }
+        Ok(self.tree.list(&path))
     }
 
     fn file(&mut self, handle: u32) -> Result<&mut File, Errno> {

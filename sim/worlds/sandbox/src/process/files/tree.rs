@@ -21,7 +21,8 @@ const NODE: [&str; 2] = ["node_modules", "package.json"];
 /// Linux's limits on the symbolic links in one path, and on the length of a name.
 const LINKS_MAX: u32 = 40;
 const NAME_MAX: usize = 255;
-/// The directory in which detsim keeps its results. Those of earlier runs must not change later ones.
+/// The directory in which detsim keeps its results. Those of earlier runs must not change later
+/// ones.
 const RESULTS: &str = "detsim-out";
 /// How deep Python modules are sought below a directory. The limit bounds the cost of a listing.
 const PACKAGE_DEPTH_MAX: u32 = 4;

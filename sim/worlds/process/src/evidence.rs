@@ -22,8 +22,9 @@ impl ProcessWorld {
     /// Collects the members' logs after their processes have ended. The result keeps the run's
     /// directory from being removed.
     pub(super) fn collect_evidence(&mut self) -> Evidence {
-        let directory = Some(Directory(Arc::clone(&self.directory)));
-        let mut evidence = Evidence { directory, ..Evidence::default() };
+        let directory = Arc::clone(&self.directory);
+        let mut evidence =
+            Evidence { directory: Some(Directory(directory)), ..Evidence::default() };
         let began = self.began;
         let time = |at: Instant| Time::ZERO.after(at.duration_since(began));
         for (index, member) in MemberIndex::enumerate(&mut self.members) {

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use detsim_client as client;
+use detsim_client::{self as client, Sockets};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_record::{
     Call, Evidence, History, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Release, Time,
@@ -388,7 +388,7 @@ impl World for ProcessWorld {
     }
 
     fn now(&self) -> Time {
-        Time::ZERO.after(self.began.elapsed())
+        self.sockets.now()
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {

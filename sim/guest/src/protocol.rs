@@ -5,6 +5,8 @@
 //! with its time, that ends with `Yield`, `Exit`, `Unsupported` or `Spins`. A batch is its length
 //! in four bytes, and then its messages. Times are nanoseconds of virtual time unless said
 //! otherwise.
+//!
+//! Long because both sides compile this one file, so that they cannot disagree about a message.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -43,9 +43,10 @@ impl Shard {
 
     /// How many of `seeds` belong to this shard; `None` if unbounded.
     pub fn count(self, seeds: Seeds) -> Option<u64> {
-        // The number of this shard's seeds below `bound`.
-        let below = |bound: u64| (bound + self.of - 1 - self.index) / self.of;
-        seeds.last.map(|last| below(last.saturating_add(1)) - below(seeds.first))
+        // The number of this shard's seeds from 0 to `seed`, not counting `seed` itself.
+        let below = |seed: u64| seed.saturating_sub(self.index).div_ceil(self.of);
+        let last = seeds.last?;
+        Some((below(last) - below(seeds.first)).saturating_add(self.has(last).into()))
     }
 
     /// Parses a shard; `variable` looks up the scheduler's environment variables.
@@ -147,6 +148,14 @@ mod tests {
         assert!(refusal("auto", job).starts_with("`auto` needs the variables of a Slurm array"));
         for wrong in ["0/4", "5/4", "4", "1/0", "a/b"] {
             assert!(refusal(wrong, |_| None).contains("expected a shard like `3/8`"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_range_may_end_at_the_largest_seed() {
+        let seeds = Seeds { first: u64::MAX - 7, last: Some(u64::MAX) };
+        for index in 0..4 {
+            assert_eq!(Shard { index, of: 4 }.count(seeds), Some(2));
         }
     }
 }

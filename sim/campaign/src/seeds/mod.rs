@@ -59,20 +59,17 @@ impl FromStr for Seeds {
     type Err = Usage;
 
     fn from_str(text: &str) -> Result<Seeds, Usage> {
-        let read = text.split_once("..").and_then(|(first, last)| {
-            let first = first.parse().ok()?;
-            let last = match last {
-                "" => None,
-                last => Some(last.parse().ok().filter(|last| *last >= first)?),
-            };
-            Some(Seeds { first, last })
-        });
-        read.ok_or_else(|| {
-            Usage(match text.parse::<u64>() {
-                Ok(number) => format!("expected a range: `1..{number}`, or `{number}..{number}`"),
-                Err(_) => "expected a range like `1..500`, or `1000..` without an end".to_owned(),
-            })
-        })
+        if let Ok(number) = text.parse::<u64>() {
+            return Err(Usage(format!("expected a range: `1..{number}`, or `{number}..{number}`")));
+        }
+        let malformed =
+            || Usage("expected a range like `1..500`, or `1000..` without an end".to_owned());
+        let (first, last) = text.split_once("..").ok_or_else(malformed)?;
+        match (first.parse(), last.parse()) {
+            (Ok(first), Ok(last)) if first <= last => Ok(Seeds { first, last: Some(last) }),
+            (Ok(first), _) if last.is_empty() => Ok(Seeds { first, last: None }),
+            _ => Err(malformed()),
+        }
     }
 }
 
@@ -83,7 +80,10 @@ impl FromStr for Seeds {
 /// If the text is not a range, or the range has no end.
 pub fn ending(text: &str) -> Result<Seeds, Usage> {
     let seeds: Seeds = text.parse()?;
-    seeds.last.map(|_| seeds).ok_or_else(|| Usage("give a bounded range, such as `1..50`".into()))
+    if seeds.last.is_none() {
+        return Err(Usage("give a bounded range, such as `1..50`".into()));
+    }
+    Ok(seeds)
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 //! scheduler's environment.
 
 use std::fmt;
+use std::num::NonZeroU64;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::seeds::Seeds;
-
 use crate::Usage;
+use crate::seeds::Seeds;
 
 /// The part of the seeds that one machine runs: those whose remainder modulo `of` is `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,33 +51,34 @@ impl Shard {
 
     /// Parses a shard; `variable` looks up the scheduler's environment variables.
     fn read(text: &str, variable: impl Fn(&str) -> Option<u64>) -> Result<Shard, String> {
+        // A Slurm array may begin at any number and have gaps, as in `--array=3-9:2`.
         let slurm = || {
             let first = variable("SLURM_ARRAY_TASK_MIN").unwrap_or(0);
             let step = variable("SLURM_ARRAY_TASK_STEP").unwrap_or(1).max(1);
             Some((variable("SLURM_ARRAY_TASK_ID")?.checked_sub(first)?) / step)
         };
-        let index = || slurm().or_else(|| variable("JOB_COMPLETION_INDEX"));
         let missing = |what: &str| {
-            Err(format!("`{text}` needs {what}: give the shard and the shard count, such as `3/8`"))
+            format!("`{text}` needs {what}: give the shard and the shard count, such as `3/8`")
         };
-        let (part, of) = match text.split_once('/') {
-            None if text == "auto" => match (slurm(), variable("SLURM_ARRAY_TASK_COUNT")) {
-                (Some(index), Some(of)) => (Some(index), of),
-                _ => return missing("the variables of a Slurm array"),
-            },
-            Some(("auto", of)) => match index() {
-                Some(index) => (Some(index), of.parse().unwrap_or(0)),
-                None => return missing("the variables of a Slurm array or an indexed job"),
-            },
-            Some((part, of)) => {
-                let part: Option<u64> = part.parse().ok();
-                (part.and_then(|part| part.checked_sub(1)), of.parse().unwrap_or(0))
+        let malformed =
+            || format!("expected a shard like `3/8`, `auto/8` or `auto`, found `{text}`");
+        let positive = |number: &str| number.parse::<NonZeroU64>().map_err(|_| malformed());
+        let (index, of) = match text.split_once('/') {
+            None if text == "auto" => slurm()
+                .zip(variable("SLURM_ARRAY_TASK_COUNT"))
+                .ok_or_else(|| missing("the variables of a Slurm array"))?,
+            None => return Err(malformed()),
+            Some(("auto", of)) => {
+                let index = slurm()
+                    .or_else(|| variable("JOB_COMPLETION_INDEX"))
+                    .ok_or_else(|| missing("the variables of a Slurm array or an indexed job"))?;
+                (index, positive(of)?.get())
             }
-            None => (None, 0),
+            Some((number, of)) => (positive(number)?.get() - 1, positive(of)?.get()),
         };
-        let index = part.filter(|index| *index < of).ok_or_else(|| {
-            format!("expected a shard like `3/8`, `auto/8` or `auto`, found `{text}`")
-        })?;
+        if index >= of {
+            return Err(malformed());
+        }
         Ok(Shard { index, of })
     }
 }

@@ -30,6 +30,7 @@ const REMARK: &str = "remark";
 pub struct Demands {
     /// Whether `--fail-on caveats` was given.
     is_strict: bool,
+    /// Whether `--fail-on remarks` was given.
     #[serde(default)]
     fails_on_remarks: bool,
     /// The scenarios that need not test anything.
@@ -117,18 +118,18 @@ impl Demands {
     /// allow that, or `None` if the user has already allowed it.
     pub fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
         let is_empty = |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
-        let tested = runs.iter().filter(|run| !is_empty(run)).map(|run| &run.scenario);
-        let tested: BTreeSet<String> = BTreeSet::from_iter(tested).into_iter().cloned().collect();
+        let tested: BTreeSet<_> =
+            runs.iter().filter(|run| !is_empty(run)).map(|run| run.scenario.clone()).collect();
         let has_any_run = runs.iter().any(|run| !run.was_skipped());
         for run in runs.iter_mut().filter(|run| !run.has_failed()) {
             let Some(what) = shortfall(run) else { continue };
             if self.is_strict {
                 overrule(run, STRICT, format!("{what}. That does not satisfy --fail-on caveats."));
-                run.command.extend((!run.command.is_empty()).then_some(" --fail-on caveats"));
+                add_to_command(run, " --fail-on caveats");
             } else if self.fails_on_remarks && !run.remarks.is_empty() {
                 let remarks = run.remarks.join("; ");
                 overrule(run, REMARK, format!("Nothing failed, but {remarks}."));
-                run.command.extend((!run.command.is_empty()).then_some(" --fail-on remarks"));
+                add_to_command(run, " --fail-on remarks");
             } else if !has_any_run {
                 overrule(run, UNTESTED, format!("{what}. No other run tested anything either."));
             } else if !tested.contains(&run.scenario)
@@ -153,9 +154,18 @@ fn shortfall(run: &RunSummary) -> Option<String> {
     })
 }
 
+/// Makes a run undecided, and remembers the verdict that the checkers gave it.
 fn overrule(run: &mut RunSummary, signature: &str, explanation: String) {
     run.overruled = Some(std::mem::replace(&mut run.verdict, Verdict::Undecided));
-    (run.signature, run.explanation) = (signature.to_owned(), explanation);
+    run.signature = signature.to_owned();
+    run.explanation = explanation;
+}
+
+/// Appends an option to the command that replays a run, if the run has such a command.
+fn add_to_command(run: &mut RunSummary, option: &str) {
+    if !run.command.is_empty() {
+        run.command += option;
+    }
 }
 
 /// Applies the demands and the muted failures to runs, before their verdicts decide the command's
@@ -218,7 +228,8 @@ impl Gate {
         let mut run = RunSummary::of(record);
         self.judge(std::slice::from_mut(&mut run), choice);
         if run.overruled.is_some() {
-            (record.verdict, record.reason) = (run.verdict, run.explanation);
+            record.verdict = run.verdict;
+            record.reason = run.explanation;
         }
     }
 }

@@ -51,9 +51,10 @@ pub struct Criteria {
     /// The accepted known bugs of etcd, and the accepted causes of responses that the checkers
     /// cannot interpret.
     pub(crate) accepted: BTreeSet<String>,
-    /// The accepted words of the form `KIND=NAME`, each with whether it comes from the file of
-    /// muted failures.
-    named: Vec<(String, bool)>,
+    /// The accepted words of the form `KIND=NAME`, from the command line and from the file.
+    named: Vec<String>,
+    /// All words of `--accept` on the command line.
+    given: Vec<String>,
     /// The words of `--fail-on`.
     failing: BTreeSet<String>,
     /// The file of muted failures.
@@ -77,21 +78,21 @@ impl Criteria {
             let given = given.iter().map(|word| (format!("--{keyword}"), word.clone()));
             Vec::from_iter(given.chain(known.words(keyword)))
         };
-        let mut criteria = Criteria::default();
-        for (index, (location, word)) in words(muted::ACCEPT, accept).into_iter().enumerate() {
+        let mut criteria = Criteria { given: accept.to_vec(), ..Criteria::default() };
+        for (location, word) in words(muted::ACCEPT, accept) {
             match word.split_once('=') {
-                Some((UNTESTED | STEP | FIELD, _)) => {
-                    criteria.named.push((word, index >= accept.len()));
-                    continue;
-                }
+                Some((UNTESTED | STEP | FIELD, _)) => criteria.named.push(word),
                 Some(_) => {
                     let forms = "`untested=SCENARIO`, `step=NAME` or `field=NAME`";
                     return Err(Usage(format!("{location}: expected {forms}, found `{word}`")));
                 }
-                None if word == NONE => {}
-                None => require_known(&location, &word)?,
+                None => {
+                    if word != NONE {
+                        require_known(&location, &word)?;
+                    }
+                    criteria.accepted.insert(word);
+                }
             }
-            criteria.accepted.insert(word);
         }
         for (location, word) in words(muted::FAIL_ON, fail_on) {
             let legal = [&[CAVEATS, REMARKS, WARNINGS, FINDINGS], WARNABLE].concat();
@@ -111,14 +112,13 @@ impl Criteria {
 
     /// The accepted names of one kind, such as [`STEP`].
     pub fn accepted<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
-        self.named.iter().filter_map(move |(word, _)| name_in(word, kind))
+        self.named.iter().filter_map(move |word| name_in(word, kind))
     }
 
     /// The accepted names of one kind that were given on the command line. Only these must exist in
     /// the job: the file of muted failures serves all jobs, so it may name what this job lacks.
     pub fn given<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
-        let given = self.named.iter().filter(|(_, is_from_file)| !is_from_file);
-        given.filter_map(move |(word, _)| name_in(word, kind))
+        self.given.iter().filter_map(move |word| name_in(word, kind))
     }
 
     /// Removes the accepted bugs of etcd, for a world in which no known bug is recognized. The
@@ -169,12 +169,15 @@ impl Criteria {
         let options = Options::of(script, 0);
         let mut script = Cow::Borrowed(script);
         if self.defects().any(|name| options.accepted().all(|own| own != name)) {
-            let all = joined(self.defects().chain(options.accepted())).unwrap_or_default();
+            let all = joined(self.defects().chain(options.accepted())).expect("one name is new");
             set_option(script.to_mut(), "accept", Value::Text(all));
         }
         let mut warned = options.warned();
         if warned.extract_if(.., |rule| rule != NONE && self.fails_on_warning(rule)).count() > 0 {
-            warned.extend(warned.is_empty().then(|| NONE.to_owned()));
+            // The option needs at least one word.
+            if warned.is_empty() {
+                warned.push(NONE.to_owned());
+            }
             set_option(script.to_mut(), "warn", Value::Words(warned));
         }
         if self.fails_on(FINDINGS) {
@@ -199,6 +202,7 @@ impl Criteria {
     }
 }
 
+/// The name in a word of the form `KIND=NAME`, if the word is of this kind.
 fn name_in<'a>(word: &'a str, kind: &str) -> Option<&'a str> {
     word.strip_prefix(kind)?.strip_prefix('=')
 }
@@ -219,6 +223,7 @@ fn set_option(script: &mut Script, name: &str, value: Value) {
     }
 }
 
+/// The distinct names, sorted and separated by commas. `None` if there is no name.
 fn joined<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names = BTreeSet::from_iter(names);
     (!names.is_empty()).then(|| Vec::from_iter(names).join(","))

@@ -59,10 +59,15 @@ impl Mutes {
     ///
     /// If a named file is missing, a file cannot be read, or a line begins with a misspelt keyword.
     pub fn read(named: Option<&Path>) -> Result<Mutes, Usage> {
-        let usual =
-            DEFAULT_FILES.iter().rev().map(Path::new).filter(|it| named.is_none() && it.exists());
+        let files = match named {
+            Some(file) => vec![file],
+            // New lines belong in the last file that is read, so the current name comes last.
+            None => {
+                DEFAULT_FILES.iter().rev().map(Path::new).filter(|file| file.exists()).collect()
+            }
+        };
         let mut mutes = Mutes::default();
-        for file in usual.chain(named) {
+        for file in files {
             let bytes = std::fs::read(file).about(format!("cannot read {}", shown(file)))?;
             mutes.add(file, &String::from_utf8_lossy(&bytes));
         }
@@ -73,6 +78,8 @@ impl Mutes {
     fn add(&mut self, file: &Path, text: &str) {
         file.clone_into(&mut self.file);
         for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+            // Each word gets one space before it, so that ` #` also finds a comment that begins the
+            // line. A `#` inside a word is part of the name.
             let line: String = line.split_whitespace().flat_map(|word| [" ", word]).collect();
             let (text, reason) = line.split_once(" #").unwrap_or((&line, ""));
             // An option may be pasted with its dashes.
@@ -127,34 +134,32 @@ impl Mutes {
     /// resolved, or belongs to a scenario that no longer runs.
     pub fn warnings(&self, nights: &[Night]) -> Vec<String> {
         let failures = failure_histories(nights);
-        let warnings = self.failures().filter_map(|Line { place, text: name, .. }| {
+        let mut warnings = Vec::new();
+        for Line { place, text: name, .. } in self.failures() {
             let names = names_of(name);
-            let failure = failures.iter().find(|it| names.iter().any(|name| name == it.name));
-            let what = match failure.map(|it| it.state) {
+            let found = failures.iter().find(|failure| names.iter().any(|own| own == failure.name));
+            let what = match found.map(|failure| failure.state) {
                 Some(FailureStatus::Resolved) => {
                     "is resolved, so this line no longer mutes anything. You can remove the line"
-                        .to_owned()
                 }
                 Some(FailureStatus::Untested) => {
                     "names a scenario that did not run; remove the line if the scenario was \
                      deleted"
-                        .to_owned()
                 }
-                Some(_) => return None,
+                Some(_) => continue,
                 None => {
-                    let names = failures.iter().map(|it| it.name);
-                    let begun = names.clone().find(|it| it.starts_with(name.as_str()));
-                    let meant = nearest(name, names).or(begun.map(str::to_owned));
-                    let meant = meant.map(|it| format!("; did you mean `{it}`?"));
-                    format!(
-                        "matches no failure of any nightly run in the archive{}",
-                        meant.unwrap_or_default()
-                    )
+                    let known = failures.iter().map(|failure| failure.name);
+                    let longer = known.clone().find(|known| known.starts_with(name));
+                    let hint = match nearest(name, known).as_deref().or(longer) {
+                        Some(meant) => format!("; did you mean `{meant}`?"),
+                        None => String::new(),
+                    };
+                    &format!("matches no failure of any nightly run in the archive{hint}")
                 }
             };
-            Some(format!("{place}: `{name}` {what}"))
-        });
-        warnings.collect()
+            warnings.push(format!("{place}: `{name}` {what}"));
+        }
+        warnings
     }
 }
 

@@ -52,6 +52,9 @@ const BUILD_ID: &[u8] = b"\x04\0\0\0\x14\0\0\0\x03\0\0\0GNU\0";
 /// that could match by chance.
 const HEAD: usize = 4_096;
 
+/// How much of an executable without a build ID is in memory at a time.
+const CHUNK_BYTES: usize = 256 << 10;
+
 /// The linker's build ID, which is near the start and cheap to read. Falls back to hashing the
 /// whole file, in chunks because it can be 100 MB.
 fn digest_of(mut program: File) -> std::io::Result<String> {
@@ -63,7 +66,7 @@ fn digest_of(mut program: File) -> std::io::Result<String> {
     }
     let mut hasher = TraceHasher::default();
     hasher.write(&head);
-    let mut chunk = vec![0; 1 << 18];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match program.read(&mut chunk)? {
             0 => return Ok(format!("{:016x}", hasher.finish())),

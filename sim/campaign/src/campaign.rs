@@ -107,13 +107,14 @@ impl Campaign {
     }
 
     /// Returns the time that the unfinished campaign in `directory` has used, if there is one with
-    /// this key.
+    /// this key. A file that is missing or damaged means that there is nothing to resume.
     pub fn find_unfinished(directory: &Path, key: &str) -> Option<Duration> {
         let saved = std::fs::read(directory.join(Campaign::UNFINISHED)).ok()?;
         let saved: Unfinished = serde_json::from_slice(&saved).ok()?;
         (saved.key == key).then_some(Duration::from_secs(saved.spent_seconds))
     }
 
+    /// Saves the time that is spent, if the campaign is resumable. `seconds` is this process's part.
     fn save_time(&self, seconds: u64) {
         if let Some(mut state) = self.unfinished.clone() {
             state.spent_seconds += seconds;

@@ -47,13 +47,14 @@ pub(crate) fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
 /// Fails if a plan that `recorder` wrote has been truncated. A plan's `check` lines come last, so a
 /// truncated plan would check nothing and pass.
 pub(crate) fn require_complete(plan: &str, recorder: &Build) -> Result<(), String> {
-    if marks_its_end(recorder) && !plan.lines().any(|line| line.trim() == END) {
-        return Err(format!(
-            "the file is truncated: it lacks the line `{END}`, with which detsim ends every plan. \
-             Get a complete copy. If you have shortened it on purpose, add that line"
-        ));
-    }
-    if !marks_its_end(recorder) && !plan.ends_with('\n') {
+    if marks_its_end(recorder) {
+        if !plan.lines().any(|line| line.trim() == END) {
+            return Err(format!(
+                "the file is truncated: it lacks the line `{END}`, with which detsim ends every \
+                 plan. Get a complete copy. If you have shortened it on purpose, add that line"
+            ));
+        }
+    } else if !plan.ends_with('\n') {
         return Err(
             "the file is truncated: it ends in the middle of a line. Get a complete copy. If you \
              have edited it, end it with a line break"
@@ -87,10 +88,13 @@ pub fn of_run(script: &str, run: &RunRecord) -> String {
     let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
     let header = run.environment.iter().flat_map(comments).chain(files).chain(recorder);
     let mut text = with_comments(script, header);
-    text.extend(run.recorded_by.as_ref().is_some_and(marks_its_end).then(|| format!("{END}\n")));
+    if run.recorded_by.as_ref().is_some_and(marks_its_end) {
+        text += &format!("{END}\n");
+    }
     text
 }
 
+/// Replaces the header lines in a script's first comment block, and removes the end marker.
 fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String {
     let mut lines = script.split_inclusive('\n').peekable();
     let story = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#')));
@@ -100,17 +104,27 @@ fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String
     text
 }
 
+/// The header lines for a world and its servers, without the `#`.
 fn comments(environment: &Environment) -> Vec<String> {
     let mut world = format!("{WORLD}{}", environment.world);
     world.extend(environment.cpu.iter().map(|cpu| format!(" cpu={cpu}")));
-    world.extend(environment.has_tls.then_some(" tls"));
-    world.extend(environment.hashes_memory.then_some(" hash-memory"));
+    if environment.has_tls {
+        world += " tls";
+    }
+    if environment.hashes_memory {
+        world += " hash-memory";
+    }
     let servers = environment.servers.iter().map(|server| {
         let mut line = format!("{SERVER}{}", server.release());
         line.extend(server.sha256.iter().map(|sha256| format!(" sha256={sha256}")));
         line.extend(server.origin.iter().map(|origin| format!(" origin={origin}")));
-        let path = server.path.as_ref().and_then(|it| it.to_str()).filter(|it| !it.contains('\n'));
-        line.extend(path.map(|path| format!(" path={path}")));
+        // A path that does not fit on one line of text is left out. A replay then finds the server
+        // by its release.
+        if let Some(path) = server.path.as_ref().and_then(|path| path.to_str())
+            && !path.contains('\n')
+        {
+            line += &format!(" path={path}");
+        }
         line
     });
     std::iter::once(world).chain(servers).collect()
@@ -165,6 +179,7 @@ pub(crate) fn find_misplaced(script: &Script) -> Option<String> {
     })
 }
 
+/// Parses the text after `World:`. `None` if it is malformed.
 fn world(given: &str) -> Option<Environment> {
     let mut words = given.split_whitespace();
     let mut environment = Environment { world: words.next()?.to_owned(), ..Environment::default() };
@@ -178,6 +193,7 @@ fn world(given: &str) -> Option<Environment> {
     Some(environment)
 }
 
+/// Parses the text after `Server:`. `None` if it is malformed.
 fn server(given: &str) -> Option<ServerBinary> {
     // The path comes last, since it may hold spaces.
     let (given, path) = match given.split_once(" path=") {

@@ -75,22 +75,25 @@ fn stop_at(
     let record = supervise(job, choice, &mut |world, until| {
         let next = if look.is_some() { until.min(at) } else { until };
         let event = advance(world, next)?;
-        if look.take_if(|_| world.now() >= at).is_some_and(|look| !look(world)) {
+        if world.now() >= at
+            && let Some(look) = look.take()
+            && !look(world)
+        {
             return None;
         }
         // The runner asked to advance to `until`, and must not see the extra stop at `at`.
-        Some(if next < until && event == WorldEvent::Reached {
-            advance(world, until)?
-        } else {
-            event
-        })
+        if next < until && event == WorldEvent::Reached {
+            return advance(world, until);
+        }
+        Some(event)
     });
-    let ended = seconds(record.simulated_ns, 3);
-    look.map_or(Ok(()), |_| {
-        Err(Usage(format!(
+    if look.is_some() {
+        let ended = seconds(record.simulated_ns, 3);
+        return Err(Usage(format!(
             "--stop-at: the run ends earlier, at {ended} s; name a time before that"
-        )))
-    })
+        )));
+    }
+    Ok(())
 }
 
 /// Repeats a run, and returns the state of all hosts at the time `at`.
@@ -106,12 +109,9 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
         for (index, name) in MemberIndex::enumerate(names) {
             let stem = file_stem(&name, index);
             let files = simulation.files(index);
-            hosts.push(Host {
-                name,
-                stem,
-                files,
-                dump: simulation.quit(index).unwrap_or_default(),
-            });
+            // Go prints its goroutines on SIGQUIT. A host without such a program has no dump.
+            let dump = simulation.quit(index).unwrap_or_default();
+            hosts.push(Host { name, stem, files, dump });
         }
         false
     })?;
@@ -125,12 +125,14 @@ pub fn run_explained(job: &Job<'_>, choice: &Choice) -> RunRecord {
     record
 }
 
-/// If a sandboxed etcd has violated liveness, adds its goroutines at that time to the record.
+/// If a sandboxed etcd has violated liveness, adds its goroutines at that time to the record. They
+/// are only a hint, so a run that cannot be repeated to that time stays without them.
 pub fn explain_hang(job: &Job<'_>, choice: &Choice, record: &mut RunRecord) {
     let choice = choice.of(&job.scenario.name);
     if record.verdict == Verdict::Liveness
         && choice.servers().iter().any(|server| server.release.is_some())
-        && let Some(Ok(hosts)) = time_of_finding(record).map(|at| hosts_at(job, choice, at))
+        && let Some(at) = time_of_finding(record)
+        && let Ok(hosts) = hosts_at(job, choice, at)
     {
         record.evidence.goroutines = hosts.iter().flat_map(Host::goroutines).collect();
     }

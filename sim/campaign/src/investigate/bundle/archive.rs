@@ -36,13 +36,36 @@ pub struct Manifest {
     pub inputs: Vec<Entry>,
 }
 
+impl Manifest {
+    /// Checks the format before the fields, because other formats have other fields.
+    fn parse(text: &str) -> Result<Manifest, String> {
+        let invalid = |error| damaged(format!("{MANIFEST}: {error}"));
+        let manifest: serde_json::Value = serde_json::from_str(text).map_err(invalid)?;
+        match manifest["format"].as_u64() {
+            Some(newer) if newer > FORMAT => Err(format!(
+                "the bundle has format {newer}, which this detsim cannot read: upgrade detsim"
+            )),
+            // Format 1 differs from the current one only in how it lists inputs.
+            Some(1) if manifest["inputs"].get(0).is_some() => Err(
+                "the bundle lists its files in format 1, which this detsim cannot read: replay \
+                 it with the detsim that wrote it"
+                    .to_owned(),
+            ),
+            _ => serde_json::from_value(manifest).map_err(invalid),
+        }
+    }
+}
+
+/// A file that a sandboxed program has looked for.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Entry {
+    /// The name under which the program looked for it.
     pub name: String,
     #[serde(flatten)]
     pub input: Input,
 }
 
+/// The content of a bundle.
 #[derive(Debug, Default)]
 pub struct Archive {
     pub manifest: Manifest,
@@ -74,32 +97,15 @@ impl Archive {
 
     /// Reads and verifies a bundle. The error is a sentence for the user.
     pub fn read(path: &Path) -> Result<Archive, String> {
-        fn damaged(why: impl std::fmt::Display) -> String {
-            format!("the bundle is damaged: {why}. Get another copy of it")
-        }
-        let mut entries =
-            entries(File::open(path).map_err(|it| it.to_string())?).map_err(damaged)?;
+        let file = File::open(path).map_err(|error| error.to_string())?;
+        let mut entries = entries(file).map_err(damaged)?;
         let mut text = |name: &str| {
             let bytes = entries
                 .remove(name)
                 .ok_or_else(|| damaged(format!("it does not contain {name}")))?;
             String::from_utf8(bytes).map_err(|error| damaged(format!("{name}: {error}")))
         };
-        let invalid = |error| damaged(format!("{MANIFEST}: {error}"));
-        let manifest: serde_json::Value =
-            serde_json::from_str(&text(MANIFEST)?).map_err(invalid)?;
-        if let Some(newer) = manifest["format"].as_u64().filter(|it| *it > FORMAT) {
-            return Err(format!(
-                "the bundle has format {newer}, which this detsim cannot read: upgrade detsim"
-            ));
-        } else if manifest["format"] == 1 && manifest["inputs"].get(0).is_some() {
-            return Err(
-                "the bundle lists its files in format 1, which this detsim cannot read: replay \
-                 it with the detsim that wrote it"
-                    .to_owned(),
-            );
-        }
-        let manifest: Manifest = serde_json::from_value(manifest).map_err(invalid)?;
+        let manifest = Manifest::parse(&text(MANIFEST)?)?;
         let plan = text(PLAN)?;
         let record = text(RECORD)?;
         let mut files = BTreeMap::new();
@@ -114,7 +120,9 @@ impl Archive {
         }
         let inputs = manifest.inputs.iter().flat_map(|it| &it.input.sha256);
         let mut needed = manifest.servers.iter().chain(&manifest.utility).chain(inputs);
-        if let Some(sum) = needed.find(|it| manifest.carries_files && !files.contains_key(*it)) {
+        if manifest.carries_files
+            && let Some(sum) = needed.find(|sum| !files.contains_key(*sum))
+        {
             return Err(damaged(format!(
                 "it lacks the file with the SHA-256 {sum:?}, which its manifest lists"
             )));
@@ -123,6 +131,11 @@ impl Archive {
     }
 }
 
+pub fn damaged(why: impl std::fmt::Display) -> String {
+    format!("the bundle is damaged: {why}. Get another copy of it")
+}
+
+/// The plain files of a compressed tar archive, by name. Directories are skipped.
 fn entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut tar = tar::Archive::new(GzDecoder::new(file).take(BYTES_MAX));
     let mut entries = BTreeMap::new();

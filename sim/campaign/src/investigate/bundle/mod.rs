@@ -16,13 +16,17 @@ use detsim::run::Registry;
 use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
-use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, sha256};
+use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, damaged, sha256};
 use crate::job::run_in;
 use crate::library::{Loaded, load};
 use crate::output_directory::{self, OutputDirectory};
 use crate::paths::shown;
 use crate::worlds::Choice;
 use crate::{About, Context, Named, Usage, header, interrupt};
+
+/// How many files that differ from the recorded ones are named. Another version of Python differs
+/// in hundreds.
+const DIFFERENCES_SHOWN_MAX: usize = 10;
 
 /// Writes the bundle of a run. This replays the run's plan, to learn which files the run reads.
 ///
@@ -68,18 +72,28 @@ pub fn save(
     let mut add = |path: &Path| {
         let bytes = std::fs::read(path).in_file(path)?;
         let sum = sha256(&bytes);
-        files.extend(carries_files.then(|| (sum.clone(), bytes)));
+        if carries_files {
+            files.insert(sum.clone(), bytes);
+        }
         Ok(sum)
     };
     let mut manifest = Manifest { format: FORMAT, carries_files, ..Manifest::default() };
     for server in choice.servers() {
         manifest.servers.push(add(&server.program)?);
     }
-    let restores = plan.needs().contains(&Capability::Backups);
-    manifest.utility = utility(&choice).filter(|_| restores).map(|it| add(&it)).transpose()?;
+    if plan.needs().contains(&Capability::Backups)
+        && let Some(path) = utility(&choice)
+    {
+        manifest.utility = Some(add(&path)?);
+    }
     for (name, mut input) in choice.inputs.used() {
-        let opened = input.sha256.and_then(|_| choice.inputs.open(&name));
-        input.sha256 = opened.map(|(path, _)| add(&path)).transpose()?;
+        // Only the files that the run has read have a checksum. It is computed again, so that it
+        // matches the bytes in the bundle.
+        if input.sha256.take().is_some()
+            && let Some((path, _)) = choice.inputs.open(&name)
+        {
+            input.sha256 = Some(add(&path)?);
+        }
         manifest.inputs.push(Entry { name, input });
     }
     let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
@@ -126,19 +140,27 @@ impl Bundle {
         // The list comes from the plan and not from the record, because the plan is what runs.
         let Bundle { plan, servers, archive: Archive { manifest, .. }, .. } = self;
         let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
-        let server = |binary: &ServerBinary| {
-            let path = binary.path.iter().filter(|_| !manifest.carries_files);
-            let path: String =
-                path.map(|path| format!(" ({} if that exists)", path.display())).collect();
-            format!("{} and its tools, {source}{path}", binary.release())
-        };
-        let apps = plan.script.statements().filter(|(_, it)| matches!(it, Statement::App { .. }));
-        let count = manifest.inputs.iter().filter(|it| it.input.sha256.is_some()).count();
-        let runs = !servers.is_empty() || plan.needs().contains(&Capability::Apps);
-        let files =
-            (runs && count > 0).then(|| format!("the programs and libraries among {count} files"));
-        let others = apps.map(|(_, it)| it.to_string()).chain(files);
-        servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
+        let mut programs = Vec::new();
+        for binary in servers {
+            let mut line = format!("{} and its tools, {source}", binary.release());
+            if !manifest.carries_files
+                && let Some(path) = &binary.path
+            {
+                line += &format!(" ({} if that exists)", path.display());
+            }
+            programs.push(line);
+        }
+        for (_, statement) in plan.script.statements() {
+            if matches!(statement, Statement::App { .. }) {
+                programs.push(format!("{statement}, {source}"));
+            }
+        }
+        let count = manifest.inputs.iter().filter(|entry| entry.input.sha256.is_some()).count();
+        let runs_programs = !servers.is_empty() || plan.needs().contains(&Capability::Apps);
+        if runs_programs && count > 0 {
+            programs.push(format!("the programs and libraries among {count} files, {source}"));
+        }
+        programs
     }
 
     /// Writes the bundle's files into a directory, and returns its run. This executes the server
@@ -164,6 +186,7 @@ impl Bundle {
     }
 }
 
+/// The path of the first server's `etcdutl`.
 fn utility(choice: &Choice) -> Option<PathBuf> {
     Some(choice.servers().first()?.utility())
 }
@@ -191,11 +214,9 @@ fn with_carried_files(
         Ok(path)
     };
     if servers.len() != manifest.servers.len() {
-        return Err(Usage(
-            "the bundle is damaged: its plan and its manifest list different numbers of server \
-             binaries. Get another copy of it"
-                .to_owned(),
-        ));
+        return Err(Usage(damaged(
+            "its plan and its manifest list different numbers of server binaries",
+        )));
     }
     let mut context = context.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
@@ -234,25 +255,24 @@ fn with_local_files(
     context: &Context,
 ) -> Result<Choice, Usage> {
     let mut choice = Choice::of_plan(plan, context)?;
-    let inputs = manifest
-        .inputs
-        .iter()
-        .filter(|it| it.input.sha256.is_some())
-        .map(|it| (&*it.name, choice.inputs.open(&it.name).map(|it| it.0), &it.input.sha256));
-    let tool =
-        manifest.utility.iter().map(|_| ("the server's tool", utility(&choice), &manifest.utility));
-    let differences: Vec<String> = inputs
-        .chain(tool)
-        .filter_map(|(name, path, then)| {
-            let Some(path) = path.filter(|it| it.exists()) else {
-                return Some(format!("{name} is missing"));
-            };
-            let now = std::fs::read(path).ok().map(|bytes| sha256(&bytes));
-            (now != *then).then(|| format!("{name} has another SHA-256"))
-        })
-        .collect();
-    // Another version of Python differs in hundreds of files, so only the first few are shown.
-    for difference in differences.iter().take(10) {
+    let mut differences = Vec::new();
+    let mut compare = |name: &str, path: Option<PathBuf>, recorded: &str| {
+        match path.map(std::fs::read) {
+            Some(Ok(bytes)) if sha256(&bytes) == recorded => {}
+            Some(Ok(_)) => differences.push(format!("{name} has another SHA-256")),
+            // A file that cannot be read is missing for the run too.
+            _ => differences.push(format!("{name} is missing")),
+        }
+    };
+    for Entry { name, input } in &manifest.inputs {
+        if let Some(recorded) = &input.sha256 {
+            compare(name, choice.inputs.open(name).map(|(path, _)| path), recorded);
+        }
+    }
+    if let Some(recorded) = &manifest.utility {
+        compare("the server's tool", utility(&choice), recorded);
+    }
+    for difference in differences.iter().take(DIFFERENCES_SHOWN_MAX) {
         choice.warn_of_difference(plan, difference);
     }
     choice.difference = choice.difference.or(differences.into_iter().next());

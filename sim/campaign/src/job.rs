@@ -8,6 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use detcd_os::usage::thread_cpu_time;
+use detsim::run::{self, Registry, Setup};
+use detsim::swarm::apps::{AppSwarm, Baseline};
+use detsim::swarm::{Drawn, Swarm};
+use detsim::world::{Simulation, World, WorldError, WorldEvent};
 use detsim_deployment::read_launcher;
 use detsim_record::words::panic_message;
 use detsim_record::{Finding, Rule, RunRecord, Time, Verdict};
@@ -15,10 +19,6 @@ use detsim_record::{Finding, Rule, RunRecord, Time, Verdict};
 use crate::library::{Form, Loaded};
 use crate::worlds::Choice;
 use crate::{Usage, binary, header, interrupt, memory, workers};
-use detsim::run::{self, Registry, Setup};
-use detsim::swarm::apps::{AppSwarm, Baseline};
-use detsim::swarm::{Drawn, Swarm};
-use detsim::world::{Simulation, World, WorldError, WorldEvent};
 
 /// After each such interval of simulated time, a run reports its progress and may be abandoned.
 /// Doing that only at events would not suffice, because members can work for long without one.
@@ -28,6 +28,9 @@ const EVENTS_PER_MEMORY_CHECK: u64 = 4_096;
 /// From this many operations and watch responses on, the checkers may need seconds, so a signal
 /// must be able to interrupt them.
 const LONG_HISTORY: usize = 20_000;
+/// The real time between two checks of a run's limits. Reading the CPU time of servers is too slow
+/// for every step.
+const LIMIT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One run to do. If a signal arrives, it is abandoned: it is undecided, and is not checked.
 #[derive(Clone, Copy, Debug)]
@@ -153,8 +156,7 @@ pub fn run_within(
     let began = thread_cpu_time();
     let mut checked = Instant::now();
     let may_continue = |world: &dyn World| {
-        // Reading the CPU time of servers is too slow for every step.
-        if checked.elapsed() < Duration::from_millis(50) {
+        if checked.elapsed() < LIMIT_CHECK_INTERVAL {
             return true;
         }
         checked = Instant::now();
@@ -185,6 +187,7 @@ pub(crate) fn in_steps(
     }
 }
 
+/// Does a run and returns its record, even if the world cannot be created or the harness panics.
 fn execute<T: Default>(
     job: &Job<'_>,
     choice: &Choice,
@@ -203,7 +206,9 @@ fn execute<T: Default>(
     let ran = catch_unwind(AssertUnwindSafe(|| {
         let scenario = drawn.as_ref().map_err(|Usage(what)| WorldError::Harness(what.clone()))?;
         let world = created_world.insert(choice.make(scenario, job.seed)?);
-        if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
+        if keep == Keep::Trace
+            && let Some(simulation) = world.simulation_mut()
+        {
             simulation.keep_trace();
         }
         let record =
@@ -233,9 +238,15 @@ fn execute<T: Default>(
         guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
     }
     record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
-    record.remarks.extend(remarks_on_setup(job.scenario, choice, &record));
+    add_provenance(&mut record, job.scenario, choice);
+    (record, seen)
+}
+
+/// Records which build, world and file a run came from, and what follows from that for its result.
+fn add_provenance(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
+    record.remarks.extend(remarks_on_setup(scenario, choice, record));
     let lacks_end_marker =
-        job.scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
+        scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
     if lacks_end_marker && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
         record.verdict = Verdict::Undecided;
         record.reason =
@@ -247,8 +258,7 @@ fn execute<T: Default>(
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);
     record.environment = choice.environment().cloned();
-    record.plan = header::of_run(&record.plan, &record);
-    (record, seen)
+    record.plan = header::of_run(&record.plan, record);
 }
 
 /// Returns remarks on how a run's world and files differ from those that its scenario names. They
@@ -280,18 +290,15 @@ fn run_and_check(
     let registry = registry.with_launchers(read_launcher);
     let mut record = run::record(&registry, setup, world, &mut |world, until| {
         events += 1;
-        let event =
-            match events.is_multiple_of(EVENTS_PER_MEMORY_CHECK).then(memory::shortage).flatten() {
-                Some(why) => {
-                    reason = why;
-                    None
-                }
-                None => supervisor(world, until),
-            };
-        event.unwrap_or_else(|| {
-            is_abandoned = true;
-            WorldEvent::Failed(WorldError::Harness(reason.clone()))
-        })
+        if events.is_multiple_of(EVENTS_PER_MEMORY_CHECK)
+            && let Some(why) = memory::shortage()
+        {
+            reason = why;
+        } else if let Some(event) = supervisor(world, until) {
+            return event;
+        }
+        is_abandoned = true;
+        WorldEvent::Failed(WorldError::Harness(reason.clone()))
     });
     record.environment = choice.environment().cloned();
     let length = record.history.operations.len() + record.history.watched.len();
@@ -314,8 +321,9 @@ fn run_and_check(
 /// they run on a thread of their own, which is then left behind.
 fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunRecord> {
     let judge = thread::spawn(move || {
-        let run_and_check = run::judge(&registry, record);
-        RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..run_and_check }
+        let checked = run::judge(&registry, record);
+        // The caller adds the CPU time of its own thread.
+        RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..checked }
     });
     while !judge.is_finished() {
         if interrupt::is_requested() {

@@ -11,17 +11,23 @@ pub fn shortage() -> Option<String> {
 
 /// `read` returns the text of a file, which is empty if the file does not exist.
 fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
-    let used = field(&read("/proc/self/status"), "RssAnon:").filter(|used| *used >= USED_MIN)?;
+    let used = field(&read("/proc/self/status"), "RssAnon:")?;
+    if used < USED_MIN {
+        return None;
+    }
     let groups = read("/proc/self/cgroup");
     // The limits of all ancestors apply. A container sees its own group as the root.
     let own = groups.lines().filter_map(|line| line.rsplit(':').next());
-    let groups = own.flat_map(|it| it.match_indices('/').map(|(at, _)| &it[..at]).chain([it]));
+    let groups =
+        own.flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]));
+    // The first file belongs to version 2 of cgroups, and the second to version 1.
     let files = groups.flat_map(|cgroup| {
         [
             format!("/sys/fs/cgroup{cgroup}/memory.max"),
             format!("/sys/fs/cgroup/memory{cgroup}/memory.limit_in_bytes"),
         ]
     });
+    // A group without a limit has no such file, or has the word `max` in it.
     let limits = files.filter_map(|it| read(&it).trim().parse::<u64>().ok());
     let available = field(&read("/proc/meminfo"), "MemAvailable:");
     let free = limits.map(|it| it.saturating_sub(used)).chain(available).min()?;

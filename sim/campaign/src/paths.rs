@@ -4,8 +4,12 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf, absolute};
 
+/// The first bytes of a gzip file (RFC 1952).
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
 /// A path for display, relative to the current directory if it is below it.
 pub fn shown(path: &Path) -> String {
+    // If the current directory is gone, the empty prefix leaves the path as it is.
     let here = std::env::current_dir().unwrap_or_default();
     path.strip_prefix(&here).unwrap_or(path).display().to_string()
 }
@@ -43,8 +47,12 @@ pub fn is_same(one: &Path, other: &Path) -> bool {
 /// Whether a file is meant to be a bundle: its name ends in `.bundle`, or it begins with gzip's
 /// magic number.
 pub fn is_bundle(path: &Path) -> bool {
+    if path.extension().is_some_and(|extension| extension == "bundle") {
+        return true;
+    }
     let mut head = [0; 2];
-    let mut read = || std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut head));
-    path.extension().is_some_and(|it| it == "bundle")
-        || path.is_file() && read().is_ok() && head == [0x1f, 0x8b]
+    // Reading from a pipe would take bytes away from its real reader.
+    path.is_file()
+        && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok()
+        && head == GZIP_MAGIC
 }

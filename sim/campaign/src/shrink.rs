@@ -19,9 +19,11 @@ use crate::workers::{Pool, Workers, lock};
 use crate::worlds::Choice;
 use crate::{Usage, header};
 
-/// An attempt is abandoned after `COST_MAX.0` times the CPU time of the original run, plus
-/// `COST_MAX.1`.
-const COST_MAX: (u32, Duration) = (4, Duration::from_secs(2));
+/// An attempt is abandoned after this many times the CPU time of the original run, plus
+/// [`COST_SLACK`]. Both are chosen margins: lower ones would save time on attempts that spin, but
+/// could abandon an attempt that was about to fail.
+const COST_FACTOR: u32 = 4;
+const COST_SLACK: Duration = Duration::from_secs(2);
 
 /// The comment in a scenario whose shrinking ran out of time.
 const UNFINISHED: &str = "Shrinking is unfinished, so a smaller scenario may fail too. To \
@@ -48,7 +50,7 @@ pub fn shrink_run(
         failure: Failure::of(&record),
         cause: Cause::of(&record, loaded.registry.vocabulary()),
         choice: &choice,
-        cpu_time_max: Duration::from_nanos(record.cpu_ns) * COST_MAX.0 + COST_MAX.1,
+        cpu_time_max: Duration::from_nanos(record.cpu_ns) * COST_FACTOR + COST_SLACK,
         left: budget,
         pool: workers.begin(Goal::default()),
     };
@@ -70,7 +72,9 @@ pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     let mut comments = vec![format!("{}, from {}.", record.signature, loaded.name), found];
     let verb = if *is_minimal { "Needs" } else { "Shrunk to" };
     comments.push(format!("{verb} {ingredients}.{often}"));
-    comments.extend(is_unfinished.then(|| UNFINISHED.to_owned()));
+    if *is_unfinished {
+        comments.push(UNFINISHED.to_owned());
+    }
     if record.verdict == Verdict::Unmet {
         comments
             .push("Shrinking kept all lines that the failed expectation may depend on.".to_owned());
@@ -116,7 +120,7 @@ impl Failure {
     fn is_repeated_by(&self, record: &RunRecord) -> bool {
         let other = Failure::of(record);
         other.verdict == self.verdict
-            && other.is_undecided <= self.is_undecided
+            && (self.is_undecided || !other.is_undecided)
             && other.rules.difference(&self.rules).all(|(_, it)| *it == Severity::Safety)
             && (other.signature == self.signature || self.has_same_cause(&other))
     }
@@ -158,12 +162,14 @@ impl Judge for Runs<'_> {
     }
 
     fn failing(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
+        // The index of the first attempt that is known to fail.
         let first = AtomicUsize::new(usize::MAX);
         let left = Mutex::new(self.left);
         let work =
             |(at, Attempt { script, seed, operations_max, signature }): (usize, &Attempt)| {
                 let cpu_time = self.cpu_time_max.min(*lock(&left));
-                if cpu_time.is_zero() || at > first.load(Ordering::Relaxed) && !wants_all {
+                let is_needed = wants_all || at <= first.load(Ordering::Relaxed);
+                if cpu_time.is_zero() || !is_needed {
                     return None;
                 }
                 let job = Job { scenario: &self.scenario.with_script(script.clone()), seed: *seed };

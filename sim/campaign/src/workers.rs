@@ -98,6 +98,7 @@ impl Pool {
         let deadline = self.deadline();
         let least = self.progress.goal.least;
         let is_due = |nth: &u64| (*nth < least || !is_past(deadline)) && !interrupt::is_requested();
+        // The counter comes first, so that no item is taken once the time is up.
         let items = Mutex::new((0..).take_while(is_due).zip(items));
         let next = || lock(&items).next();
         let threads = self.workers.threads;

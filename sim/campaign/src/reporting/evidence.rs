@@ -49,6 +49,7 @@ pub fn write_logs(target: &Path, record: &RunRecord) -> Result<(), Usage> {
     for (member, (name, log)) in MemberIndex::enumerate(members) {
         let name = format!("{}.log", file_stem(name, member));
         let own = record.evidence.directory.as_ref().map(|it| it.path().join(&name));
+        // A member that never started has no log file.
         let text = own.and_then(|own| std::fs::read(own).ok());
         write(&target.join(name), text.unwrap_or_else(|| log.to_json_lines().into_bytes()))?;
     }
@@ -92,14 +93,14 @@ fn destination(html_report: &Path, record: &RunRecord) -> PathBuf {
     let usual = beside(html_report);
     let own = record.evidence.directory.as_ref();
     let is_free = |path: &PathBuf| {
-        !path.exists()
-            || html_report.exists() && !holds_disks(path)
-            || own.is_some_and(|own| is_same(own.path(), path))
+        let holds_replaced_logs = html_report.exists() && !holds_disks(path);
+        !path.exists() || holds_replaced_logs || own.is_some_and(|own| is_same(own.path(), path))
     };
     let numbered = (2..).map(|number| usual.with_extension(format!("members-{number}")));
     std::iter::once(usual.clone()).chain(numbered).find(is_free).expect("numbers do not end")
 }
 
+/// Whether a directory of members' files has data directories, and not only logs.
 fn holds_disks(target: &Path) -> bool {
     std::fs::read_dir(target).into_iter().flatten().flatten().any(|entry| entry.path().is_dir())
 }

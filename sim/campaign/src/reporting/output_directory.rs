@@ -23,7 +23,7 @@ use crate::workers::lock;
 use crate::{About, Usage};
 
 /// The number of runs per failure whose records and reports are kept regardless of length.
-const SIMILAR_RUNS_MAX: u32 = 10;
+const SIMILAR_RUNS_MAX: usize = 10;
 /// The link to the newest of a command's directories.
 const LATEST: &str = "latest";
 
@@ -39,22 +39,22 @@ enum Origin {
 }
 
 /// Limits how many runs with the same scenario and failure are saved.
-///
-/// For each such pair, it holds the number of saved runs and the fewest operations among them.
 #[derive(Debug, Default)]
-pub struct SavedRuns(BTreeMap<(String, String), (u32, u64)>);
+pub struct SavedRuns {
+    /// The number of operations of each saved run, by scenario and failure.
+    lengths: BTreeMap<(String, String), Vec<u64>>,
+}
 
 impl SavedRuns {
     /// Returns whether to save a run, and counts it if so. After `limit` similar runs, only a run
     /// that is shorter than all of them is saved.
-    pub fn admit(&mut self, run: &RunSummary, limit: u32) -> bool {
+    pub fn admit(&mut self, run: &RunSummary, limit: usize) -> bool {
         let key = (run.scenario.clone(), run.failure().to_owned());
-        let (count, fewest) = self.0.entry(key).or_insert((0, u64::MAX));
-        if *count >= limit && run.operations >= *fewest {
+        let saved = self.lengths.entry(key).or_default();
+        if saved.len() >= limit && saved.iter().any(|length| *length <= run.operations) {
             return false;
         }
-        *count += 1;
-        *fewest = run.operations.min(*fewest);
+        saved.push(run.operations);
         true
     }
 }
@@ -142,7 +142,13 @@ impl OutputDirectory {
 
     /// Remembers the first write error, so that the command can go on and report it at the end.
     pub fn note<T>(&self, written: Result<T, Usage>) -> Option<T> {
-        written.map_err(|Usage(why)| self.write_error.set(why)).ok()
+        match written {
+            Ok(value) => Some(value),
+            Err(Usage(why)) => {
+                self.write_error.get_or_init(|| why);
+                None
+            }
+        }
     }
 
     /// Writes a file that the command can do without. An error is [noted](Self::note).
@@ -195,10 +201,9 @@ impl OutputDirectory {
         let link = self.directory.with_file_name(LATEST);
         let name = self.directory.file_name().unwrap_or_default();
         // If `latest` is not a symlink, the user has created it.
-        if self.origin != Origin::Numbered
-            || fs::read_link(&link).is_ok_and(|target| target == name)
-            || link.exists() && !link.is_symlink()
-        {
+        let is_users = link.exists() && !link.is_symlink();
+        let is_current = fs::read_link(&link).is_ok_and(|target| target == name);
+        if self.origin != Origin::Numbered || is_users || is_current {
             return;
         }
         let beside = link.with_file_name(format!(".{LATEST}-{}", std::process::id()));
@@ -330,8 +335,8 @@ fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
         // A pipe or a terminal cannot be replaced by a rename.
         return fs::write(path, contents);
     }
-    if let Some(output) = path.parent() {
-        fs::create_dir_all(output)?;
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
     }
     let mut beside = path.as_os_str().to_owned();
     beside.push(format!(".{}.part", std::process::id()));
@@ -342,6 +347,7 @@ fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
         })
         .and_then(|()| fs::rename(&beside, path));
     if written.is_err() {
+        // The first error is the one to report, and the partial file may not exist.
         let _ = fs::remove_file(&beside);
     }
     written
@@ -354,8 +360,10 @@ fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
 fn file_name(record: &RunRecord) -> String {
     let path = Path::new(&record.scenario);
     let is_file = path.extension().is_some() || path.is_file();
-    let stem = path.file_stem().filter(|_| is_file).map(|stem| stem.to_string_lossy());
-    let name = stem.as_deref().unwrap_or(&record.scenario);
+    let name = match path.file_stem() {
+        Some(stem) if is_file => &*stem.to_string_lossy(),
+        _ => &record.scenario,
+    };
     let parts: Vec<&str> =
         name.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
     let name = parts.join("/");

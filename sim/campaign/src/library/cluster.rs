@@ -22,18 +22,20 @@ const LOAD: &str = "option accept=unfixed\nworkload kv rate=200/s\nwarm-up 1s\nr
 /// that is not one of detsim's own: a scenario, plan, record, report or bundle.
 pub(crate) fn is_deployment(name: &str) -> bool {
     name.split(',').map(Path::new).all(|path| {
-        let is_ours = |text: String| {
-            text.lines()
-                .map(str::trim_start)
-                .any(|line| line.starts_with("cluster ") || line.starts_with("<!DOCTYPE"))
-                || text.contains("\"plan\":")
-        };
         let extension = path.extension().unwrap_or_default();
-        !["scenario", "plan"].iter().any(|ours| extension == *ours)
-            && path.is_file()
-            && !is_bundle(path)
-            && std::fs::read(path).is_ok_and(|it| !is_ours(String::from_utf8_lossy(&it).into()))
+        if extension == "scenario" || extension == "plan" || !path.is_file() || is_bundle(path) {
+            return false;
+        }
+        // If the file cannot be read, the attempt to load it as a scenario reports why.
+        std::fs::read(path).is_ok_and(|bytes| !is_ours(&String::from_utf8_lossy(&bytes)))
     })
+}
+
+/// Whether a text looks like a scenario (it has a `cluster` line), an HTML report, or a record.
+fn is_ours(text: &str) -> bool {
+    let mut lines = text.lines().map(str::trim_start);
+    lines.any(|line| line.starts_with("cluster ") || line.starts_with("<!DOCTYPE"))
+        || text.contains("\"plan\":")
 }
 
 /// Returns a warning for each deployment file that is in a named directory, but is not named
@@ -62,7 +64,7 @@ pub fn ignored(named: &[String]) -> Vec<String> {
     reason = "certificates expire in real time"
 )]
 pub fn read(request: Request) -> Result<Deployment, Usage> {
-    let now_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
+    let now_s = std::time::UNIX_EPOCH.elapsed().about("the clock is before 1970")?.as_secs() as i64;
     Deployment::read(&Request { now_s, ..request }).map_err(|error| {
         Usage(format!(
             "{error}\nIf detsim cannot read the files that start your etcd, it can read a running \

@@ -12,14 +12,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use detsim_record::Build;
-use detsim_record::words::counted;
-use detsim_reports::run_report;
-use detsim_results::nights::GENERATED;
-use serde::Deserialize;
-
-use crate::paths::{is_bundle, shown};
-use crate::{About, Usage, criteria, header};
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
 use detsim::language::choices::Template;
@@ -28,6 +20,14 @@ use detsim::run::{Options, Registry};
 use detsim::swarm::Cluster;
 use detsim::swarm::profiles::SwarmProfile;
 use detsim::swarm::replaced::{current_name, successor};
+use detsim_record::Build;
+use detsim_record::words::counted;
+use detsim_reports::run_report;
+use detsim_results::nights::GENERATED;
+use serde::Deserialize;
+
+use crate::paths::{is_bundle, shown};
+use crate::{About, Usage, criteria, header};
 
 /// The scenarios embedded at build time, by path.
 const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -185,7 +185,8 @@ struct Entry {
 impl Entry {
     /// Whether `selected` is this entry's name, its path, or a directory above it.
     fn is_selected_by(&self, selected: &str) -> bool {
-        self.name == selected || Path::new(&self.path).starts_with(selected) && !selected.is_empty()
+        !selected.is_empty()
+            && (self.name == selected || Path::new(&self.path).starts_with(selected))
     }
 
     fn file(&self) -> Option<PathBuf> {
@@ -224,10 +225,10 @@ impl Library {
     pub fn find(registry: Registry) -> Library {
         let here = std::env::current_dir().unwrap_or_default();
         let root = here.ancestors().map(|above| above.join("scenarios")).find(|it| it.is_dir());
-        root.map_or_else(
-            || Library::embedded(registry),
-            |root| Library::in_directory(&root, registry),
-        )
+        match root {
+            Some(root) => Library::in_directory(&root, registry),
+            None => Library::embedded(registry),
+        }
     }
 
     /// The scenarios that were shipped with the binary.
@@ -286,11 +287,14 @@ impl Library {
             let all = self.entries.iter().map(|entry| entry.load(self.registry));
             return all.filter(|it| !it.as_ref().is_ok_and(Loaded::is_profile)).collect();
         }
-        let (files, others): (Vec<_>, Vec<_>) =
+        let (files, mut names): (Vec<_>, Vec<_>) =
             sought.iter().cloned().partition(|name| cluster::is_deployment(name));
+        if !files.is_empty() {
+            names.push(files.join(","));
+        }
         let mut selected = Vec::new();
-        for sought in others.into_iter().chain((!files.is_empty()).then(|| files.join(","))) {
-            selected.extend(self.matching(&sought)?);
+        for name in names {
+            selected.extend(self.matching(&name)?);
         }
         Ok(selected)
     }
@@ -313,12 +317,13 @@ impl Library {
     pub fn one(&self, selected: &str) -> Result<Loaded, Usage> {
         match self.matching(selected)?.as_slice() {
             [one] => Ok(one.clone()),
-            count => {
-                Err(Usage(format!("`{selected}` matches {} scenarios: choose one", count.len())))
+            several => {
+                Err(Usage(format!("`{selected}` matches {} scenarios: choose one", several.len())))
             }
         }
     }
 
+    /// Loads what one name selects. The order of the attempts decides what an ambiguous name means.
     fn matching(&self, selected: &str) -> Result<Vec<Loaded>, Usage> {
         // A directory of the user's takes precedence over a group with the same name.
         let files = Library::in_directory(Path::new(selected), self.registry).files();
@@ -361,6 +366,7 @@ impl Library {
     }
 }
 
+/// Adds the scenarios and plans in and below `directory`, each with its path below `root`.
 fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
     // A directory that cannot be read holds no scenarios.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -387,6 +393,8 @@ fn load_file(name: &str, path: &Path, registry: Registry) -> Result<Loaded, Usag
     load(name, &shown(path), &extract_plan(path, text)?, registry)
 }
 
+/// Like [`parse`], but also refuses a script that could not test what it seems to test. `file` is
+/// the name for error messages.
 pub(crate) fn load(
     name: &str,
     file: &str,
@@ -463,8 +471,8 @@ fn extract_plan(path: &Path, text: String) -> Result<String, Usage> {
     let plan = plan.filter(|plan| !plan.is_empty());
     plan.ok_or_else(|| {
         Usage(format!(
-            "{}: this {what} contains no plan to replay; name the \
-        `.plan` or `.bundle` file of a run",
+            "{}: this {what} contains no plan to replay; name the `.plan` or `.bundle` file of a \
+             run",
             shown(path)
         ))
     })

@@ -5,8 +5,8 @@ use detsim::language::ast::Statement;
 use detsim::world::Program;
 
 use super::Choice;
-use crate::Usage;
 use crate::library::Loaded;
+use crate::{About, Usage};
 
 impl Choice {
     /// Checks that the programs and files of a scenario's applications exist. An application that
@@ -18,23 +18,23 @@ impl Choice {
     pub fn require_programs(&self, scenario: &Loaded) -> Result<(), Usage> {
         for (line, statement) in scenario.script.statements() {
             let Statement::App { settings, .. } = statement else { continue };
+            // `split` returns at least one word.
             let Some((_, mut words)) = settings.text("cmd").and_then(split) else { continue };
-            let files = settings
-                .text("files")
-                .unwrap_or_default()
-                .split_terminator(',')
-                .map(str::to_owned)
-                .collect();
-            let program = Program { name: words.remove(0), files, ..Program::default() };
-            if !settings.has("on") && !program.name.contains("${") {
-                // A profile may have been generated from `--app`, so its line numbers would mean
-                // nothing to the user.
-                let place =
-                    if scenario.is_profile() { String::new() } else { format!(", line {line}") };
-                self.inputs.check(&program).map_err(|why| {
-                    Usage(format!("{}{place}: `{statement}`: {why}", scenario.name))
-                })?;
+            let name = words.remove(0);
+            // A variable in the name gets its value only during the run.
+            if settings.has("on") || name.contains("${") {
+                continue;
             }
+            let files = settings.text("files").unwrap_or_default().split_terminator(',');
+            let program =
+                Program { name, files: files.map(str::to_owned).collect(), ..Program::default() };
+            // A profile may have been generated from `--app`, so its line numbers would mean
+            // nothing to the user.
+            let place =
+                if scenario.is_profile() { String::new() } else { format!(", line {line}") };
+            self.inputs
+                .check(&program)
+                .about(format!("{}{place}: `{statement}`", scenario.name))?;
         }
         Ok(())
     }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use detsim_record::ServerBinary;
 use detsim_servers::{Server, ServerError};
 
-use crate::Usage;
+use crate::{About, Usage};
 
 /// Describes a server binary for a run's record.
 pub fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
-    let (name, version) = server.version.split_once(' ').unwrap_or_default();
+    let (name, version) = server.version.split_once(' ').expect("it has the form `etcd 3.6.5`");
     Ok(ServerBinary {
         name: name.to_owned(),
         version: version.to_owned(),
@@ -22,58 +22,54 @@ pub fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
 /// Finds the binary of an earlier run: at its recorded path, or else by its release.
 pub fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
     let ServerBinary { name, path, .. } = recorded;
+    let release = recorded.release();
     // A plan may come from a stranger, so its path must not be able to start an arbitrary program.
-    let is_named =
-        |path: &&PathBuf| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(name));
-    let is_release = |path: &&PathBuf| {
-        path.is_absolute()
-            && Server::identify(path).is_ok_and(|server| server.version == recorded.release())
-    };
-    let found = match path.as_ref().filter(is_named).filter(is_release) {
-        Some(path) => Ok(path.clone()),
-        None if name == "detcd" => beside("process").map_err(|_| String::new()),
-        None => named(&ServerBinary { path: None, ..recorded.clone() }.argument())
-            .map(|it| it.1)
-            .map_err(|it| format!("{it}\n")),
-    };
-    found.map_err(|why| {
-        let release = recorded.release();
-        Usage(format!("{why}the plan needs {release}: name its binary with --server {name}=PATH"))
-    })
+    if let Some(path) = path
+        && path.is_absolute()
+        && path.file_name().is_some_and(|file| file.to_string_lossy().starts_with(name))
+        && Server::identify(path).is_ok_and(|server| server.version == release)
+    {
+        return Ok(path.clone());
+    }
+    let advice = format!("the plan needs {release}: name its binary with --server {name}=PATH");
+    if name == "detcd" {
+        return detcd_beside_us("process").map_err(|_| Usage(advice));
+    }
+    let by_release = ServerBinary { path: None, ..recorded.clone() }.argument();
+    named("--server", &by_release).map_err(|why| Usage(format!("{why}\n{advice}")))
 }
 
-/// Parses a `NAME=PATH` server argument.
+/// Returns the program that `etcd=RELEASE`, `etcd=PATH` or `detcd=PATH` names. A release is
+/// downloaded if necessary. `option` is the command-line option that errors name.
 ///
 /// # Errors
 ///
 /// If the name is neither `etcd` nor `detcd`, there is no such file or release, or the file is the
 /// other server.
-pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
-    let known = given.split_once('=').filter(|(name, _)| matches!(*name, "etcd" | "detcd"));
-    let Some((name, path)) = known else {
-        let what = "--server: expected `etcd=3.7`, `etcd=PATH` or `detcd=PATH`";
-        return Err(Usage(format!("{what}, found `{given}`")));
+pub fn named(option: &str, given: &str) -> Result<PathBuf, Usage> {
+    let Some((name @ ("etcd" | "detcd"), path)) = given.split_once('=') else {
+        let forms = "`etcd=3.7`, `etcd=PATH` or `detcd=PATH`";
+        return Err(Usage(format!("{option}: expected {forms}, found `{given}`")));
     };
-    match Path::new(path) {
-        program if program.is_file() => match Server::identify(program) {
-            Ok(server) if !server.version.starts_with(name) => {
-                Err(Usage(format!("--server: {path} is {}, not {name}", server.version)))
-            }
-            Ok(_) => Ok((name.to_owned(), program.to_owned())),
-            // Fail here, and do not leave it to a later attempt. If a signal has ended the program,
-            // a second attempt would outlive this process.
-            Err(error) => Err(Usage(format!("--server: {error}"))),
-        },
-        _ if name == "etcd" && detsim_servers::is_release(path) => detsim_servers::obtain(path)
-            .map(|program| (name.to_owned(), program))
-            .map_err(|error| Usage(format!("--server: {error}"))),
-        _ => Err(Usage(format!("--server: there is no program {path}"))),
+    let program = Path::new(path);
+    if program.is_file() {
+        // An error is not left to a later attempt. If a signal has ended the program, a second
+        // attempt would outlive this process.
+        let version = Server::identify(program).about(option)?.version;
+        if !version.starts_with(name) {
+            return Err(Usage(format!("{option}: {path} is {version}, not {name}")));
+        }
+        Ok(program.to_owned())
+    } else if name == "etcd" && detsim_servers::is_release(path) {
+        detsim_servers::obtain(path).about(option)
+    } else {
+        Err(Usage(format!("{option}: there is no program {path}")))
     }
 }
 
 /// The `detcd` binary next to this executable.
-pub fn beside(world: &str) -> Result<PathBuf, Usage> {
-    let own = std::env::current_exe().unwrap_or_default().with_file_name("detcd");
+pub fn detcd_beside_us(world: &str) -> Result<PathBuf, Usage> {
+    let own = std::env::current_exe().about("cannot find this program")?.with_file_name("detcd");
     if own.is_file() {
         return Ok(own);
     }

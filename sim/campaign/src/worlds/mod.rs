@@ -26,15 +26,15 @@ use detsim_record::{Environment, ServerBinary};
 use detsim_sandbox::{
     Checkpoints, Code, Inputs, RunCoverage, SandboxWorld, WithApps, has_variable,
 };
+use detsim_servers::Server;
 use detsim_servers::tls::Tls;
-use detsim_servers::{Server, ServerError};
 
 pub use self::binaries::named;
-use self::binaries::{beside, binary, find_again};
+use self::binaries::{binary, detcd_beside_us, find_again};
 use crate::criteria::Criteria;
 use crate::library::{Form, Loaded};
 use crate::paths::tidy_path;
-use crate::{Context, MakeHosted, Usage, header};
+use crate::{About, Context, MakeHosted, Usage, header};
 
 /// The `Choice::label` of the loop world.
 pub const LOOP: &str = "loop";
@@ -88,7 +88,9 @@ pub static WORLDS: [WorldKind; 5] = [
         },
         make: |choice, scenario, _, seed| {
             let mut world = SandboxWorld::new(&choice.servers, &scenario.script, seed)?;
-            choice.tls(scenario).into_iter().for_each(|tls| world.use_tls(tls));
+            if let Some(tls) = choice.tls(scenario) {
+                world.use_tls(tls);
+            }
             world.inputs = choice.inputs.clone();
             world.checkpoints = choice.checkpoints.clone();
             world.coverage = choice.coverage.clone();
@@ -103,10 +105,14 @@ pub static WORLDS: [WorldKind; 5] = [
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
             let options = detsim::run::Options::of(&scenario.script, seed);
             // A benchmark scrapes metrics if the world supports HTTP, and also runs if it does not.
-            let needs =
-                [needs, options.is_benchmark().then_some(Capability::Http).as_slice()].concat();
+            let mut needs = needs.to_vec();
+            if options.is_benchmark() {
+                needs.push(Capability::Http);
+            }
             let mut world = ProcessWorld::before(choice.audience.clone(), &programs, &needs)?;
-            choice.tls(scenario).map(|tls| world.use_tls(tls)).transpose()?;
+            if let Some(tls) = choice.tls(scenario) {
+                world.use_tls(tls)?;
+            }
             world.use_options(&options, seed);
             Ok(Box::new(world))
         },
@@ -121,7 +127,9 @@ static EXTERNAL: WorldKind = WorldKind {
     capabilities: external::CAPABILITIES,
     probe: || Ok(None),
     make: |choice, scenario, _, seed| {
-        external::refusal(&scenario.script).map_or(Ok(()), |why| Err(WorldError::Harness(why)))?;
+        if let Some(why) = external::refusal(&scenario.script) {
+            return Err(WorldError::Harness(why));
+        }
         let checks =
             scenario.script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
         let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
@@ -284,8 +292,12 @@ impl Choice {
         let of_cluster = cluster.and_then(|cluster| own.get(&cluster.name));
         // If every scenario names its own world, the default world is not needed, and might
         // conflict with the options.
-        let any = own.values().next().filter(|_| !generates && own.len() == scenarios.len());
-        let others = of_cluster.or(any).cloned().map_or_else(|| Choice::new(context), Ok)?;
+        let needs_default = generates || own.len() < scenarios.len();
+        let others = match (of_cluster, own.values().next()) {
+            (Some(of_cluster), _) => of_cluster.clone(),
+            (None, Some(any)) if !needs_default => any.clone(),
+            _ => Choice::new(context)?,
+        };
         let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
         let checkpoints = scenarios.iter().any(has_shared_start).then(Arc::default);
         own.values_mut().for_each(|choice| choice.checkpoints = checkpoints.clone());
@@ -303,12 +315,11 @@ impl Choice {
         context: &Context,
     ) -> Result<Choice, Usage> {
         for scenario in scenarios {
-            let refusal = external::refusal(&scenario.script);
-            refusal.map_or(Ok(()), |why| Err(Usage(format!("{}: {why}", scenario.name))))?;
+            if let Some(why) = external::refusal(&scenario.script) {
+                return Err(why).about(&scenario.name);
+            }
         }
-        let world = ExternalWorld::connect(cluster, false);
-        let version =
-            world.map_err(|error| Usage(format!("--endpoints: {error}")))?.version.clone();
+        let version = ExternalWorld::connect(cluster, false).about("--endpoints")?.version.clone();
         let server = ServerBinary {
             name: "etcd".to_owned(),
             version,
@@ -370,9 +381,7 @@ impl Choice {
         let world = match &context.world {
             Some(world) => world,
             None => {
-                let own =
-                    WorldKind::named(&then.world).map_err(|why| wrong(format!("World: {why}")))?;
-                context.world_or(own)
+                context.world_or(WorldKind::named(&then.world).about("World").about(&plan.name)?)
             }
         };
         if !then.servers.is_empty()
@@ -394,7 +403,7 @@ impl Choice {
         let now = choice.environment().filter(|now| now.world == then.world);
         // A header that was written by hand has no checksum, and names no particular run.
         let is_recorded = then.servers.iter().any(|server| server.sha256.is_some());
-        if let Some(change) = now.and_then(|now| now.change_since(&then)).filter(|_| is_recorded) {
+        if is_recorded && let Some(change) = now.and_then(|now| now.change_since(&then)) {
             choice.warn_of_difference(plan, &change);
             choice.difference = Some(change);
         } else if let Some(replacement) = &choice.replacement {
@@ -429,8 +438,7 @@ impl Choice {
     /// Selects what the options ask for. Whatever they leave open is taken from `then`, the
     /// environment of an earlier run.
     fn completed(context: &Context, then: &Environment) -> Result<Choice, Usage> {
-        let kind = WorldKind::named(context.world_or(&WORLDS[0]));
-        let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
+        let kind = WorldKind::named(context.world_or(&WORLDS[0])).about("--world")?;
         kind.admit("--server", !context.server.is_empty(), WorldKind::has_servers)?;
         kind.admit("--tls", context.tls, WorldKind::has_servers)?;
         kind.admit("--hash-memory", context.hash_memory, WorldKind::simulates_servers)?;
@@ -444,17 +452,18 @@ impl Choice {
             return Ok(Choice { kind, environment, hosted, criteria, ..Choice::default() });
         }
         let programs: Vec<PathBuf> = match (&*context.server, &*then.servers) {
-            ([], []) => vec![beside(kind.name)?],
+            ([], []) => vec![detcd_beside_us(kind.name)?],
             ([], recorded) => recorded.iter().map(find_again).collect::<Result<_, _>>()?,
-            (given, _) => given.iter().map(|it| Ok(named(it)?.1)).collect::<Result<_, _>>()?,
+            (given, _) => {
+                given.iter().map(|server| named("--server", server)).collect::<Result<_, _>>()?
+            }
         };
         let has_tls = context.tls || then.has_tls;
-        let unusable = |error: ServerError| Usage(format!("--server: {error}"));
         let programs: Vec<&Path> = programs.iter().map(PathBuf::as_path).collect();
-        let servers = detsim_servers::identify(&programs).map_err(unusable)?;
+        let servers = detsim_servers::identify(&programs).about("--server")?;
         let environment = Environment {
             world: kind.name.to_owned(),
-            servers: servers.iter().map(binary).collect::<Result<_, _>>().map_err(unusable)?,
+            servers: servers.iter().map(binary).collect::<Result<_, _>>().about("--server")?,
             cpu,
             has_tls,
             hashes_memory: context.hash_memory || then.hashes_memory && kind.simulates_servers(),
@@ -519,8 +528,7 @@ impl Choice {
     ///
     /// If there is no such server.
     pub fn with_server(&self, given: &str) -> Result<Choice, Usage> {
-        let first =
-            Server::identify(&named(given)?.1).map_err(|it| Usage(format!("--server: {it}")))?;
+        let first = Server::identify(&named("--server", given)?).about("--server")?;
         let servers = [first].into_iter().chain(self.servers.iter().skip(1).cloned()).collect();
         Ok(Choice { servers, own: BTreeMap::new(), ..self.clone() })
     }
@@ -595,7 +603,7 @@ impl Choice {
             capabilities.has(Capability::GoVariables)
                 && self.servers.iter().any(|it| has_variable(&it.program, name))
         };
-        let limits = LIMITS.iter().map(|it| it.0).filter(can_lower).collect();
+        let limits = LIMITS.iter().map(|limit| limit.0).filter(can_lower).collect();
         let programs = Vec::from_iter(self.servers.iter().map(|it| it.program.clone()));
         let can_stall = capabilities.has(Capability::Stalls);
         let has_code = Arc::new(move |name: &str| {
@@ -627,7 +635,7 @@ impl Choice {
         }
         let mut world = (self.kind.make)(self, scenario, &scenario.needs(), seed)?;
         let hashes_memory = self.environment().is_some_and(|it| it.hashes_memory);
-        if let Some(simulation) = world.simulation_mut().filter(|_| hashes_memory) {
+        if hashes_memory && let Some(simulation) = world.simulation_mut() {
             simulation.hash_memory();
         }
         Ok(world)

@@ -262,7 +262,7 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
     let mut identified = Vec::new();
     let mut servers: Vec<(String, PathBuf)> = Vec::new();
     for (number, given) in (1..).zip(&context.server) {
-        let (_, program) = named(given)?;
+        let program = named("--server", given)?;
         let server = Server::identify(&program).about("--server")?;
         let mut name = server.version.clone();
         // Two builds of the same version are distinguished by their position.

@@ -127,7 +127,7 @@ fn lines_where(code: &Code, is_changed: impl Fn(&Line) -> bool) -> Vec<usize> {
 /// The indices of all lines in the functions that the `base` binary lacks, or has with different
 /// instructions.
 fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
-    let (_, program) = named(base).map_err(|it| Usage(it.0.replacen("--server", "--base", 1)))?;
+    let program = named("--base", base)?;
     let old = Code::of(&program);
     if old.lines.is_empty() {
         return Err(Usage(format!("--base: {} is not an etcd binary", shown(&program))));

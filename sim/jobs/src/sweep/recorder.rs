@@ -21,7 +21,7 @@ use crate::cases::own_case;
 
 /// After this many runs of one scenario with the same failure, only shorter runs are saved. A
 /// scenario that fails with every seed would otherwise fill the disk overnight.
-const SAVED_MAX: u32 = 100;
+const SAVED_MAX: usize = 100;
 
 /// A sweep's results.
 pub struct SweepRecorder {

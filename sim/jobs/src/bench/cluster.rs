@@ -210,7 +210,11 @@ fn distances(
                 Usage(format!("--rtt: there is no zone `{zone}`; name the zones with --zones"))
             })
         };
-        distances.push(([side(one)?, side(other)?], *takes));
+        let pair = [side(one)?, side(other)?];
+        // The last time that is given for a pair applies.
+        distances
+            .retain(|(known, _): &([usize; 2], _)| !pair.iter().all(|zone| known.contains(zone)));
+        distances.push((pair, *takes));
     }
     let Some(takes) = options.rtt_of(&Distance::Others) else { return Ok(distances) };
     for [one, other] in (0..zones.len()).flat_map(|other| (0..other).map(move |one| [one, other])) {
@@ -219,4 +223,22 @@ fn distances(
         }
     }
     Ok(distances)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_that_is_given_twice_counts_once() {
+        let rtt = |pair: &str| (Distance::Pair(pair.to_owned()), Duration::from_millis(5));
+        let options = ClusterOptions {
+            zones: vec![("a".to_owned(), 2), ("b".to_owned(), 1)],
+            rtt: vec![rtt("far-a"), rtt("a-far")],
+            client_zone: Some("far".to_owned()),
+            ..ClusterOptions::default()
+        };
+        let Err(Usage(why)) = Cluster::of(&options) else { panic!("`far-b` is missing") };
+        assert!(why.contains("must give its distance to each zone"), "{why}");
+    }
 }

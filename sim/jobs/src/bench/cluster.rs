@@ -77,10 +77,30 @@ impl ClusterOptions {
     }
 }
 
+/// Hosts that are near each other.
+#[derive(Clone)]
+pub(super) struct Zone {
+    pub name: String,
+    pub hosts: Vec<String>,
+}
+
+/// The round-trip time between two zones.
+struct Link {
+    /// The indices of the zones.
+    ends: [usize; 2],
+    rtt: Duration,
+}
+
+impl Link {
+    fn joins(&self, zones: [usize; 2]) -> bool {
+        zones.iter().all(|zone| self.ends.contains(zone))
+    }
+}
+
 /// A cluster, translated into the statements of a scenario.
 pub(super) struct Cluster {
-    /// Each zone's name and members.
-    pub zones: Vec<(String, Vec<String>)>,
+    /// The zones that have members.
+    pub zones: Vec<Zone>,
     /// Whether the cluster has several zones with round-trip times between them.
     pub is_spread: bool,
     /// Whether the zones differ in size or distance, so that the leader's zone affects the figures.
@@ -94,24 +114,17 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Checks the options, and reads the files that they name.
     pub fn of(options: &ClusterOptions) -> Result<Cluster, Usage> {
-        let usual = ["a", "b", "c"].map(|zone| (zone.to_owned(), 1));
-        let mut numbers = 1..;
-        let mut zones = Vec::<(String, Vec<String>)>::new();
-        for (zone, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
-            if zones.iter().any(|(known, _)| known == zone) {
-                return Err(Usage(format!(
-                    "--zones: the zone `{zone}` is named twice; name each zone once"
-                )));
-            }
-            let names = numbers.by_ref().take(*count).map(|number| format!("n{number}"));
-            zones.push((zone.clone(), names.collect()));
-        }
-        let names = Vec::from_iter(zones.iter().flat_map(|it| &it.1).map(String::as_str));
-        let flags = options.flags.iter().map(|it| format!(" {}", it.trim_start_matches('-')));
+        let zones = zones(options)?;
+        let names = Vec::from_iter(zones.iter().flat_map(|zone| &zone.hosts).map(String::as_str));
+        let flags = options.flags.iter().map(|flag| format!(" {}", flag.trim_start_matches('-')));
         let mut declaration = format!("cluster {}{}", names.join(" "), String::from_iter(flags));
         let places = with_clients(&zones, options.client_zone.as_ref());
-        let within_only_zone = options.rtt_of(&Distance::Others).filter(|_| places.len() == 1);
-        if let Some(rtt) = options.rtt_of(&Distance::Local).or(within_only_zone) {
+        let mut local_rtt = options.rtt_of(&Distance::Local);
+        if places.len() == 1 {
+            local_rtt = local_rtt.or(options.rtt_of(&Distance::Others));
+        }
+        if let Some(rtt) = local_rtt {
+            // Each direction takes half of the round trip, give or take a fifth of that.
             let latency = Value::Span(rtt * 2 / 5, rtt * 3 / 5);
             declaration = format!("option latency={latency}\n{declaration}");
         }
@@ -124,28 +137,27 @@ impl Cluster {
         if options.tail.is_some() && names.len() > 1 {
             setup.push(format!("link all | all{tail} usual"));
         }
-        let distances = distances(&places, options)?;
-        for &(pair, rtt) in &distances {
-            let [one, other] = pair.map(|place| places[place].1.join(" "));
-            setup.push(format!(
-                "link {one} | {other} latency={}{tail} usual",
-                show_duration(rtt / 2)
-            ));
+        let links = links(&places, options)?;
+        for Link { ends, rtt } in &links {
+            let [one, other] = ends.map(|place| places[place].hosts.join(" "));
+            let latency = show_duration(*rtt / 2);
+            setup.push(format!("link {one} | {other} latency={latency}{tail} usual"));
         }
-        if let Some((zone, _)) = places.get(zones.len())
-            && distances.iter().filter(|(pair, _)| pair.contains(&zones.len())).count()
-                < zones.len()
+        // A zone that has only the clients comes after those of the members.
+        let clients = zones.len();
+        if let Some(Zone { name, .. }) = places.get(clients)
+            && links.iter().filter(|link| link.ends.contains(&clients)).count() < zones.len()
         {
             return Err(Usage(format!(
-                "--load: the zone `{zone}` has no members, so --rtt must give its distance to \
+                "--load: the zone `{name}` has no members, so --rtt must give its distance to \
                  each zone"
             )));
         }
-        let is_spread = !distances.is_empty() && zones.len() > 1;
+        let is_spread = !links.is_empty() && zones.len() > 1;
         let is_symmetric = options.client_zone.is_none()
-            && distances.len() == zones.len() * (zones.len() - 1) / 2
-            && distances.iter().all(|(_, rtt)| *rtt == distances[0].1)
-            && zones.iter().all(|(_, members)| members.len() == zones[0].1.len());
+            && links.len() == zones.len() * (zones.len() - 1) / 2
+            && links.iter().all(|link| link.rtt == links[0].rtt)
+            && zones.iter().all(|zone| zone.hosts.len() == zones[0].hosts.len());
         setup.extend(usual_disks(options.disk.model(options.tail)?));
         setup.extend(options.cores.map(|cores| format!("processor all cores={cores}")));
         setup.extend(options.preload.as_ref().map(Preload::statement).transpose()?);
@@ -154,12 +166,12 @@ impl Cluster {
 
     /// Whether the cluster has a member with this name.
     pub fn has(&self, member: &str) -> bool {
-        self.zones.iter().flat_map(|(_, names)| names).any(|name| name == member)
+        self.zones.iter().flat_map(|zone| &zone.hosts).any(|name| name == member)
     }
 
     /// The number of members.
     pub fn size(&self) -> usize {
-        self.zones.iter().map(|(_, names)| names.len()).sum()
+        self.zones.iter().map(|zone| zone.hosts.len()).sum()
     }
 
     /// The statements that declare and start the cluster. `flags` are extra flags of etcd, each
@@ -172,28 +184,40 @@ impl Cluster {
     }
 }
 
+/// Distributes the members `n1`, `n2` and so on over the zones, in order.
+fn zones(options: &ClusterOptions) -> Result<Vec<Zone>, Usage> {
+    let usual = ["a", "b", "c"].map(|name| (name.to_owned(), 1));
+    let mut numbers = 1..;
+    let mut zones = Vec::<Zone>::new();
+    for (name, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
+        if zones.iter().any(|zone| zone.name == *name) {
+            return Err(Usage(format!(
+                "--zones: the zone `{name}` is named twice; name each zone once"
+            )));
+        }
+        let hosts = numbers.by_ref().take(*count).map(|number| format!("n{number}")).collect();
+        zones.push(Zone { name: name.clone(), hosts });
+    }
+    Ok(zones)
+}
+
 /// Adds the host `clients` to the zone `own`. If no member is in that zone, the zone is added too.
-fn with_clients(
-    zones: &[(String, Vec<String>)],
-    own: Option<&String>,
-) -> Vec<(String, Vec<String>)> {
+fn with_clients(zones: &[Zone], own: Option<&String>) -> Vec<Zone> {
     let mut places = zones.to_vec();
-    match places.iter_mut().find(|(zone, _)| Some(zone) == own) {
-        Some((_, hosts)) => hosts.push("clients".to_owned()),
-        None => places.extend(own.map(|zone| (zone.clone(), vec!["clients".to_owned()]))),
+    let Some(own) = own else { return places };
+    let clients = "clients".to_owned();
+    match places.iter_mut().find(|zone| zone.name == *own) {
+        Some(zone) => zone.hosts.push(clients),
+        None => places.push(Zone { name: own.clone(), hosts: vec![clients] }),
     }
     places
 }
 
-/// Lists the pairs of zones that have a round-trip time, as indices into `zones`, each with that
-/// time.
-fn distances(
-    zones: &[(String, Vec<String>)],
-    options: &ClusterOptions,
-) -> Result<Vec<([usize; 2], Duration)>, Usage> {
-    let find = |name: &str| zones.iter().position(|it| it.0 == name);
-    let mut distances = Vec::new();
-    for (distance, takes) in &options.rtt {
+/// Lists each pair of zones that has a round-trip time once.
+fn links(zones: &[Zone], options: &ClusterOptions) -> Result<Vec<Link>, Usage> {
+    let find = |name: &str| zones.iter().position(|zone| zone.name == name);
+    let mut links = Vec::<Link>::new();
+    for (distance, rtt) in &options.rtt {
         let Distance::Pair(pair) = distance else { continue };
         // Zone names may contain hyphens, so try each hyphen, and prefer a split into two known
         // zones.
@@ -210,19 +234,18 @@ fn distances(
                 Usage(format!("--rtt: there is no zone `{zone}`; name the zones with --zones"))
             })
         };
-        let pair = [side(one)?, side(other)?];
+        let ends = [side(one)?, side(other)?];
         // The last time that is given for a pair applies.
-        distances
-            .retain(|(known, _): &([usize; 2], _)| !pair.iter().all(|zone| known.contains(zone)));
-        distances.push((pair, *takes));
+        links.retain(|link| !link.joins(ends));
+        links.push(Link { ends, rtt: *rtt });
     }
-    let Some(takes) = options.rtt_of(&Distance::Others) else { return Ok(distances) };
-    for [one, other] in (0..zones.len()).flat_map(|other| (0..other).map(move |one| [one, other])) {
-        if !distances.iter().any(|(pair, _)| pair.contains(&one) && pair.contains(&other)) {
-            distances.push(([one, other], takes));
+    let Some(rtt) = options.rtt_of(&Distance::Others) else { return Ok(links) };
+    for ends in (0..zones.len()).flat_map(|other| (0..other).map(move |one| [one, other])) {
+        if !links.iter().any(|link| link.joins(ends)) {
+            links.push(Link { ends, rtt });
         }
     }
-    Ok(distances)
+    Ok(links)
 }
 
 #[cfg(test)]

@@ -15,9 +15,10 @@ const REQUEST: f64 = 2.5e-4;
 const BYTE: f64 = 2e-8;
 /// detcd in the loop world needs this fraction of a sandboxed member's CPU time.
 const LOOP_SHARE: f64 = 0.15;
-/// A guess at the requests per second in a closed loop: those of one client, and the most that all
-/// clients send together.
-const CLOSED_LOOP: (u64, u64) = (60, 30_000);
+/// A guess at the requests per second of one client in a closed loop.
+const CLIENT_RATE: u64 = 60;
+/// The most requests per second that the clients of a closed loop are assumed to send.
+const CLOSED_LOOP_RATE: u64 = 30_000;
 /// The most bytes per second that the clients of a closed loop are assumed to send.
 const CLOSED_LOOP_BYTES: u64 = 200 << 20;
 /// A ramp is followed by constant loads. Together they cost about this many times as much as the
@@ -31,7 +32,7 @@ fn rate(settings: &Settings) -> f64 {
         (Some((rate, _)), _) => rate as f64,
         (None, clients) => {
             let most = CLOSED_LOOP_BYTES / settings.number("size").unwrap_or(1).max(1);
-            clients.unwrap_or(1).saturating_mul(CLOSED_LOOP.0).min(CLOSED_LOOP.1).min(most) as f64
+            clients.unwrap_or(1).saturating_mul(CLIENT_RATE).min(CLOSED_LOOP_RATE).min(most) as f64
         }
     }
 }

@@ -21,6 +21,24 @@ const PING: &str = "give the times of `ping` to --rtt";
 const BENCHMARK: &str = "give the number of cores and the output of etcd's `benchmark` to --cores";
 const ACCURACY: &str = "Even with the right inputs, expect an error of up to 25% in a median, and \
     of up to 50% in a p99 or a rate.";
+const CLOSED_LOOP: &str = "A closed loop hides stalls: its clients send nothing while they wait, \
+    so its percentiles are too low. To see stalls, give a rate with --load.";
+
+/// An input matters if a plausible value would change a figure by more than this fraction. The
+/// notes call that a quarter.
+const LARGE_CHANGE: f64 = 0.25;
+/// Hardware that was busier than this would be near its limit at half the speed. The value is a
+/// chosen margin: a lower one warns more often.
+const BUSY: f64 = 0.3;
+/// The mean round trip between local hosts, unless the user gives one.
+const LOCAL_ROUND_TRIP_NS: f64 = 1.1e6;
+/// A sync of 8 ms, the slowest plausible one, takes about this much longer than the default.
+const SLOW_SYNC_DELAY_NS: f64 = 7e6;
+/// The lowest plausible limit on a disk's IOPS, and the delay of a write that is assumed under it.
+const LOW_IOPS: f64 = 500.0;
+const LOW_IOPS_DELAY_NS: f64 = 8e6;
+/// The time between two commits of the database, unless `--backend-batch-interval` is set.
+const COMMIT_INTERVAL_S: f64 = 0.1;
 
 /// A property of the cluster that the simulation needs to know, such as the latency of syncs.
 #[derive(Default)]
@@ -62,7 +80,9 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
         let names = ["the load"].into_iter().chain(given.iter().map(|input| input.name));
         notes.push(format!("Given: {}.", and(names.map(str::to_owned).collect())));
         let defaults = Vec::from_iter(assumed.iter().map(|input| input.default.clone()));
-        notes.extend((!defaults.is_empty()).then(|| format!("Assumed: {}.", and(defaults))));
+        if !defaults.is_empty() {
+            notes.push(format!("Assumed: {}.", and(defaults)));
+        }
         let mut ranges = BTreeMap::<&str, Vec<&str>>::new();
         for input in assumed.iter().filter(|input| input.matters) {
             ranges.entry(input.measurement).or_default().push(input.range);
@@ -75,13 +95,13 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
             )
         }));
         notes.extend(too_short(subject, script, choice));
-        notes.extend(choice.kind().has(Capability::Cores).then(|| ACCURACY.to_owned()));
+        if choice.kind().has(Capability::Cores) {
+            notes.push(ACCURACY.to_owned());
+        }
     }
-    notes.extend(subject.is_closed_loop.then(|| {
-        "A closed loop hides stalls: its clients send nothing while they wait, so its percentiles \
-         are too low. To see stalls, give a rate with --load."
-            .to_owned()
-    }));
+    if subject.is_closed_loop {
+        notes.push(CLOSED_LOOP.to_owned());
+    }
     notes.extend(throttling(&disk(script), choice));
     notes
 }
@@ -97,7 +117,9 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     let has_links = has(|it| matches!(it, Statement::Do(Action::Link(..))));
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
-    let is_computing = is_large(subject, computing_ns) || subject.busy("CPU") > 0.3;
+    let is_cpu_busy = subject.busy("CPU") > BUSY;
+    // A write needs one local round trip, or up to three if the links between members are local too.
+    let local_ns = LOCAL_ROUND_TRIP_NS * if has_links { 1.0 } else { 3.0 };
     let mut inputs = of_disk(subject, &disk(script));
     inputs.extend([
         Input {
@@ -105,9 +127,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
             is_given: has_option("latency"),
             default: "local round trips of 0.4 to 2 ms".to_owned(),
             range: "local round trips of 0.1 ms",
-            // A write needs one local round trip (1.1 ms on average). It needs up to three if the
-            // links between members are local too.
-            matters: is_large(subject, network_ns.min(if has_links { 1.1e6 } else { 3.3e6 })),
+            matters: is_large(subject, network_ns.min(local_ns)),
             measurement: PING,
         },
         Input {
@@ -117,18 +137,16 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
             ..Input::default()
         },
     ]);
-    inputs.extend(has_links.then(|| Input {
-        name: "the links between hosts",
-        is_given: true,
-        ..Input::default()
-    }));
+    if has_links {
+        inputs.push(Input { name: "the links between hosts", is_given: true, ..Input::default() });
+    }
     if choice.kind().has(Capability::Cores) {
         inputs.push(Input {
             name: "the cores",
             is_given: has(|it| matches!(it, Statement::Do(Action::Cores(..)))),
             default: "2 cores".to_owned(),
             range: "1 to 8 cores",
-            matters: subject.busy("CPU") > 0.3,
+            matters: is_cpu_busy,
             measurement: BENCHMARK,
         });
         inputs.push(Input {
@@ -136,7 +154,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
             is_given: has_option("cpu-per-1000-calls"),
             default: "the speed of a Xeon at 2 GHz".to_owned(),
             range: "a processor that is half or twice as fast",
-            matters: is_computing,
+            matters: is_cpu_busy || is_large(subject, computing_ns),
             measurement: BENCHMARK,
         });
     }
@@ -149,7 +167,7 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
     let [bytes, syncs] = WRITTEN.map(figure);
     // A request can wait for the bytes of one commit of the database, or for those of its own
     // write. The latency of a sync includes its first 8 KB.
-    let burst = (bytes - 8_192.0 * syncs) * (1.0 / writes).max(0.1);
+    let burst = (bytes - 8_192.0 * syncs) * (1.0 / writes).max(COMMIT_INTERVAL_S);
     let burst_ns = 1e9 * burst / USUAL_BANDWIDTH as f64;
     vec![
         Input {
@@ -157,7 +175,7 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.sync.is_some(),
             default: "syncs of 0.3 to 1.5 ms".to_owned(),
             range: "syncs of 0.1 to 8 ms",
-            matters: writes > 0.0 && is_large(subject, 7e6),
+            matters: writes > 0.0 && is_large(subject, SLOW_SYNC_DELAY_NS),
             measurement: FIO,
         },
         Input {
@@ -165,8 +183,8 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.bandwidth.is_some(),
             default: format!("disks of {}/s", show_size(USUAL_BANDWIDTH)),
             range: "disks of 60MB/s to 1GB/s",
-            matters: writes > 0.0 && burst_ns > figure("write.p99_ns") / 4.0
-                || subject.busy("disk bandwidth") > 0.3,
+            matters: writes > 0.0 && burst_ns > figure("write.p99_ns") * LARGE_CHANGE
+                || subject.busy("disk bandwidth") > BUSY,
             measurement: FIO,
         },
         Input {
@@ -175,7 +193,8 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             default: "no limit on IOPS".to_owned(),
             range: "a limit of 500 IOPS",
             // A sync counts as two I/O operations, plus one for each 256 KB.
-            matters: 2.0 * syncs + bytes / 262_144.0 > 500.0 && is_large(subject, 8e6),
+            matters: 2.0 * syncs + bytes / 262_144.0 > LOW_IOPS
+                && is_large(subject, LOW_IOPS_DELAY_NS),
             measurement: FIO,
         },
     ]
@@ -185,7 +204,7 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
 /// median of all requests is used.
 fn is_large(subject: &Subject, change_ns: f64) -> bool {
     let median_ns = subject.median("write.p50_ns").or(subject.median("all.p50_ns"));
-    median_ns.is_some_and(|median_ns| change_ns > median_ns / 4.0)
+    median_ns.is_some_and(|median_ns| change_ns > median_ns * LARGE_CHANGE)
 }
 
 /// Returns a warning if the run was too short to include a member's periodic work (backend commits
@@ -195,35 +214,41 @@ fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<Stri
         let flags = script.statements().flat_map(|(_, statement)| statement.flags());
         flags.filter(|flag| flag.name == name).last()?.choices.first()
     };
+    // etcd 3.6 lowered the default of `--snapshot-count`.
     let is_old = choice.servers().iter().any(|it| it.release.is_some_and(|it| it.minor < 6));
     let usual = if is_old { 100_000.0 } else { 10_000.0 };
     let entries = flag("snapshot-count").and_then(|count| count.parse().ok()).unwrap_or(usual);
     let interval = flag("backend-batch-interval").and_then(|it| ValueType::Duration.read(it));
     let commit_s = match interval {
         Some(Value::Duration(interval)) => interval.as_secs_f64(),
-        _ => 0.1,
+        _ => COMMIT_INTERVAL_S,
     };
     let writes = subject.median("write.count")?;
     let seconds = writes / subject.median("write.offered_per_s")?;
-    let missing = [
-        (seconds < 9.9 * commit_s).then(|| "ten commits of the database".to_owned()),
-        (writes < entries).then(|| format!("a snapshot (one in {entries} writes)")),
-    ];
-    let missing = Vec::from_iter(missing.into_iter().flatten()).join(" or ");
-    (!missing.is_empty()).then(|| {
-        format!(
-            "A run was too short to include {missing}, so its p99 and its maximum may be too low."
-        )
-    })
+    let mut missing = Vec::new();
+    // A run of exactly ten intervals must not be called short because of rounding.
+    if seconds < 9.9 * commit_s {
+        missing.push("ten commits of the database".to_owned());
+    }
+    if writes < entries {
+        missing.push(format!("a snapshot (one in {entries} writes)"));
+    }
+    if missing.is_empty() {
+        return None;
+    }
+    let missing = missing.join(" or ");
+    Some(format!(
+        "A run was too short to include {missing}, so its p99 and its maximum may be too low."
+    ))
 }
 
 /// Returns a sentence on how the user's disk limits were enforced, if there are any.
 fn throttling(disk: &DiskModel, choice: &Choice) -> Option<String> {
+    if !choice.is_deterministic() {
+        let is_limited = disk.iops.is_some() || disk.bandwidth.is_some();
+        return is_limited.then(|| "Linux's blk-throttle has limited the disks.".to_owned());
+    }
     let how = match disk.throttle.unwrap_or_default() {
-        _ if !choice.is_deterministic() => {
-            let limit = disk.iops.or(disk.bandwidth);
-            return limit.map(|_| "Linux's blk-throttle has limited the disks.".to_owned());
-        }
         Throttling::Smooth => "smoothly, like cloud volumes",
         Throttling::BlkThrottle => "in slices of 100 ms, like Linux's blk-throttle",
     };

@@ -7,7 +7,7 @@ use detsim::run::Registry;
 use detsim_campaign::{Loaded, Usage};
 use detsim_record::words::counted;
 
-use super::cluster::{Cluster, ClusterOptions, Preload};
+use super::cluster::{Cluster, ClusterOptions, Preload, Zone};
 use crate::settings::{self, ANY, Legal};
 
 /// A cluster and its load.
@@ -41,6 +41,7 @@ pub(super) struct Load {
     settings: Settings,
 }
 
+/// The settings that `--load` accepts.
 const SETTINGS: [Legal; 9] = [
     ("reads", ValueType::Percent, ANY),
     ("size", ValueType::Size, 0..=10 << 20),
@@ -65,6 +66,7 @@ const NAMED: [(&str, u64, Option<u64>); 7] = [
     ("large", 10_000, Some(1_024)),
 ];
 
+/// The legal rates, in requests per second.
 const RATES: std::ops::RangeInclusive<u64> = 1..=1_000_000;
 
 fn rate(text: &str) -> Result<Value, Usage> {
@@ -74,7 +76,7 @@ fn rate(text: &str) -> Result<Value, Usage> {
     };
     ValueType::Ramp.read(text).filter(is_usable).ok_or_else(|| {
         let rate = ValueType::Ramp.describe();
-        let names = NAMED.map(|it| it.0).join(", ");
+        let names = NAMED.map(|(name, ..)| name).join(", ");
         Usage(format!(
             "--load: expected {rate} (1/s to 1000000/s), or one of {names}; found `{text}`"
         ))
@@ -92,20 +94,20 @@ impl Load {
     /// Reads the words of [`Setup::load`].
     pub fn read(words: &[String]) -> Result<Load, Usage> {
         let (name, settings) = settings::read("--load", words, &SETTINGS)?;
-        if let Some(name) = name.filter(|_| settings.has("clients")) {
+        if let Some(name) = name
+            && settings.has("clients")
+        {
             return Err(Usage(format!(
                 "--load: `clients=` runs a closed loop, which has no rate; leave out `{name}`"
             )));
         }
         let name = name.unwrap_or("200/s");
-        let named = NAMED.iter().find(|(known, ..)| *known == name);
-        Ok(Load {
-            name: name.to_owned(),
-            rate: named.map_or_else(|| rate(name), |&(_, rate, _)| Ok(Value::Rate(rate)))?,
-            is_check_perf: named.is_some_and(|(.., megabytes)| megabytes.is_none()),
-            megabytes: named.and_then(|(.., megabytes)| *megabytes),
-            settings,
-        })
+        let (rate, megabytes) = match NAMED.iter().find(|(known, ..)| *known == name) {
+            Some(&(_, rate, megabytes)) => (Value::Rate(rate), megabytes),
+            None => (rate(name)?, None),
+        };
+        let is_check_perf = name.starts_with("check-perf-");
+        Ok(Load { name: name.to_owned(), rate, is_check_perf, megabytes, settings })
     }
 
     /// Whether the requests arrive at a constant rate, regardless of how fast the cluster responds.
@@ -120,6 +122,7 @@ impl Load {
 
     /// Whether some requests are puts.
     pub fn has_writes(&self) -> bool {
+        // Percentages are stored in parts of 10,000.
         self.settings.number("reads") != Some(10_000)
     }
 
@@ -142,7 +145,9 @@ impl Load {
             ));
         }
         let mut options = options.clone();
-        options.zones.extend((endpoints > 0).then(|| ("a".to_owned(), endpoints)));
+        if endpoints > 0 {
+            options.zones.push(("a".to_owned(), endpoints));
+        }
         options.preload = options.preload.or(self.megabytes.map(|it| Preload::Bytes(it << 20)));
         let cluster = Cluster::of(&options)?;
         let via = self.settings.text("via").unwrap_or("all");
@@ -155,8 +160,8 @@ impl Load {
         }
         if via == "follower" && (cluster.size() == 1 || cluster.is_unequal) {
             return Err(Usage(
-                "--load: `via=follower` needs followers that are all alike: name a \
-                member, such as n1"
+                "--load: `via=follower` needs followers that are all alike: name a member, \
+                 such as n1"
                     .to_owned(),
             ));
         }
@@ -179,16 +184,18 @@ impl Load {
         };
         // Every put of `etcdctl check perf` has a new key.
         let defaults = if self.is_check_perf {
-            ["0%", "1000000000", "256", "1KB"]
+            [("reads", "0%"), ("keys", "1000000000"), ("key-size", "256"), ("size", "1KB")]
         } else {
-            ["50%", "1000", "16", "256"]
+            [("reads", "50%"), ("keys", "1000"), ("key-size", "16"), ("size", "256")]
         };
-        for (name, default) in ["reads", "keys", "key-size", "size"].into_iter().zip(defaults) {
+        for (name, default) in defaults {
             let value = self.settings.get(name).map_or(default.to_owned(), Value::to_string);
             requests += &format!(" {name}={value}");
         }
         requests.extend(self.settings.text("via").map(|member| format!(" via={member}")));
-        requests.extend(self.settings.has("serializable").then_some(" serializable"));
+        if self.settings.has("serializable") {
+            requests += " serializable";
+        }
         let watchers = self.settings.number("watchers").unwrap_or(watchers);
         let manner = "rate=20/s open=2s..8s whole=0% invalid=0% shared=0% slow=1GB";
         let watch = format!("workload watch writers=1 watchers={watchers} {manner}");
@@ -200,6 +207,7 @@ impl Load {
         let Value::Rate(rate) = self.rate else { return Vec::new() };
         let mut lines = Vec::new();
         if self.is_steady() {
+            // `etcdctl check perf` also accepts nine tenths of the offered rate.
             lines.push(format!("expect throughput all > {}", Value::Rate(rate * 9 / 10)));
         }
         if self.is_check_perf {
@@ -224,7 +232,7 @@ impl Setup {
         let is_member = load.settings.text("via").is_some_and(|via| cluster.has(via));
         let zones = match &self.leader {
             Some(name) => {
-                let zone = cluster.zones.iter().find(|zone| zone.0 == *name);
+                let zone = cluster.zones.iter().find(|zone| zone.name == *name);
                 vec![Some(zone.ok_or_else(|| {
                     Usage(format!(
                         "--leader: there is no zone `{name}`; name one of the zones of --zones"
@@ -240,11 +248,11 @@ impl Setup {
             Some(clients) => format!("load of {}", counted(clients as usize, "clients")),
             None => format!("load {}", load.name),
         };
-        let placed = |zone: Option<&(String, Vec<String>)>| {
+        let placed = |zone: Option<&Zone>| {
             let mut lines = Vec::from_iter(load.options());
             lines.extend(cluster.statements(""));
-            lines.extend(zone.map(|(_, members)| {
-                format!("move-leader {0}; expect any\nexpect leader in {0}", members[0])
+            lines.extend(zone.map(|zone| {
+                format!("move-leader {0}; expect any\nexpect leader in {0}", zone.hosts[0])
             }));
             lines.extend(load.workloads(0));
             let warm_up = show_duration(self.warm_up.unwrap_or(Duration::from_secs(1)));
@@ -252,7 +260,7 @@ impl Setup {
             lines.push(format!("warm-up {warm_up}\nrun {time}\nsettle"));
             lines.extend(load.expectations());
             let scenario = Loaded::read(&name, &lines.join("\n"), registry)?;
-            Ok(Placed { zone: zone.map(|zone| zone.0.clone()), scenario })
+            Ok(Placed { zone: zone.map(|zone| zone.name.clone()), scenario })
         };
         zones.into_iter().map(placed).collect()
     }

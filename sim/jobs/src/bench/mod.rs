@@ -30,6 +30,10 @@ pub use self::processor::Processor;
 pub use self::scenarios::{Options, bench};
 pub use self::servers::{ServerOptions, servers};
 
+/// The number of samples of each figure in a comparison. It is enough for a rank test to show a
+/// difference.
+pub(crate) const COMPARISON_SEEDS: u64 = 10;
+
 /// The result of a measurement.
 pub struct Measured<R> {
     /// The measured figures.
@@ -71,7 +75,10 @@ fn conclude<R>(
 /// Adds a note to each subject if a signal has arrived. The figures may be saved as a baseline, so
 /// they must themselves say that runs are missing.
 fn note_interrupt(subjects: &mut [Subject]) {
-    for subject in subjects.iter_mut().filter(|_| interrupt::is_requested()) {
+    if !interrupt::is_requested() {
+        return;
+    }
+    for subject in subjects {
         subject.note("The measurement was interrupted, so some runs are missing.".to_owned());
     }
 }
@@ -94,7 +101,8 @@ fn open<'a>(
     gate: Gate,
     mut choices: impl Iterator<Item = &'a Choice>,
 ) -> Result<Campaign, Usage> {
-    let threads = context.threads.or((!choices.all(Choice::is_deterministic)).then_some(1));
+    let default = if choices.all(Choice::is_deterministic) { None } else { Some(1) };
+    let threads = context.threads.or(default);
     Campaign::open(&Context { threads, ..context.clone() }, "bench", gate)
 }
 
@@ -137,14 +145,17 @@ fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
 /// The error that clients got most often, if more than one in a hundred requests got it.
 fn usual_error(history: &History) -> Option<&str> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for operation in history.operations.iter().filter(|it| !history.load.retried.contains(&it.id)) {
-        if let Some(Outcome::Fail(error) | Outcome::Unknown(error)) = &operation.outcome {
-            *counts.entry(error).or_default() +=
-                usize::from(!matches!(operation.call, Call::Http { .. }));
+    for operation in &history.operations {
+        // A scrape of the metrics is not part of the load.
+        if let Some(Outcome::Fail(error) | Outcome::Unknown(error)) = &operation.outcome
+            && !matches!(operation.call, Call::Http { .. })
+            && !history.load.retried.contains(&operation.id)
+        {
+            *counts.entry(error).or_default() += 1;
         }
     }
-    let usual = counts.into_iter().max_by_key(|it| it.1);
-    usual.filter(|it| 100 * it.1 > history.operations.len()).map(|it| it.0)
+    let (error, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    (100 * count > history.operations.len()).then_some(error)
 }
 
 #[cfg(test)]

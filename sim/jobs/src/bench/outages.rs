@@ -30,6 +30,8 @@ const BATCH: u64 = 10;
 /// Real servers are observed for no longer than this, unless the user asks for it.
 const OBSERVED_WITH_SERVERS: Duration = Duration::from_secs(600);
 
+/// etcd's default for `--election-timeout`.
+const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of clients that watch keys, unless the load says otherwise.
 const WATCHERS: u64 = 10;
 
@@ -95,9 +97,11 @@ impl<'a> Plan<'a> {
         if survives_loss {
             add(FaultKind::Member, "a follower is killed", "kill follower");
         }
-        for (zone, names) in zones.iter().filter(|_| zones.len() > 1) {
-            let script = format!("power-loss {}", names.join(" "));
-            add(FaultKind::Zone, &format!("zone {zone} loses power"), &script);
+        if zones.len() > 1 {
+            for zone in zones {
+                let script = format!("power-loss {}", zone.hosts.join(" "));
+                add(FaultKind::Zone, &format!("zone {} loses power", zone.name), &script);
+            }
         }
         if survives_loss {
             let away = show_duration(self.options.absence.unwrap_or(Duration::from_secs(30)));
@@ -110,9 +114,13 @@ impl<'a> Plan<'a> {
     /// All combinations of election timeout and heartbeat interval that etcd accepts.
     fn settings(&self) -> Result<Vec<Setting>, Usage> {
         let OutageOptions { election_timeouts, heartbeat_intervals, .. } = self.options;
-        let default = election_timeouts.is_empty().then_some(Duration::from_secs(1));
+        let elections = if election_timeouts.is_empty() {
+            &[ETCD_ELECTION_TIMEOUT][..]
+        } else {
+            election_timeouts
+        };
         let mut settings = Vec::new();
-        for election in election_timeouts.iter().copied().chain(default) {
+        for &election in elections {
             let usual = [(election / 10).max(Duration::from_millis(1))];
             let heartbeats =
                 if heartbeat_intervals.is_empty() { &usual[..] } else { heartbeat_intervals };
@@ -120,13 +128,12 @@ impl<'a> Plan<'a> {
             settings.extend(legal.map(|heartbeat| Setting { election, heartbeat }));
         }
         if settings.is_empty() {
-            Err(Usage(
+            return Err(Usage(
                 "--election-timeout: etcd requires at least five times --heartbeat-interval"
                     .to_owned(),
-            ))
-        } else {
-            Ok(settings)
+            ));
         }
+        Ok(settings)
     }
 
     /// Builds the scenario for one setting and one fault. An empty `fault` means none. The seed
@@ -135,7 +142,10 @@ impl<'a> Plan<'a> {
         let Setting { election, heartbeat } = setting;
         let [timeout, interval] = [election, heartbeat].map(|it| it.as_millis());
         let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
-        let offset = heartbeat * u32::try_from(seed % 100 * 37 % 100).unwrap_or(0) / 100;
+        // 37 and 100 have no common divisor, so neighbouring seeds get distant percentages, and 100
+        // seeds in a row get all of them.
+        let percent = (seed % 100 * 37 % 100) as u32;
+        let offset = heartbeat * percent / 100;
         // A client that failed over would hide which member has stalled, and one that gave up would
         // hide how slow the cluster is.
         let mut lines = vec!["option no-failover client-timeout=1m".to_owned()];
@@ -146,11 +156,20 @@ impl<'a> Plan<'a> {
         let mut after = FAULT_FREE;
         if !fault.is_empty() {
             lines.push(format!("wait {}\n{fault}", show_duration(offset)));
+            // Raft draws each timeout from one to two times the setting, so this leaves room for
+            // three rounds of voting, and for the writes to resume.
             after = election * 6 + Duration::from_secs(2);
         }
         lines.push(format!("run {}\nsettle", show_duration(after)));
         Loaded::read("size", &lines.join("\n"), self.context.registry)
     }
+}
+
+/// What one run measures, as indices into the report's settings and faults.
+#[derive(Clone, Copy)]
+struct Case {
+    setting: usize,
+    fault: Option<usize>,
 }
 
 /// A measurement in progress, with the results so far.
@@ -165,13 +184,12 @@ struct Experiment<'a> {
 }
 
 impl Experiment<'_> {
-    /// Runs each case with each seed. A case is the index of a setting, and the index of a fault or
-    /// `None`.
-    fn run(&mut self, cases: &[(usize, Option<usize>)], seeds: Seeds) {
+    /// Runs each case with each seed.
+    fn run(&mut self, cases: &[Case], seeds: Seeds) {
         let Experiment { plan, choice, campaign, scripts, report, summaries } = self;
         let settings = report.settings.clone();
         let faults = report.faults.clone();
-        let work = |&(setting, fault): &(usize, Option<usize>), seed: u64| {
+        let work = |&Case { setting, fault }: &Case, seed: u64| {
             // With one seed for all faults, their runs would be identical up to the fault.
             let seed = seed
                 .wrapping_mul(scripts.len() as u64 + 1)
@@ -198,7 +216,7 @@ impl Experiment<'_> {
             (RunSummary { command: plan.context.command_line.clone(), ..summary }, measured)
         };
         let series = Vec::from_iter(cases.iter().map(|&case| Series { case, seeds }));
-        campaign.run(&series, None, work, |&(setting, _), (summary, (run, requests))| {
+        campaign.run(&series, None, work, |&Case { setting, .. }, (summary, (run, requests))| {
             match summary.verdict {
                 Verdict::Passed | Verdict::Accepted => report.subjects[setting].add(run, &requests),
                 _ => report.subjects[setting]
@@ -220,9 +238,9 @@ impl Experiment<'_> {
                 if interrupt::is_requested() || self.report.is_stable(setting) == Some(false) {
                     break;
                 }
-                let [first, last] =
-                    [done, runs.min(done + BATCH) - 1].map(|it| seeds.first.saturating_add(it));
-                self.run(&[(setting, None)], Seeds { first, last: Some(last) });
+                let first = seeds.first.saturating_add(done);
+                let last = first.saturating_add(BATCH.min(runs - done) - 1);
+                self.run(&[Case { setting, fault: None }], Seeds { first, last: Some(last) });
             }
             if self.report.is_stable(setting) == Some(true) {
                 return;
@@ -243,10 +261,16 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     let has_servers = !choice.servers().is_empty();
     let seeds = options.seeds.unwrap_or(Seeds::up_to(if has_servers { 6 } else { 50 }));
     let (faults, scripts): (Vec<Fault>, Vec<_>) = plan.faults().into_iter().unzip();
-    settings.iter().try_for_each(|setting| plan.scenario(*setting, &scripts[0], 0).map(drop))?;
+    // A setting that gives no valid scenario is refused here, because the runs cannot report that.
+    for setting in &settings {
+        plan.scenario(*setting, &scripts[0], 0)?;
+    }
     let campaign = open(context, Gate::of(&context.criteria, None)?, [&choice].into_iter())?;
     let of_setting = |setting| {
-        [None].into_iter().chain((0..scripts.len()).map(Some)).map(move |it| (setting, it))
+        [None]
+            .into_iter()
+            .chain((0..scripts.len()).map(Some))
+            .map(move |fault| Case { setting, fault })
     };
     let cases = Vec::from_iter((0..settings.len()).flat_map(of_setting));
     let tolerated = options.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));

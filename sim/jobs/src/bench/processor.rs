@@ -14,13 +14,32 @@ use super::cluster::ClusterOptions;
 use super::load::{Load, Setup};
 use super::variant;
 
-/// The figures that are compared. Each has its label in the output of `benchmark`, its key in a
-/// [`Run`], its name in messages, and the factor that converts it to the key's unit.
-const FIGURES: [(&str, &str, &str, f64); 3] = [
-    ("Requests/sec:", "all.achieved_per_s", "the rate", 1.0),
-    ("50% in", "all.p50_ns", "the median latency", 1e9),
-    ("99% in", "all.p99_ns", "the p99 latency", 1e9),
+/// A figure that both `benchmark` and a simulation give.
+struct Figure {
+    /// The text before it in the output of `benchmark`.
+    label: &'static str,
+    /// Its key in a [`Run`].
+    key: &'static str,
+    /// Its name in messages.
+    name: &'static str,
+    /// Converts it from the unit of `benchmark` to that of the key.
+    factor: f64,
+}
+
+/// The figures that are compared. The speed is fitted to the first.
+const FIGURES: [Figure; 3] = [
+    Figure { label: "Requests/sec:", key: "all.achieved_per_s", name: "the rate", factor: 1.0 },
+    Figure { label: "50% in", key: "all.p50_ns", name: "the median latency", factor: 1e9 },
+    Figure { label: "99% in", key: "all.p99_ns", name: "the p99 latency", factor: 1e9 },
 ];
+
+/// A fitted processor is at most this many times faster or slower than the default.
+const COST_RATIO_MAX: f64 = 10.0;
+/// If the time per request grows with a lower power of the cost than this, something else than the
+/// processor limits the load, and a fit would be noise. The value is a chosen margin.
+const SENSITIVITY_MIN: f64 = 0.25;
+/// A simulated rate that is off by less than this fraction is not corrected further.
+const CLOSE_ENOUGH: f64 = 0.03;
 
 /// The speed of a core.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,19 +86,21 @@ impl Fit {
         let usual = time(1.0)?;
         // The second cost must be far enough from the first to show what the processor changes.
         let other = if usual > 1.0 { (1.0 / usual).min(0.7) } else { (1.0 / usual).max(1.4) };
-        let other = other.clamp(0.1, 10.0);
-        let mut points = [(1.0, usual), (other, time(other)?)];
-        if (points[1].1 / usual).ln() / other.ln() < 0.25 {
+        let plausible = |cost: f64| cost.clamp(1.0 / COST_RATIO_MAX, COST_RATIO_MAX);
+        let other = plausible(other);
+        let at_other = time(other)?;
+        if (at_other / usual).ln() / other.ln() < SENSITIVITY_MIN {
             return Ok(Fit { real, speed: None });
         }
-        let solve = |[(x1, y1), (x2, y2)]: [(f64, f64); 2]| {
-            (x1 + (1.0 - y1) * (x2 - x1) / (y2 - y1)).clamp(0.1, 10.0)
-        };
+        // The fit on the straight line through the first simulation and another one.
+        let solve =
+            |cost: f64, time: f64| plausible(1.0 + (1.0 - usual) * (cost - 1.0) / (time - usual));
         // A slower server forms larger batches, so the relation is not quite linear. A third
         // simulation corrects the first estimate.
-        let guess = solve(points);
-        points = [points[0], (guess, time(guess)?)];
-        let cost = if (points[1].1 - 1.0).abs() < 0.03 { guess } else { solve(points) };
+        let guess = solve(other, at_other);
+        let at_guess = time(guess)?;
+        let cost =
+            if (at_guess - 1.0).abs() < CLOSE_ENOUGH { guess } else { solve(guess, at_guess) };
         Ok(Fit { real, speed: Some(speed(cost)) })
     }
 
@@ -97,9 +118,10 @@ impl Fit {
                     .to_owned()
             }
         };
-        let errors = FIGURES.iter().zip(&self.real).filter_map(|((_, key, name, _), real)| {
-            Some(format!("{:+.0}% in {name}", 100.0 * (subject.median(key)? / real - 1.0)))
-        });
+        let errors =
+            FIGURES.iter().zip(&self.real).filter_map(|(Figure { key, name, .. }, real)| {
+                Some(format!("{:+.0}% in {name}", 100.0 * (subject.median(key)? / real - 1.0)))
+            });
         [fitted, format!("The remaining error is {}.", and(errors.collect()))]
     }
 }
@@ -124,7 +146,7 @@ fn rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
     }
     let record = run_in(&choice, &variant::with_usual_disk(scenario, &choice)?, 1);
     let figures = Run::of(1, &measurement(&record.history)).figures;
-    let rate = figures.get(FIGURES[0].1).copied().flatten().filter(|rate| *rate > 0.0);
+    let rate = figures.get(FIGURES[0].key).copied().flatten().filter(|rate| *rate > 0.0);
     rate.ok_or_else(|| {
         Usage(
             "--cores: cannot fit the speed, because the simulated cluster served no request"
@@ -144,7 +166,7 @@ fn read(file: &Path) -> Result<Vec<f64>, String> {
                 .to_owned(),
         );
     }
-    let figure = |(label, .., factor): &(&str, &str, &str, f64)| {
+    let figure = |Figure { label, factor, .. }: &Figure| {
         let values = text.lines().filter_map(|line| line.trim_start().strip_prefix(label));
         let value = match Vec::from_iter(values)[..] {
             [only] => only.split_whitespace().next().and_then(|it| it.parse::<f64>().ok()),

@@ -6,13 +6,11 @@ use std::{env, fs};
 use detsim::measure::alerts::{self, Fired, Series};
 use detsim_process::Scratch;
 
-/// Returns the alerts that fire, and whether `promtool` evaluated them. If it is missing or fails,
-/// detsim evaluates the alerts itself.
-pub(super) fn fired(series: &Series) -> (Vec<Fired>, bool) {
-    by_promtool(series).map_or_else(|| (alerts::evaluate(series), false), |fired| (fired, true))
-}
-
-fn by_promtool(series: &Series) -> Option<Vec<Fired>> {
+/// Returns the alerts that fire according to `promtool`, or `None` if it is missing or fails.
+///
+/// The reason for a failure is dropped, because the tool is only a second opinion: the caller then
+/// evaluates the alerts itself, and the report says who evaluated them.
+pub(super) fn fired(series: &Series) -> Option<Vec<Fired>> {
     let paths = env::var_os("PATH")?;
     let program = env::split_paths(&paths).map(|it| it.join("promtool")).find(|it| it.is_file())?;
     let directory = Scratch::create().ok()?;

@@ -23,6 +23,13 @@ const RECOVERY: Duration = Duration::from_secs(10);
 const OVERLOAD_ERRORS: [&str; 4] =
     ["deadline exceeded", "timed out", "too many requests", "leader"];
 
+/// Why the saturation point was not found.
+pub(super) struct Unconfirmed {
+    pub verdict: Verdict,
+    /// A sentence for the user.
+    pub why: String,
+}
+
 /// The first ramp of a script.
 pub(super) struct Ramp {
     /// The scenario up to the ramp's `run` statement, without the ramp's workload, its warm-up, and
@@ -38,6 +45,7 @@ impl Ramp {
     /// Finds the ramp of a scenario. `None` if it has no ramp, or has one only inside a `repeat`.
     pub fn of(scenario: &Loaded) -> Option<Ramp> {
         let mut lines = Vec::new();
+        // The indices of the lines that schedule faults for the next `run`.
         let mut scheduled = Vec::new();
         let mut ramp = None;
         let mut warm_up = Duration::ZERO;
@@ -65,11 +73,9 @@ impl Ramp {
                         warm_up,
                         time,
                     };
-                    return scenario
-                        .registry
-                        .parse("", &ramp.constant(from, time).to_string())
-                        .is_ok()
-                        .then_some(ramp);
+                    // If the ramp is inside a `repeat`, the setup leaves that block open.
+                    let trial = ramp.constant(from, time).to_string();
+                    return scenario.registry.parse("", &trial).is_ok().then_some(ramp);
                 }
                 _ => lines.push(next.clone()),
             }
@@ -98,51 +104,54 @@ impl Ramp {
 
     /// Measures the backlog of requests in a run at a constant rate. A run that was stopped early
     /// for lack of memory still counts if it has lasted for the `least` time.
-    fn backlog(&self, record: &RunRecord, least: Duration) -> Result<Backlog, (Verdict, String)> {
+    fn backlog(&self, record: &RunRecord, least: Duration) -> Result<Backlog, Unconfirmed> {
         let measured = period(&record.history, record.history.ended);
         let is_long_enough = record.verdict == Verdict::Undecided
             && matches!(record.execution.ending, Ending::CutShort(_))
             && measured.end.since(measured.start) >= least;
-        match usual_error(&record.history) {
-            _ if !record.verdict.is_green() && !is_long_enough => {
-                Err((record.verdict, RunSummary::of(record).explanation))
-            }
-            Some(error) if !OVERLOAD_ERRORS.iter().any(|part| error.contains(part)) => {
-                Err((Verdict::Undecided, format!("requests fail with `{error}`.")))
-            }
-            _ => Ok(backlog(&record.history, self.warm_up)),
+        if !record.verdict.is_green() && !is_long_enough {
+            let why = RunSummary::of(record).explanation;
+            return Err(Unconfirmed { verdict: record.verdict, why });
         }
+        if let Some(error) = usual_error(&record.history)
+            && !OVERLOAD_ERRORS.iter().any(|part| error.contains(part))
+        {
+            let why = format!("requests fail with `{error}`.");
+            return Err(Unconfirmed { verdict: Verdict::Undecided, why });
+        }
+        Ok(backlog(&record.history, self.warm_up))
     }
 
     /// Adds the saturation point to the figures of the ramp's run.
     ///
     /// # Errors
     ///
-    /// If a run at a constant rate fails for another reason than overload. The error has its
-    /// verdict, and a sentence that explains it.
+    /// If a run at a constant rate fails for another reason than overload.
     pub fn confirm(
         &self,
         choice: &Choice,
         ramp: &RunRecord,
         run: &mut Run,
-    ) -> Result<(), (Verdict, String)> {
+    ) -> Result<(), Unconfirmed> {
         let least = trial_time(idle_latency(&ramp.history, self.warm_up));
         let guess = saturation::guess(&run.ramp);
         let found = saturation::search(self.rates.clone(), guess, |rate| {
-            let unknown =
-                |why| format!("The saturation point is unknown. At a constant {rate}/s: {why}");
             let mut last = None;
             let grows = keeps_growing(least, |time| {
                 // If the user has asked for more than the least time, each trial is longer by the
                 // difference.
                 let time = time + self.time.saturating_sub(least);
+                // Free the previous record before the next one grows, because each can be large.
                 last = None;
                 let record = last.insert(run_in(
                     choice,
                     &self.setup.with_script(self.constant(rate, time)),
                     ramp.seed,
                 ));
-                self.backlog(record, least).map_err(|(verdict, why)| (verdict, unknown(why)))
+                self.backlog(record, least).map_err(|Unconfirmed { verdict, why }| Unconfirmed {
+                    verdict,
+                    why: format!("The saturation point is unknown. At a constant {rate}/s: {why}"),
+                })
             })?;
             if grows {
                 run.utilizations =

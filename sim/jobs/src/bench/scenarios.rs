@@ -24,10 +24,10 @@ use detsim_results::tally::Tally;
 
 use super::load::{Load, Placed, Setup};
 use super::processor::{Fit, Processor};
-use super::ramp::Ramp;
+use super::ramp::{Ramp, Unconfirmed};
 use super::{
-    Measured, Rendered, conclude, cost, inputs, note_interrupt, open, promtool, subject,
-    summary_of, usual_error, variant,
+    COMPARISON_SEEDS, Measured, Rendered, conclude, cost, inputs, note_interrupt, open, promtool,
+    subject, summary_of, usual_error, variant,
 };
 use crate::cases::own_case;
 
@@ -86,6 +86,7 @@ impl Case {
 }
 
 impl Options {
+    /// The scenarios to measure, each with its copies for the zones in which the leader is tried.
     fn selected(&self, context: &Context) -> Result<Vec<Vec<Placed>>, Usage> {
         let endpoints = context.cluster.as_ref().map_or(0, |cluster| cluster.endpoints.len());
         let is_described = self.setup != Setup::default();
@@ -104,6 +105,7 @@ impl Options {
         Ok(files?.into_iter().map(|scenario| vec![Placed { zone: None, scenario }]).collect())
     }
 
+    /// One case for each scenario, variant and server, and the subject at the same index.
     fn cases(
         &self,
         context: &Context,
@@ -142,10 +144,12 @@ impl Options {
         let compares = cases.iter().enumerate().any(|(index, case)| case.first != index);
         let has_ramp = cases.iter().any(|case| Ramp::of(case.scenario()).is_some());
         let zones = cases.iter().map(|case| case.placed.len() as u64).max().unwrap_or(1);
-        let last: u64 = match compares || self.baseline.is_some() || self.is_kept {
-            true => 10,
-            false if context.cluster.is_none() && !has_ramp => 3,
-            false => 1,
+        let last: u64 = if compares || self.baseline.is_some() || self.is_kept {
+            COMPARISON_SEEDS
+        } else if context.cluster.is_some() || has_ramp {
+            1
+        } else {
+            3
         };
         self.seeds.unwrap_or(Seeds::up_to(last.next_multiple_of(zones)))
     }
@@ -198,8 +202,8 @@ struct Done {
     record: RunRecord,
     run: Run,
     requests: Vec<(&'static str, Requests)>,
-    /// If the run has a ramp whose saturation point was not found: the verdict and the reason.
-    unconfirmed: Option<(Verdict, String)>,
+    /// Set if the run has a ramp whose saturation point was not found.
+    unconfirmed: Option<Unconfirmed>,
 }
 
 fn run_case(case: &Case, seed: u64) -> Done {
@@ -209,25 +213,26 @@ fn run_case(case: &Case, seed: u64) -> Done {
     let measured = measurement(history);
     let period = measured.begins..=measured.ends;
     let events = history.nemesis_events.iter().filter(|event| period.contains(&event.at.0));
-    let fired = alerts::Series::of(history).map(|series| promtool::fired(&series));
+    let series = alerts::Series::of(history);
+    let by_promtool = series.as_ref().and_then(promtool::fired);
     let mut run = Run {
         leader_zone: zone.clone(),
         performance: record.execution.performance.clone(),
-        is_by_promtool: fired.as_ref().is_some_and(|it| it.1),
+        is_by_promtool: by_promtool.is_some(),
         usual_error: usual_error(history).map(str::to_owned),
-        alerts: fired.map(|it| it.0),
+        alerts: by_promtool.or_else(|| series.as_ref().map(alerts::evaluate)),
         marks: events.map(|it| Mark { at: it.at.0, what: it.what.clone() }).collect(),
         ..Run::of(seed, &measured)
     };
     let unconfirmed = history.load.ramp.and_then(|_| {
         match Ramp::of(&draw(&case.choice, scenario, seed).expect("it was run")) {
             Some(ramp) => ramp.confirm(&case.choice, &record, &mut run).err(),
-            None => Some((
-                Verdict::Undecided,
-                "The saturation point is unknown, because the ramp is inside a `repeat`. Move \
-                 it outside."
+            None => Some(Unconfirmed {
+                verdict: Verdict::Undecided,
+                why: "The saturation point is unknown, because the ramp is inside a `repeat`. \
+                      Move it outside."
                     .to_owned(),
-            )),
+            }),
         }
     });
     Done { record, run, requests: measured.requests, unconfirmed }
@@ -235,12 +240,10 @@ fn run_case(case: &Case, seed: u64) -> Done {
 
 /// The base name of a scenario's files: `load-200` for `load 200/s`.
 fn stem(scenario: &str) -> String {
-    let load = scenario
-        .strip_prefix("load ")
-        .map(|it| format!("load-{}", it.replace("/s", "").replace(' ', "-")));
-    load.unwrap_or_else(|| {
-        Path::new(scenario).file_stem().unwrap_or_default().display().to_string()
-    })
+    match scenario.strip_prefix("load ") {
+        Some(load) => format!("load-{}", load.replace("/s", "").replace(' ', "-")),
+        None => Path::new(scenario).file_stem().unwrap_or_default().display().to_string(),
+    }
 }
 
 /// Saves a failed run, or only the HTML report of a run that `is_shown`. Returns the report's file
@@ -299,23 +302,30 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
         Some(Processor::Like(file)) => Some(Fit::new(context, &options.setup, file)?),
         _ => None,
     };
-    fit.iter().for_each(|fit| options.setup.cluster.cpu.clone_from(&fit.speed));
+    if let Some(fit) = &fit {
+        options.setup.cluster.cpu.clone_from(&fit.speed);
+    }
     let scenarios = options.selected(context)?;
     let (cases, mut subjects) = options.cases(context, &scenarios)?;
     let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
     let demands = Demands::on(&context.criteria, &scenarios, &options.scenarios)?;
-    let stored = options.baseline.as_ref().map(|file| baselines(file, &subjects)).transpose()?;
+    let stored = match &options.baseline {
+        Some(file) => baselines(file, &subjects)?,
+        None => Vec::new(),
+    };
     let gate = Gate::new(demands, &context.criteria);
     let campaign = open(context, gate, cases.iter().map(|case| &case.choice))?;
     let seeds = options.seeds(context, &cases);
-    cost_warning(&cases, seeds).iter().for_each(|warning| context.monitor.note(warning));
+    if let Some(warning) = cost_warning(&cases, seeds) {
+        context.monitor.note(&warning);
+    }
     let (mut runs, unconfirmed) = measure(context, &campaign, &cases, seeds, &mut subjects)?;
     for (subject, case) in subjects.iter_mut().zip(&cases) {
         subject.notes.extend(inputs::notes(subject, &case.given, &case.choice));
     }
     note_interrupt(&mut subjects);
     let fit = fit.map(|fit| fit.describe(&subjects[0]).to_vec()).unwrap_or_default();
-    let comparisons = comparisons(options, &cases, &subjects, &stored.unwrap_or_default());
+    let comparisons = comparisons(options, &cases, &subjects, &stored);
     let report = Report { fit, subjects, comparisons, tally: Tally::of(&runs) };
     let mut text = report.text();
     let failures = summary::failures(&runs, &shown(campaign.directory.path()));
@@ -381,7 +391,7 @@ fn measure(
         if record.verdict > Verdict::Unmet {
             subject.problem.get_or_insert(format!("A run has failed. {}", summary.headline()));
         }
-        if let Some((verdict, why)) = unconfirmed {
+        if let Some(Unconfirmed { verdict, why }) = unconfirmed {
             subject.problem.get_or_insert(why.clone());
             unknown.push(own_case("saturation", verdict, why));
         }

@@ -3,7 +3,7 @@
 
 use std::error::Error;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use detcd::config::url::strip_scheme;
@@ -31,6 +31,7 @@ use crate::settings::{self, Legal};
 /// The time limit for electing the first leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
+/// The number of watchers in the load whose puts are watched.
 const WATCHERS: usize = 100;
 
 /// The number of clients that fill a new cluster with keys.
@@ -92,6 +93,7 @@ impl<'a> Plan<'a> {
             Value::Count(count) if name == "clients" => Some(*count as usize),
             _ => None,
         });
+        let rounds = if context.server.len() > 1 { 8 } else { 3 };
         Ok(Plan {
             context,
             is_kubernetes: name == Some("kubernetes"),
@@ -100,11 +102,7 @@ impl<'a> Plan<'a> {
             rate: settings.number("rate").unwrap_or(1_000),
             keys: settings.number("keys").unwrap_or(10_000),
             time: options.time,
-            rounds: options.seeds.unwrap_or(Seeds::up_to(if context.server.len() > 1 {
-                8
-            } else {
-                3
-            })),
+            rounds: options.seeds.unwrap_or(Seeds::up_to(rounds)),
         })
     }
 
@@ -163,7 +161,9 @@ impl Cluster {
         tls: Option<&'static Tls>,
     ) -> Result<Cluster, Box<dyn Error>> {
         let mut world = ProcessWorld::new(&[program], &[])?;
-        tls.into_iter().try_for_each(|tls| world.use_tls(tls))?;
+        if let Some(tls) = tls {
+            world.use_tls(tls)?;
+        }
         for number in 1..=members {
             world.add_member(&MemberName(format!("n{number}")))?;
         }
@@ -244,6 +244,7 @@ impl Cluster {
             latencies,
             took,
             cpu,
+            // The report shows 0 if `/proc` has no figure.
             resident: self.processes().filter_map(resident_bytes).max().unwrap_or_default(),
             anonymous: self.processes().filter_map(anonymous_bytes).max().unwrap_or_default(),
             generator_cpu,
@@ -259,25 +260,21 @@ impl Cluster {
 /// If a server cannot be found, or the load cannot be read.
 pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Report>, Usage> {
     let plan = Plan::of(context, options)?;
-    let mut identified = Vec::new();
-    let mut servers: Vec<(String, PathBuf)> = Vec::new();
+    let mut servers: Vec<Server> = Vec::new();
     for (number, given) in (1..).zip(&context.server) {
-        let program = named("--server", given)?;
-        let server = Server::identify(&program).about("--server")?;
-        let mut name = server.version.clone();
-        // Two builds of the same version are distinguished by their position.
-        if servers.iter().any(|(known, _)| *known == name) {
-            name += &format!(" ({number})");
+        let mut server = Server::identify(&named("--server", given)?).about("--server")?;
+        // Reports name a server by its version, so two builds of one version get their positions.
+        if servers.iter().any(|known| known.version == server.version) {
+            server.version += &format!(" ({number})");
         }
-        servers.push((name, program));
-        identified.push(server);
+        servers.push(server);
     }
-    let parts = plan.parts(&identified);
+    let parts = plan.parts(&servers);
     // Only one cluster runs at a time. Each load prints its own progress, so the campaign shows
     // none.
     let alone = Context { threads: Some(1), monitor: &Silent, ..context.clone() };
     let campaign = Campaign::open(&alone, "bench", Gate::default())?;
-    let names = servers.iter().map(|(name, _)| name.clone()).collect();
+    let names = servers.iter().map(|server| server.version.clone()).collect();
     let mut report = Report { servers: names, loads: Vec::new() };
     let mut cases = Vec::new();
     for members in &options.members {
@@ -292,7 +289,7 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
 fn in_turn(
     campaign: &Campaign,
     plan: &Plan<'_>,
-    servers: &[(String, PathBuf)],
+    servers: &[Server],
     parts: &[(String, Part)],
     members: u8,
     cases: &mut Vec<RunSummary>,
@@ -312,7 +309,7 @@ fn in_turn(
     let seeds = plan.rounds;
     let clients = Vec::from_iter(loads.iter().map(|load| load.clients));
     let run_loads = |server: usize, round: u64| -> Result<Vec<Round>, String> {
-        let (name, program) = &servers[server];
+        let Server { version: name, program, .. } = &servers[server];
         monitor.note(&format!("members: {members}, round {round} of {seeds}: {name}"));
         let mut cluster =
             Cluster::start(program, members, tls).map_err(|error| error.to_string())?;
@@ -331,7 +328,7 @@ fn in_turn(
     let series = Vec::from_iter((0..servers.len()).map(|case| Series { case, seeds }));
     let work = |server: &usize, round| (round, run_loads(*server, round));
     campaign.run(&series, None, work, |&server, (seed, result)| {
-        let name = format!("{}, members: {members}", servers[server].0);
+        let name = format!("{}, members: {members}", servers[server].version);
         let case = match result {
             Ok(measured) => {
                 for (load, round) in loads.iter_mut().zip(measured) {

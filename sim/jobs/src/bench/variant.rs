@@ -36,15 +36,14 @@ fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     match variant.split_whitespace().next() {
         None => {}
         Some(first) if first.contains('=') => {
-            let has_flags = |line: &&mut String| {
-                ["member ", "start ", "restart "]
-                    .iter()
-                    .any(|word| line.trim_start().starts_with(word))
-            };
-            lines.iter_mut().filter(has_flags).for_each(|it| *it = without_flags(it, variant));
-            let flags =
-                variant.split_whitespace().map(|it| format!(" {}", it.trim_start_matches('-')));
-            lines[cluster] = without_flags(&lines[cluster], variant) + &flags.collect::<String>();
+            // The flags of a single member would override those of the cluster.
+            for line in &mut lines {
+                if matches!(line.split_whitespace().next(), Some("member" | "start" | "restart")) {
+                    *line = without_flags(line, variant);
+                }
+            }
+            lines[cluster] = without_flags(&lines[cluster], variant);
+            lines[cluster].extend(flags_in(variant).map(|flag| format!(" {flag}")));
         }
         Some("option") => lines.insert(cluster, variant.to_owned()),
         Some(word) => {
@@ -62,14 +61,19 @@ fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     Ok(parse(&scenario.name, &file, &(lines.join("\n") + "\n"), scenario.registry)?.0)
 }
 
-/// Removes a line's comment, and the flags that `flags` sets too.
-fn without_flags(line: &str, flags: &str) -> String {
-    let flags = flags.split_whitespace().map(|it| it.trim_start_matches('-'));
-    let name = |word: &str| word.split_once('=').map(|it| it.0.to_owned());
-    let words = line.split_whitespace().take_while(|it| !it.starts_with('#'));
-    let kept =
-        words.filter(|word| name(word).is_none() || flags.clone().all(|it| name(it) != name(word)));
-    Vec::from_iter(kept).join(" ")
+/// The flags of a variant, without their leading dashes.
+fn flags_in(variant: &str) -> impl Iterator<Item = &str> {
+    variant.split_whitespace().map(|flag| flag.trim_start_matches('-'))
+}
+
+/// Removes a line's comment, and the flags that `variant` sets too.
+fn without_flags(line: &str, variant: &str) -> String {
+    let is_replaced = |word: &str| match word.find('=') {
+        Some(at) => flags_in(variant).any(|flag| flag.starts_with(&word[..=at])),
+        None => false,
+    };
+    let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+    Vec::from_iter(words.filter(|word| !is_replaced(word))).join(" ")
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ use serde::Serialize;
 const RISK: f64 = 0.01;
 /// The failure rate is estimated from this many failed runs, if the seeds suffice.
 const FAILURES: u64 = 6;
+/// No minor version of etcd has had this many patch releases, so such a range is a typing error.
+const PATCH_LIMIT: u32 = 100;
 
 /// What to look for.
 #[derive(Clone, Debug)]
@@ -87,7 +89,10 @@ impl Build {
         self.avoided.extend(record.avoided.iter().cloned());
         let RunRecord { seed, verdict, signature, reason, .. } = record;
         let why = match verdict {
-            Verdict::Passed | Verdict::Accepted if !record.is_vacuous => return self.passed += 1,
+            Verdict::Passed | Verdict::Accepted if !record.is_vacuous => {
+                self.passed += 1;
+                return;
+            }
             Verdict::Passed | Verdict::Accepted => "checked nothing".to_owned(),
             Verdict::Skipped | Verdict::Undecided => format!("was {}: {reason}", verdict.name()),
             Verdict::Harness => format!("could not run: {signature}"),
@@ -150,6 +155,7 @@ impl<'a> Tester<'a> {
         Ok(Tester { options, scenario, context })
     }
 
+    /// Downloads or compiles a build. If that fails, the build has no world, and says why.
     fn obtain(&self, name: &str) -> Build {
         let mut context = self.context.clone();
         context.server.insert(0, format!("etcd={name}"));
@@ -167,13 +173,16 @@ impl<'a> Tester<'a> {
         let all = own.into_iter().chain(given.iter().filter(|seed| Some(*seed) != own));
         let all = all.take(given.count().map_or(usize::MAX, |count| count as usize));
         let seeds = Vec::from_iter(all.skip(build.runs as usize).take(workers.threads));
-        let Some(choice) = build.choice.clone().filter(|_| !seeds.is_empty()) else {
+        let Some(choice) = &build.choice else { return false };
+        if seeds.is_empty() {
             return false;
-        };
+        }
         let mut pool = workers.begin(Goal::default());
         pool.progress.status = Some(format!("testing {}", build.name));
-        let run = |seed| run_in(&choice, &self.scenario, seed);
-        pool.map(seeds.into_iter(), run, |_| false).iter().for_each(|record| build.add(record));
+        let run = |seed| run_in(choice, &self.scenario, seed);
+        for record in pool.map(seeds.into_iter(), run, |_| false) {
+            build.add(&record);
+        }
         true
     }
 
@@ -209,32 +218,36 @@ impl<'a> Tester<'a> {
     /// and how many runs must pass to rule it out.
     fn calibrate(&self, ends: &mut [Build; 2]) -> Result<(String, u64), Usage> {
         loop {
+            // Both builds must run, so this is `&` and not `&&`.
             let has_more = self.run_more(&mut ends[0]) & self.run_more(&mut ends[1]);
             let candidates: Vec<&String> = match &self.options.finding {
                 Some(finding) => vec![finding],
                 None => ends.iter().flat_map(|it| &it.primary).collect(),
             };
-            let counts =
-                |finding: &str| ends.each_ref().map(|it| it.failed(Some(finding)).len() as u64);
-            let ranked = candidates.into_iter().map(|it| (counts(it), it));
-            match ranked.map(|([one, other], it)| (one.min(other) == 0, one.max(other), it)).max() {
-                Some((_, failed @ 1.., finding)) if failed >= FAILURES || !has_more => {
-                    return Ok((finding.clone(), runs_needed(failed, ends[0].runs)));
-                }
-                _ if has_more => {}
-                _ => {
-                    let why = ends
-                        .iter()
-                        .flat_map(|it| Some(format!("\n{}: {}", it.name, it.obstacle.as_ref()?)));
-                    let why = String::from_iter(why);
-                    let [first, last] = &ends;
-                    return Err(Usage(format!(
-                        "neither {} nor {} shows the failure in {} runs{why}",
-                        first.name, last.name, first.runs
-                    )));
-                }
+            // A finding that only one of the builds has is best, and then the most frequent one.
+            let rank = |finding: &String| {
+                let [one, other] =
+                    ends.each_ref().map(|end| end.failed(Some(finding)).len() as u64);
+                (one.min(other) == 0, one.max(other), finding.clone())
+            };
+            if let Some((_, failed @ 1.., finding)) = candidates.into_iter().map(rank).max()
+                && (failed >= FAILURES || !has_more)
+            {
+                return Ok((finding, runs_needed(failed, ends[0].runs)));
+            }
+            if !has_more {
+                break;
             }
         }
+        let [first, last] = &*ends;
+        let mut why = format!(
+            "neither {} nor {} shows the failure in {} runs",
+            first.name, last.name, first.runs
+        );
+        for Build { name, obstacle, .. } in [first, last] {
+            why.extend(obstacle.iter().map(|obstacle| format!("\n{name}: {obstacle}")));
+        }
+        Err(Usage(why))
     }
 }
 
@@ -278,7 +291,10 @@ pub fn bisect(
     };
     let old = fails(&mut ends[0])?;
     let new = fails(&mut ends[1])?;
-    let Some((_, new)) = old.zip(new).filter(|(old, new)| old != new) else { return Ok(None) };
+    let new = match (old, new) {
+        (Some(old), Some(new)) if old != new => new,
+        _ => return Ok(None),
+    };
     let is_new = |at: usize| Ok(fails(&mut tester.obtain(&names[at]))?.map(|it| it == new));
     let (before, after) = search(names.len(), is_new)?;
     let [passing, failing] =
@@ -313,13 +329,17 @@ pub fn test_build(
 
 /// The builds that an argument names.
 fn expand(argument: &str) -> Result<Vec<String>, Usage> {
-    let Some((first, last)) = argument.split_once("..").filter(|_| !argument.contains('/')) else {
-        return Ok(vec![argument.to_owned()]);
+    let (first, last) = match argument.split_once("..") {
+        // A path may contain `..` too.
+        Some(range) if !argument.contains('/') => range,
+        _ => return Ok(vec![argument.to_owned()]),
     };
-    let release = |text: &str| Release::parse(text).filter(|it| it.to_string() == text);
-    match release(first).zip(release(last)) {
-        Some((first, last))
-            if first.minor == last.minor && first.patch < last.patch && last.patch < 100 =>
+    let release = |text: &str| Release::parse(text).filter(|release| release.to_string() == text);
+    match (release(first), release(last)) {
+        (Some(first), Some(last))
+            if first.minor == last.minor
+                && first.patch < last.patch
+                && last.patch < PATCH_LIMIT =>
         {
             Ok((first.patch..=last.patch)
                 .map(|patch| Release { patch, ..first }.to_string())

@@ -44,15 +44,19 @@ impl Disk {
             return wrong("give either a file or --sync");
         }
         let measured = file.map(|file| read_disk(Path::new(file))).transpose()?;
-        let sync =
-            self.sync.or(tail.filter(|_| file.is_none()).map(|_| USUAL_SYNC)).map(|(low, high)| {
-                SyncTime::Between(OperationTime {
-                    min_ns: low.as_nanos() as u64,
-                    max_ns: high.as_nanos() as u64,
-                    tail_per_10k: tail.unwrap_or(0),
-                    ns_per_kib: 0,
-                })
-            });
+        let sync = match (self.sync, tail) {
+            // A tail needs a range to start from. A file has a tail of its own.
+            (None, Some(_)) if file.is_none() => Some(USUAL_SYNC),
+            (given, _) => given,
+        };
+        let sync = sync.map(|(low, high)| {
+            SyncTime::Between(OperationTime {
+                min_ns: low.as_nanos() as u64,
+                max_ns: high.as_nanos() as u64,
+                tail_per_10k: tail.unwrap_or(0),
+                ns_per_kib: 0,
+            })
+        });
         let given = DiskModel {
             sync,
             bandwidth: limits.number("bandwidth"),

@@ -42,7 +42,7 @@ pub fn merge(
     recorder.head.demands.admit(&own)?;
     recorder.head.demands.add(own);
     // The merge writes these files anew. All other files belong to failed runs, and are copied.
-    let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
+    let rewritten = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
     let into = recorder.directory.path();
     for from in directories {
         let action = format!("cannot copy {}", shown(from));
@@ -54,7 +54,7 @@ pub fn merge(
                 shown(&into)
             )));
         }
-        copy_tree(&from, &into, &own).about(&action)?;
+        copy_tree(&from, &into, &rewritten).about(&action)?;
     }
     let gate = Gate::new(recorder.head.demands.clone(), &context.criteria);
     let campaign = Campaign::new(context.workers(), recorder.directory.clone(), gate);

@@ -1,13 +1,12 @@
 //! Converts another tool's history and its verdict into a run record, so that reports can show it.
 //! The record has members and a unit of time only if the file gives them.
 
+use detsim::check::{self, Checker};
+use detsim_foreign::objects::{self, End};
 use detsim_record::{
     Body, Call, CheckReport, ClientId, Clock, Finding, Header, History, MemberIndex, OpId,
     Operation, Outcome, Reply, Source, Time, UNRECORDED,
 };
-
-use detsim::check::{self, Checker};
-use detsim_foreign::objects::{self, End};
 
 /// Describes where an imported history of etcd came from. In the findings, it also replaces each
 /// operation's number by its location in the original file.
@@ -19,7 +18,7 @@ pub fn locate(history: &History, checks: &mut [CheckReport], locations: Vec<Stri
     }
     // A restore begins a new history, so no single order can span both sides of it.
     let has_order = !is_linearizable && history.restored.is_empty() && history.imported == 0;
-    let order = has_order.then(|| check::longest_order(history)).flatten();
+    let order = if has_order { check::longest_order(history) } else { None };
     Source { locations, clock: Clock::Nanoseconds, order }
 }
 
@@ -31,9 +30,9 @@ fn with_locations(text: &str, locations: &[String]) -> String {
         let rest = part.trim_start_matches(|character: char| character.is_ascii_digit());
         let number = part[..part.len() - rest.len()].parse::<usize>().ok();
         let is_name = rest.starts_with(" (") && !located.ends_with(char::is_alphanumeric);
-        match number.and_then(|it| locations.get(it)).filter(|_| is_name) {
-            Some(location) => located.extend([location.as_str(), rest]),
-            None => located.extend(["op ", part]),
+        match number.and_then(|number| locations.get(number)) {
+            Some(location) if is_name => located.extend([location.as_str(), rest]),
+            _ => located.extend(["op ", part]),
         }
     }
     located
@@ -67,7 +66,7 @@ pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (Histor
         let ends = finding.operations.iter().map(|op| end(&operations[op.0 as usize]));
         finding.at = ends.max().unwrap_or_default();
     }
-    let order = (!report.findings.is_empty()).then(|| objects::longest_order(history)).flatten();
+    let order = if report.findings.is_empty() { None } else { objects::longest_order(history) };
     let source = Source {
         locations: sorted.iter().map(|(_, operation)| operation.location.clone()).collect(),
         clock,

@@ -118,10 +118,10 @@ impl Results<'_> {
         let keys = parts.len();
         let mut failed = 0;
         for part in parts {
-            let (mut record, note) = verdict(context, path, format, part, &conventions);
+            let (mut record, note) = check_part(context, path, format, part, &conventions);
             self.gate.judge_one(&mut record, &Choice::default());
             if keys == 1 || record.verdict != Verdict::Passed {
-                checks(&record).into_iter().for_each(say);
+                result_lines(&record).into_iter().for_each(say);
             }
             if !record.verdict.is_green() {
                 note.iter().for_each(|note| say(format!("note         {note}")));
@@ -169,7 +169,7 @@ impl Results<'_> {
 }
 
 /// The lines that say what was checked and found.
-fn checks(record: &RunRecord) -> Vec<String> {
+fn result_lines(record: &RunRecord) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(record.checked.iter().map(|line| format!("checked      {line}")));
     lines.extend(record.waivers().iter().map(|line| format!("waived       {line}")));
@@ -187,7 +187,7 @@ fn checks(record: &RunRecord) -> Vec<String> {
 
 /// Checks one part of a history, and wraps the result in a run record. Also returns a note on why
 /// another tool may disagree with a finding, if that is known.
-fn verdict(
+fn check_part(
     context: &Context,
     path: &Path,
     format: &str,
@@ -209,14 +209,17 @@ fn verdict(
             (*history, internals, checks, source)
         }
         Evidence::Values(history) => {
-            let mut report = report(&history);
-            let is_violated = !report.findings.is_empty();
-            match is_violated.then(|| import::dissent(conventions, &history)).flatten() {
-                Some(Dissent::Undecided(why)) => {
-                    (report.findings, report.undecided, reason) = (Vec::new(), true, why);
+            let mut report = check_linearizability(&history);
+            if !report.findings.is_empty() {
+                match import::dissent(conventions, &history) {
+                    Some(Dissent::Undecided(why)) => {
+                        report.findings.clear();
+                        report.undecided = true;
+                        reason = why;
+                    }
+                    Some(Dissent::Note(why)) => note = Some(why),
+                    None => {}
                 }
-                Some(Dissent::Note(why)) => note = Some(why),
-                None => {}
             }
             let (history, source) = as_shown(&history, &mut report);
             (history, None, vec![report], source)
@@ -254,7 +257,7 @@ fn verdict(
 }
 
 /// Checks another database's history for linearizability.
-fn report(history: &objects::History) -> CheckReport {
+fn check_linearizability(history: &objects::History) -> CheckReport {
     let judgement = objects::judge(history, objects::STEPS_MAX);
     let count = history.operations.iter().filter(|operation| operation.end == End::Done).count();
     let operations = counted(count, "operations");

@@ -195,7 +195,9 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let mut points = points(&scenario, &operations, options);
     let scripted = ScriptOperations::of(&crash_free);
     points.sort_by_key(|point| scripted.rank(point.member, point.at));
-    if let (Operations::Only(at), true) = (options.at, points.is_empty()) {
+    if let Operations::Only(at) = options.at
+        && points.is_empty()
+    {
         return Err(Usage(format!(
             "--at: there is no disk operation {at} in the selected members; choose a lower number"
         )));
@@ -228,19 +230,26 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
         verdict
     });
     done.took = began.elapsed();
-    // The demand to test something applies to the scenario as a whole. So all runs get the
-    // scenario's name while the gate sees them, and their own names back afterwards.
-    let rename = |run: &mut RunSummary| std::mem::replace(&mut run.scenario, name.clone());
-    let own_names = Vec::from_iter(done.runs.iter_mut().map(rename));
-    let worst = campaign.gate.judge(&mut done.runs, &choice);
-    for (run, own) in done.runs.iter_mut().zip(own_names).filter(|(run, _)| run.overruled.is_none())
-    {
-        run.scenario = own;
-    }
+    let worst = judge_as_one(&campaign.gate, &mut done.runs, name, &choice);
     let nothing = "No crash point was selected.".to_owned();
     done.empty = points.is_empty().then(|| own_case(name, Verdict::Undecided, nothing));
     let code = done.empty.as_ref().map_or(worst, |case| case.verdict).exit_code();
     Ok(Enumerated { conclusion: campaign.finish(code), ..done })
+}
+
+/// Applies the user's demands, and returns the worst verdict. The demand to test something applies
+/// to the scenario as a whole, so all runs have the scenario's name while the gate sees them. A run
+/// that the gate overrules keeps that name, which is the one that the user can excuse.
+fn judge_as_one(gate: &Gate, runs: &mut [RunSummary], scenario: &str, choice: &Choice) -> Verdict {
+    let rename = |run: &mut RunSummary| std::mem::replace(&mut run.scenario, scenario.to_owned());
+    let own_names = Vec::from_iter(runs.iter_mut().map(rename));
+    let worst = gate.judge(runs, choice);
+    for (run, own) in runs.iter_mut().zip(own_names) {
+        if run.overruled.is_none() {
+            run.scenario = own;
+        }
+    }
+    worst
 }
 
 /// Saves a failed run, and sets its command to a replay of the saved plan. The command stays an
@@ -367,8 +376,9 @@ fn points<'a>(
         // worst case, which `Names` forces. A server repeats its operations, and does not need
         // that.
         let mut statements = scenario.script.statements();
-        let is_app =
-            statements.any(|it| matches!(it.1, Statement::App { name, .. } if name == member));
+        let is_app = statements.any(
+            |(_, statement)| matches!(statement, Statement::App { name, .. } if name == member),
+        );
         let endings = options.ending.iter().filter(|it| is_app || **it != CrashKind::Names);
         let is_selected = |at: &u32| match options.at {
             Operations::Every(step) => (at - 1) % step == 0,

@@ -9,6 +9,7 @@ use detsim_record::{DiskOperation, RunRecord};
 /// number.
 pub struct ScriptOperations<'a>(BTreeMap<(&'a str, u64), Made<'a>>);
 
+/// One disk operation, and the command that made it.
 struct Made<'a> {
     command: &'a str,
     kind: DiskOperation,
@@ -17,6 +18,7 @@ struct Made<'a> {
 }
 
 impl<'a> ScriptOperations<'a> {
+    /// Collects the operations from the record of the crash-free run.
     pub fn of(run: &'a RunRecord) -> ScriptOperations<'a> {
         let mut all = BTreeMap::new();
         for app in &run.history.apps {

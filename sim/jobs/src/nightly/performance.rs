@@ -38,9 +38,14 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
         }
         // Apply the same defaults as `detsim bench`, so that the two give the same figures.
         let choice = suite.choice.of(&scenario.name);
-        let benchmark = variant::of(scenario, "");
-        let Ok(scenario) = &benchmark.and_then(|it| variant::with_usual_disk(&it, choice)) else {
-            continue;
+        let benchmark =
+            variant::of(scenario, "").and_then(|plain| variant::with_usual_disk(&plain, choice));
+        let scenario = match &benchmark {
+            Ok(scenario) => scenario,
+            Err(why) => {
+                night.remarks.push(format!("{} was not measured: {why}", scenario.name));
+                continue;
+            }
         };
         let (runs, failed) = sample(context, choice, scenario);
         let failures = failed.iter().flat_map(|run| tally::keep(context, recorder, scenario, run));

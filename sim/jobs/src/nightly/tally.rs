@@ -33,7 +33,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     night.environment.clone_from(&recorder.head.environment);
     night.tally = Tally::of(&recorder.results.runs);
     night.seeds = seeds.len() as u64;
-    night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last + 1));
+    night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last.saturating_add(1)));
     for (test, (runs, why)) in skipped {
         let often = if night.runs_of(&test) == 0 {
             String::new()

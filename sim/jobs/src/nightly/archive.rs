@@ -131,11 +131,12 @@ impl Archive {
                 written = self.put_run(night.number, run);
             }
         })?;
-        let kept = written.and_then(|()| {
-            oldest.map_or(Ok(()), |oldest| self.remove_runs(oldest))?;
-            Ok(self.database.flush().map(drop)?)
-        });
-        kept.map_err(failure_in(&self.directory))
+        let fail = failure_in(&self.directory);
+        written.map_err(fail)?;
+        if let Some(oldest) = oldest {
+            self.remove_runs(oldest).map_err(fail)?;
+        }
+        self.database.flush().map(drop).map_err(|error| fail(error.into()))
     }
 
     fn put_run(&self, night: u64, run: SeedResult) -> io::Result<()> {
@@ -152,10 +153,13 @@ impl Archive {
         Ok(())
     }
 
+    /// Removes the results of the nightly runs that precede `before`.
     fn remove_runs(&self, before: &Night) -> io::Result<()> {
         let seeds = self.database.open_tree(SEEDS)?;
         for entry in seeds.range(..before.first_seed.to_be_bytes()) {
             let (key, value) = entry?;
+            // An entry that cannot be read, or is too old to name its night, gives `None`, which is
+            // less than any number. Its seed alone then decides.
             let night = serde_json::from_slice(&value).ok().and_then(|run: StoredRun| run.night);
             if night < Some(before.number) {
                 seeds.remove(key)?;
@@ -272,6 +276,7 @@ fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     }
 }
 
+/// The numbers of the files in `nights/` that are named as [`file_of`] names them.
 fn night_numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
     let number = |name: &String| {
         let number = name.strip_suffix(".json")?.parse().ok()?;

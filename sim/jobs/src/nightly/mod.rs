@@ -32,7 +32,8 @@ use crate::sweep::{self, Suite, SweepRecorder};
 pub(crate) use self::archive::find_run;
 
 /// The scenario of a planted bug that a working harness finds within a few seeds.
-const DEFECT: &str = "planted/read-local";
+const PLANTED_BUG: &str = "planted/read-local";
+/// The harness counts as blind if it misses that bug with this many seeds.
 const SELF_TEST_SEEDS: u64 = 20;
 /// The file in which a shard saves its [`Shard`].
 const SHARD: &str = "night-shard.json";
@@ -117,9 +118,13 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     let suite = Suite::new(context, &options.sweep)?;
     let location = &options.archive.directory;
     let shard = options.sweep.shard;
-    let archive = shard.is_none().then(|| Archive::open(location, context.monitor)).transpose()?;
-    let mut earlier =
-        archive.as_ref().map_or_else(|| Archive::read(location), |it| Ok(it.nights.clone()))?;
+    // Shards run at the same time, so they only read the archive, and do not lock it.
+    let archive =
+        if shard.is_none() { Some(Archive::open(location, context.monitor)?) } else { None };
+    let mut earlier = match &archive {
+        Some(archive) => archive.nights.clone(),
+        None => Archive::read(location)?,
+    };
     // An interrupted nightly run is already in the archive. Resuming it replaces that entry.
     let resumes = context.out.as_ref().is_some_and(|out| out.join(Campaign::UNFINISHED).exists());
     earlier.pop_if(|last| resumes && shard.is_none() && last.is_interrupted());
@@ -214,6 +219,7 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
     let mut joined: Option<Night> = None;
     let mut gaps = Vec::new();
     for directory in directories {
+        // A shard writes this file last, so it is missing if the shard was stopped.
         let part = std::fs::read(directory.join(SHARD)).unwrap_or_default();
         let Ok(Shard { night: mut part, directory: named }) = serde_json::from_slice(&part) else {
             gaps.push(format!("the shard in {} did not finish", shown(directory)));
@@ -257,6 +263,7 @@ fn next_night(earlier: &[Night]) -> Night {
         recorded_by: Some(binary::build()),
         number: earlier.last().map_or(1, |night| night.number + 1),
         binary: binary::digest().to_owned(),
+        // Outside a Git repository, a nightly run has no commit.
         commit: git(&["rev-parse", "--short", "HEAD"]).unwrap_or_default(),
         first_seed,
         next_seed: first_seed,
@@ -273,9 +280,9 @@ fn git(arguments: &[&str]) -> Option<String> {
 /// Checks that the harness finds a planted bug. Only builds with the feature `planted` can do this.
 fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(), Usage> {
     if HAS_PLANTED_DEFECTS {
-        let scenario = Library::embedded(context.registry).one(DEFECT)?;
+        let scenario = Library::embedded(context.registry).one(PLANTED_BUG)?;
         if (1..=SELF_TEST_SEEDS).any(|seed| simulate(&scenario, seed).verdict == Verdict::Safety) {
-            DEFECT.clone_into(&mut night.found_defect);
+            PLANTED_BUG.clone_into(&mut night.found_defect);
         } else {
             night.is_blind = !interrupt::is_requested();
         }
@@ -302,6 +309,7 @@ fn save_bundles(
         else {
             continue;
         };
+        // Only a run that was saved and is deterministic can be bundled.
         let record =
             directory.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
         let Some(record) = record.filter(|it| it.trace_hash.is_some()) else { continue };
@@ -346,7 +354,7 @@ impl FinalPhase<'_> {
                 .head
                 .environment_of_test(&failure.test)
                 .is_some_and(Environment::has_custom_build);
-            if let Some(bundle) = failure.bundle.as_ref().filter(|_| is_custom) {
+            if is_custom && let Some(bundle) = &failure.bundle {
                 let bundle = shown(&recorder.directory.path().join(bundle));
                 failure.command = self.context.command(&["replay", &bundle], &[]);
             }

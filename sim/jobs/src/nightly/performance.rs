@@ -19,16 +19,20 @@ use detsim_results::nights::{
 };
 
 use super::tally;
-use crate::bench::variant;
+use crate::bench::{COMPARISON_SEEDS as SEEDS, variant};
 use crate::sweep::{Suite, SweepRecorder};
 
-/// The number of samples of each figure. It is enough for a rank test to show a difference.
-const SEEDS: u64 = 10;
 /// The fraction by which a median may be worse than the baseline's. `detsim bench` has the same
 /// default.
 const TOLERANCE: f64 = 0.05;
 /// The first words of the statements that configure members.
 const CONFIGURING: [&str; 4] = ["cluster", "member", "flags", "file"];
+
+/// The figures of one test in one nightly run.
+struct Sample<'a> {
+    night: &'a Night,
+    measured: &'a Measured,
+}
 
 /// Measures each scenario that asks for it, and adds the figures and any failed runs to `night`.
 pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night: &mut Night) {
@@ -47,7 +51,7 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
                 continue;
             }
         };
-        let (runs, failed) = sample(context, choice, scenario);
+        let (runs, failed) = run_seeds(context, choice, scenario);
         let failures = failed.iter().flat_map(|run| tally::keep(context, recorder, scenario, run));
         night.failures.extend(failures);
         if runs.is_empty() || interrupt::is_requested() {
@@ -70,7 +74,7 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
 
 /// Runs a scenario with each seed. Returns the figures of the runs that have any, and the first
 /// failed run.
-fn sample(
+fn run_seeds(
     context: &Context,
     choice: &Choice,
     scenario: &Loaded,
@@ -95,11 +99,14 @@ fn sample(
 /// Names the servers, each with the beginning of its checksum. The loop world's server is part of
 /// detsim, so it is named by detsim's digest.
 fn binaries(choice: &Choice) -> String {
-    let servers = choice.servers().iter();
-    let names =
-        servers.map(|it| format!("{} ({:.12})", it.version, it.sha256().unwrap_or_default()));
-    let own = choice.servers().is_empty().then(|| format!("detsim ({})", binary::digest()));
-    and(names.chain(own).collect())
+    if choice.servers().is_empty() {
+        return format!("detsim ({})", binary::digest());
+    }
+    let names = choice.servers().iter().map(|server| {
+        let sha256 = server.sha256().expect("it was computed when the world was chosen");
+        format!("{} ({sha256:.12})", server.version)
+    });
+    and(names.collect())
 }
 
 /// Compares the current figures with their baselines, and adds a failure for each regression. The
@@ -112,7 +119,9 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
         let changes = match since.first() {
             // The speed of real processes varies from day to day, so their figures are compared
             // only if the binary or the script has changed.
-            Some((_, then)) if now.simulation.is_some() || !differences(then, &now).is_empty() => {
+            Some(Sample { measured: then, .. })
+                if now.simulation.is_some() || !differences(then, &now).is_empty() =>
+            {
                 compare(&subject(then), &subject(&now))
             }
             _ => Vec::new(),
@@ -123,20 +132,19 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
         };
         // Keep the old baseline unless the figures have improved. An improvement becomes the new
         // baseline, so that losing it again counts as a regression.
-        if let Some((baseline, _)) = since.first()
-            && (!worse.is_empty() || !changes.iter().any(is_gain))
-        {
-            now.baseline = baseline.number;
+        let has_improved = worse.is_empty() && changes.iter().any(is_gain);
+        if !has_improved && let Some(baseline) = since.first() {
+            now.baseline = baseline.night.number;
         }
         if worse.is_empty() {
             night.refuted.insert(name);
         } else {
-            let mut failure = regression(&test, &since, (night.number, &now), &worse);
+            let mut failure = regression(&test, &since, &Sample { night, measured: &now }, &worse);
             let then = Subject {
                 scenario: now.scenario.clone(),
-                server: since[0].1.binary.clone(),
+                server: since[0].measured.binary.clone(),
                 world: "same".to_owned(),
-                ..subject(since[0].1)
+                ..subject(since[0].measured)
             };
             let file = format!("baseline-{}.json", night.failures.len() + 1);
             recorder
@@ -152,27 +160,26 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
 
 /// The earlier measurements of a test, beginning with its baseline. The list is empty if the test
 /// has no baseline.
-fn since_baseline<'a>(
-    earlier: &'a [Night],
-    night: &Night,
-    test: &str,
-) -> Vec<(&'a Night, &'a Measured)> {
-    let mut all =
-        Vec::from_iter(earlier.iter().filter_map(|it| Some((it, it.measured.get(test)?))));
+fn since_baseline<'a>(earlier: &'a [Night], night: &Night, test: &str) -> Vec<Sample<'a>> {
+    let mut all = Vec::from_iter(
+        earlier
+            .iter()
+            .filter_map(|night| Some(Sample { night, measured: night.measured.get(test)? })),
+    );
     // Another simulation version gives other figures for the same server.
     let simulation = night.measured[test].simulation;
-    let Some((last, before)) = all.last().filter(|(_, it)| it.simulation == simulation) else {
+    let Some(last) = all.last().filter(|last| last.measured.simulation == simulation) else {
         return Vec::new();
     };
     // A user who mutes a regression accepts the figures of the report that showed it, so those
     // become the baseline.
     let name = failure_name(REGRESSION, test);
-    let mut baseline = before.baseline;
-    if last.failures.contains_key(&name) {
+    let mut baseline = last.measured.baseline;
+    if last.night.failures.contains_key(&name) {
         let nights = [earlier, std::slice::from_ref(night)].concat();
         baseline = baseline.max(muted_night(&nights, &name).map_or(0, |it| nights[it].number));
     }
-    all.retain(|(night, _)| night.number >= baseline);
+    all.retain(|sample| sample.night.number >= baseline);
     all
 }
 
@@ -180,15 +187,16 @@ fn since_baseline<'a>(
 /// earlier measurements, of which the first is the baseline.
 fn regression(
     test: &str,
-    since: &[(&Night, &Measured)],
-    tonight: (u64, &Measured),
+    since: &[Sample<'_>],
+    tonight: &Sample<'_>,
     worse: &[&Change],
 ) -> Failure {
     let name = failure_name(REGRESSION, test);
-    let baseline = since[0].0.number;
-    let good = since.iter().rposition(|(it, _)| !it.failures.contains_key(&name)).unwrap_or(0);
-    let bad = since.get(good + 1).map_or(tonight, |(night, measured)| (night.number, measured));
-    let mut causes = differences(since[good].1, bad.1);
+    let baseline = since[0].night.number;
+    let good =
+        since.iter().rposition(|sample| !sample.night.failures.contains_key(&name)).unwrap_or(0);
+    let bad = since.get(good + 1).unwrap_or(tonight);
+    let mut causes = differences(since[good].measured, bad.measured);
     if causes.is_empty() {
         causes.push("something changed that detsim does not record, such as an application".into());
     }
@@ -196,11 +204,13 @@ fn regression(
         "Performance is worse than in nightly run {baseline}: {}. It first became worse in \
          nightly run {}, when {}.",
         and(worse.iter().map(|change| describe_change(change)).collect()),
-        bad.0,
+        bad.night.number,
         causes.join("; ")
     );
-    let mut failure = Failure::new(test, Verdict::Unmet, explanation, tonight.1.command.clone());
+    let mut failure =
+        Failure::new(test, Verdict::Unmet, explanation, tonight.measured.command.clone());
     for Change { figure, estimates, .. } in worse {
+        // A greater badness is worse, so a rate counts negatively. Two decimals are kept.
         let sign = if figure.unit == Unit::Rate { -1.0 } else { 1.0 };
         let badness = (sign * estimates[1].median * 100.0) as i64;
         failure.expectations.insert(format!("{} against night {baseline}", figure.name), badness);
@@ -237,17 +247,20 @@ fn differences(then: &Measured, now: &Measured) -> Vec<String> {
             let words = BTreeSet::from_iter(own.iter().filter(|word| !other.contains(word)));
             and(words.iter().take(3).map(|word| format!("`{word}`")).collect())
         };
-        let details = [("had", only(&old, &new)), ("now has", only(&new, &old))];
-        let details = details.iter().filter(|(_, words)| !words.is_empty());
-        let details = Vec::from_iter(details.map(|(verb, words)| format!("it {verb} {words}")));
-        if old != new {
-            let details = if details.is_empty() {
-                String::new()
-            } else {
-                format!(" ({})", details.join(", and "))
-            };
-            clauses.push(format!("the {what} changed{details}"));
+        if old == new {
+            continue;
         }
+        let mut details = Vec::new();
+        for (verb, words) in [("had", only(&old, &new)), ("now has", only(&new, &old))] {
+            if !words.is_empty() {
+                details.push(format!("it {verb} {words}"));
+            }
+        }
+        let mut clause = format!("the {what} changed");
+        if !details.is_empty() {
+            clause += &format!(" ({})", details.join(", and "));
+        }
+        clauses.push(clause);
     }
     clauses
 }

@@ -19,6 +19,8 @@ use crate::sweep::{self, Suite, SweepRecorder};
 const SEEDS: u64 = 24;
 /// The number of other seeds in worlds that run in real time, where a run can take minutes.
 const REAL_TIME_SEEDS: u64 = 3;
+/// The other seeds begin at the nightly run's number times this, so each night tries new ones.
+const SEED_STRIDE: u64 = 1_000_000;
 /// If a shrunk scenario has failed with at least this many of eight seeds, then passing all retries
 /// proves that the bug is fixed.
 const RELIABLE: u64 = 2;
@@ -50,14 +52,16 @@ pub fn retry(
             continue;
         };
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();
-        let count = match is_deterministic {
-            _ if has_one_seed(last) => 0,
-            true => SEEDS,
-            false => REAL_TIME_SEEDS,
+        let count = if has_one_seed(last) {
+            0
+        } else if is_deterministic {
+            SEEDS
+        } else {
+            REAL_TIME_SEEDS
         };
         let own =
             scripts.iter().map(|it| (it, planned_seed(&it.script).unwrap_or(known.failure.seed)));
-        let others = (1..=count).map(|nth| (last, night.number * 1_000_000 + nth));
+        let others = (1..=count).map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(own.chain(others));
         let mut has_recurred = false;
         for (scenario, record) in failing(context, suite, &runs, known.name, known.failure) {

@@ -20,25 +20,28 @@ const UNDECIDED_ONE_IN: u64 = 50;
 /// Adds the figures, the coverage and the failures of the runs.
 pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     let mut seeds = BTreeSet::new();
-    let mut skipped = BTreeMap::new();
+    let mut skipped = BTreeMap::<_, Vec<_>>::new();
     for run in &recorder.results.runs {
         night.cpu_ns += run.cpu_ns;
         let test = recorder.head.test(&run.scenario);
         if run.verdict == Verdict::Skipped {
-            skipped.entry(test.clone()).or_insert((0, &run.explanation)).0 += 1;
+            skipped.entry(test.clone()).or_default().push(run);
         }
         *night.tests.entry(test).or_default() += u64::from(!run.was_skipped());
-        seeds.extend((!recorder.head.has_own_seed(&run.scenario)).then_some(run.seed));
+        if !recorder.head.has_own_seed(&run.scenario) {
+            seeds.insert(run.seed);
+        }
     }
     night.environment.clone_from(&recorder.head.environment);
     night.tally = Tally::of(&recorder.results.runs);
     night.seeds = seeds.len() as u64;
     night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last.saturating_add(1)));
-    for (test, (runs, why)) in skipped {
+    for (test, runs) in skipped {
+        let why = &runs[0].explanation;
         let often = if night.runs_of(&test) == 0 {
             String::new()
         } else {
-            format!(" in {runs} of its runs")
+            format!(" in {} of its runs", runs.len())
         };
         // The user cannot fix a generated scenario, so its skips are a limit of the run and not a
         // remark.
@@ -56,7 +59,9 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         list.push(line);
     }
     night.gaps.extend(recorder.gaps.iter().cloned());
-    night.gaps.extend((night.runs() == 0).then(|| NOTHING_RAN.to_owned()));
+    if night.runs() == 0 {
+        night.gaps.push(NOTHING_RAN.to_owned());
+    }
     for list in [&mut night.gaps, &mut night.remarks, &mut night.limits] {
         list.sort();
         list.dedup();
@@ -69,6 +74,10 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
             (all.requested.requests.len() * all.requested.endings.len()) as u64,
         ),
     };
+    add_failures(night, recorder);
+}
+
+fn add_failures(night: &mut Night, recorder: &SweepRecorder) {
     for (name, failure) in failures(recorder) {
         // A rare undecided run is only a remark: it shows no bug, and the other runs have tested
         // the scenario.
@@ -139,8 +148,12 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
     let beside =
         |ending| Some(format!("{}.{ending}", run.html_report.as_ref()?.strip_suffix(".html")?));
-    let plan = beside("plan").filter(|_| run.scenario == sweep::NAME);
-    let script = run.small.as_ref().map(|small| small.scenario.clone()).or(plan);
+    // Later nightly runs retry this script. A scenario of the user's needs none, because it has a file.
+    let script = match &run.small {
+        Some(small) => Some(small.scenario.clone()),
+        None if run.scenario == sweep::NAME => beside("plan"),
+        None => None,
+    };
     let mut expectations = BTreeMap::new();
     for unmet in
         group.runs.iter().flat_map(|run| &run.unmet).filter(|it| it.signature == group.name)

@@ -15,6 +15,11 @@ const RETENTION: &str = "auto-compaction-retention";
 const QUOTAS: [u64; 2] = [2 << 30, 8 << 30];
 /// The disk space of the WAL: the five segments that etcd keeps, and the one that it preallocates.
 const WAL_BYTES: u64 = 6 * 64_000_000;
+/// The size of a page of bbolt, and of the header with which it begins.
+const PAGE_BYTES: f64 = 4_096.0;
+const PAGE_HEADER_BYTES: f64 = 16.0;
+/// An estimate of what a revision needs beside its value: a short key, and the headers.
+const ENTRY_OVERHEAD_BYTES: f64 = 80.0;
 /// Writes per second, unless the user states a rate.
 const ASSUMED_RATE: u64 = 10;
 const HOUR_S: f64 = 3_600.0;
@@ -31,9 +36,10 @@ pub fn quota(member: &Member) -> u64 {
 /// key, the headers, and the unused space in bbolt's leaf pages. bbolt splits a leaf when it is
 /// nine tenths full and has at least two entries.
 fn revision_bytes(value: u64) -> f64 {
-    let entry = value + 80;
-    let in_leaf = (3_670 / entry).max(2);
-    (16 + in_leaf * entry).next_multiple_of(4_096) as f64 / in_leaf as f64
+    let entry = value as f64 + ENTRY_OVERHEAD_BYTES;
+    let in_leaf = ((0.9 * PAGE_BYTES - PAGE_HEADER_BYTES).floor() / entry).floor().max(2.0);
+    let pages = ((PAGE_HEADER_BYTES + in_leaf * entry) / PAGE_BYTES).ceil();
+    pages * PAGE_BYTES / in_leaf
 }
 
 /// The most revisions that a member's auto-compaction keeps, at `rate` writes per second. `None` if
@@ -278,5 +284,10 @@ mod tests {
         assert_eq!(kept("periodic", "10"), Some(11.0 * HOUR_S));
         assert_eq!(kept("periodic", "5m"), Some(600.0));
         assert_eq!([kept("periodic", "0s"), kept("periodic", "0")], [None, None]);
+    }
+
+    #[test]
+    fn any_size_of_values_gives_a_forecast() {
+        assert!(revision_bytes(u64::MAX) >= u64::MAX as f64);
     }
 }

@@ -12,7 +12,7 @@ use detsim_servers::Release;
 use super::backup::Backup;
 use super::change::JOIN;
 use super::concern::Concern;
-use super::growth::{Growth, quota};
+use super::growth::{DEFAULT_QUOTA, DEFAULT_REQUEST_BYTES, Growth, quota};
 use super::observed::Observed;
 use super::settings;
 use super::steps::{Step, Subject, number};
@@ -23,6 +23,9 @@ pub const GUARD: &str = "Keep etcd from starting with an empty data directory.";
 /// A certificate that expires within this many days gets a warning.
 const SOON_DAYS: i64 = 30;
 
+/// systemd's `DefaultTimeoutStartSec`.
+const SYSTEMD_START_TIMEOUT: Duration = Duration::from_secs(90);
+
 const STAGGER: &str = "With the initial corruption check, members that start together wait for \
     each other until their requests time out. Keep the check, and give each host another delay, \
     for example with `ExecStartPre=/bin/sleep 2`.";
@@ -32,61 +35,81 @@ const STAGGER: &str = "With the initial corruption check, members that start tog
 const EQUAL: [(&str, u64); 7] = [
     ("election-timeout", 1_000),
     ("heartbeat-interval", 100),
-    ("quota-backend-bytes", 2 << 30),
-    ("max-request-bytes", 3 << 19),
+    ("quota-backend-bytes", DEFAULT_QUOTA),
+    ("max-request-bytes", DEFAULT_REQUEST_BYTES),
     ("max-txn-ops", 128),
     ("max-learners", 1),
     ("experimental-max-learners", 1),
 ];
 
-/// A dangerous setting: the flag, a test for its dangerous values, the step that it harms, whether
-/// it fails that step, and the reason.
-type Hazard = (&'static str, fn(&Member, &str) -> bool, Step, bool, &'static str);
+/// A dangerous setting.
+struct Hazard {
+    flag: &'static str,
+    /// Whether a member has a dangerous value of the flag.
+    is_set: fn(&Member, &str) -> bool,
+    /// The step that the setting harms.
+    step: Step,
+    /// Whether the setting fails that step. Otherwise it is a warning.
+    is_fatal: bool,
+    why: &'static str,
+}
+
+impl Hazard {
+    const fn warning(
+        flag: &'static str,
+        is_set: fn(&Member, &str) -> bool,
+        step: Step,
+        why: &'static str,
+    ) -> Hazard {
+        Hazard { flag, is_set, step, is_fatal: false, why }
+    }
+}
 
 const HAZARDS: [Hazard; 8] = [
-    (
+    Hazard::warning(
         "max-request-bytes",
-        |it, flag| number(it, flag, 0) > 10 << 20,
+        |member, flag| number(member, flag, 0) > 10 << 20,
         Step::SlowDisk,
-        false,
         "A request of more than 10 MB holds up heartbeats and all other requests.",
     ),
-    (
-        "force-new-cluster",
-        Member::is_on,
-        Step::FirstStart,
-        true,
-        "With force-new-cluster, each start of this member removes all other members from the \
-         cluster.",
-    ),
-    (
-        "unsafe-no-fsync",
-        Member::is_on,
-        Step::PowerLoss,
-        true,
-        "etcd acknowledges writes that are not on disk.",
-    ),
-    (
+    Hazard {
+        flag: "force-new-cluster",
+        is_set: Member::is_on,
+        step: Step::FirstStart,
+        is_fatal: true,
+        why: "With force-new-cluster, each start of this member removes all other members from \
+              the cluster.",
+    },
+    Hazard {
+        flag: "unsafe-no-fsync",
+        is_set: Member::is_on,
+        step: Step::PowerLoss,
+        is_fatal: true,
+        why: "etcd acknowledges writes that are not on disk.",
+    },
+    Hazard::warning(
         "strict-reconfig-check",
         is_off,
         Step::Replacement,
-        false,
         "etcd then accepts a membership change that makes the cluster lose its quorum.",
     ),
-    ("max-wals", is_off, Step::Quota, false, "etcd deletes no WAL file, so the disk fills."),
-    ("max-snapshots", is_off, Step::Quota, false, "etcd deletes no snapshot file."),
-    (
-        "quota-backend-bytes",
-        |it, flag| it.get(flag).is_some_and(|it| it.starts_with('-')),
+    Hazard::warning(
+        "max-wals",
+        is_off,
         Step::Quota,
-        false,
+        "etcd deletes no WAL file, so the disk fills.",
+    ),
+    Hazard::warning("max-snapshots", is_off, Step::Quota, "etcd deletes no snapshot file."),
+    Hazard::warning(
+        "quota-backend-bytes",
+        |member, flag| member.get(flag).is_some_and(|value| value.starts_with('-')),
+        Step::Quota,
         "There is no quota, so nothing stops writes before the disk is full.",
     ),
-    (
+    Hazard::warning(
         "snapshot-count",
-        |it, flag| number(it, flag, 0) > 1_000_000,
+        |member, flag| number(member, flag, 0) > 1_000_000,
         Step::FullRestart,
-        false,
         "etcd keeps up to that many Raft entries in memory, and reads them all at each start.",
     ),
 ];
@@ -105,6 +128,7 @@ impl Subject<'_> {
         &self.deployment.understood
     }
 
+    /// The liveness probes of all members.
     fn probes(&self) -> impl Iterator<Item = &Probe> {
         self.understood()
             .iter()
@@ -123,16 +147,14 @@ impl Subject<'_> {
         let problems =
             self.deployment.problems.iter().filter(|problem| step_of(problem.topic) == step);
         let mut all = Vec::from_iter(problems.map(Concern::of).chain(self.lost_data(step)));
-        for (flag, is_set, _, is_fatal, why) in
-            HAZARDS.into_iter().filter(|hazard| hazard.2 == step)
+        for Hazard { flag, is_set, is_fatal, why, .. } in
+            HAZARDS.into_iter().filter(|hazard| hazard.step == step)
         {
             let Some(member) = self.understood().iter().find(|member| is_set(member, flag)) else {
                 continue;
             };
             let remedy = Remedy::new(format!("Remove {flag}."), self.deployment.set(flag, ""));
-            all.push(
-                Concern::warning(member.place_of(flag).locate(why), remedy).fatal_if(is_fatal),
-            );
+            all.push(Concern { why: member.place_of(flag).locate(why), is_fatal, remedy });
         }
         all.extend(self.own_concerns(step));
         all
@@ -218,7 +240,7 @@ impl Subject<'_> {
         // index.
         let takes = self.time_to_copy() * 2;
         let is_too_short = |member: &&Member| {
-            let timeout = member.launcher.start_timeout.unwrap_or(Duration::from_secs(90));
+            let timeout = member.launcher.start_timeout.unwrap_or(SYSTEMD_START_TIMEOUT);
             member.launcher.exec_start.is_some() && !member.launcher.is_simple && timeout < takes
         };
         let affected = Vec::from_iter(self.understood().iter().filter(is_too_short));
@@ -238,9 +260,12 @@ impl Subject<'_> {
         let heartbeat_ms = self.conditions.heartbeat_ms();
         let election_ms = self.deployment.election().as_millis() as u64;
         let is_slow = observed.exceeds(self.conditions.max_outage);
+        if self.lost_data(step).is_some() {
+            // The concern about the lost data already explains the failure.
+            return Vec::new();
+        }
         let guard = self.guard();
         let remedy = match step {
-            _ if self.lost_data(step).is_some() => return Vec::new(),
             _ if observed.was_restarted_by_probe => self.tolerant_probes(step),
             Step::FirstStart | Step::Upgrade if observed.has_exits => {
                 let servers = &self.releases()[..if step == Step::Upgrade { 2 } else { 1 }];
@@ -321,6 +346,7 @@ impl Subject<'_> {
         })
     }
 
+    /// The concern about members whose data does not outlast the way in which a step stops them.
     fn lost_data(&self, step: Step) -> Option<Concern> {
         let loss = step.loss()?;
         let losers = Vec::from_iter(self.understood().iter().filter(|it| loss.of(it).is_some()));
@@ -353,9 +379,9 @@ impl Subject<'_> {
         for member in members {
             let is_listed = member.listed().len() == if has_units { self.size() } else { 1 };
             edits.extend((!is_listed).then(|| member.edit("initial-cluster", &listed)));
-            edits.extend(
-                member.guard().filter(|_| has_units && !member.is_guarded() && !member.is_derived),
-            );
+            if has_units && !member.is_guarded() && !member.is_derived {
+                edits.extend(member.guard());
+            }
         }
         let first_start = if has_units {
             "create the directory `member` in its data directory, for etcd's user"
@@ -372,22 +398,25 @@ impl Subject<'_> {
     }
 
     fn more_members(&self) -> Remedy {
+        // The next odd size, because an even one survives no more failures.
         let size = (self.size() + 1) | 1;
         let remedy = by_hand(&format!("Run {size} members, and save snapshots on another host."));
-        let remedy = match url::is_routable(url::host(&self.understood()[0].peer_url())) {
-            _ if self.understood()[0].launcher.kind == LauncherKind::Pod => {
-                remedy.then("Use a StatefulSet, and raise its replicas by one at a time.")
-            }
-            true => remedy,
-            false => remedy.then(
+        let first = &self.understood()[0];
+        let remedy = if first.launcher.kind == LauncherKind::Pod {
+            remedy.then("Use a StatefulSet, and raise its replicas by one at a time.")
+        } else if url::is_routable(url::host(&first.peer_url())) {
+            remedy
+        } else {
+            remedy.then(
                 "First let other hosts reach this member: set listen-peer-urls and \
                  initial-advertise-peer-urls, restart it, and run `etcdctl member update ID \
                  --peer-urls URL`.",
-            ),
+            )
         };
         remedy.then(format!("For each new member, {JOIN}. Give clients its endpoint."))
     }
 
+    /// Sets the timeouts as etcd's guide "Tuning" advises for these links and disks.
     fn timeouts(&self) -> Remedy {
         let [heartbeat, election] =
             [1, 10].map(|factor| (self.conditions.heartbeat_ms() * factor).to_string());
@@ -408,6 +437,7 @@ impl Subject<'_> {
         Some(Concern::warning(why, self.timeouts()))
     }
 
+    /// Warns if members differ in a numeric flag, and advises the largest of their values.
     fn unequal(&self, flag: &str, default: u64) -> Option<Concern> {
         let largest = self.understood().iter().map(|member| number(member, flag, default)).max()?;
         let other =
@@ -426,7 +456,9 @@ impl Subject<'_> {
         ))
     }
 
+    /// The remedy for a liveness probe that has restarted a healthy member.
     fn tolerant_probes(&self, step: Step) -> Remedy {
+        // Older releases have no `/livez`.
         let path = if self.is_older_than(5, 11) {
             "/health?exclude=NOSPACE&serializable=true"
         } else {

@@ -23,6 +23,7 @@ pub struct Backup {
     /// What the backup contains. Its list of changes is cleared, to save memory.
     pub held: Imported,
     pub integrity: Integrity,
+    /// The figures that the report shows.
     pub content: Content,
     /// Sentences on how the file that the runs read differs from the one that the user named.
     pub changes: Vec<String>,
@@ -38,6 +39,7 @@ impl Backup {
         let mut path = named.to_owned();
         let mut changes = Vec::new();
         if named.is_dir() {
+            // A directory that cannot be read is an error, and not a directory without a database.
             std::fs::read_dir(named)?;
             let found = DATABASE.iter().map(|it| named.join(it)).find(|it| it.is_file());
             let Some(database) = found else {
@@ -51,11 +53,10 @@ impl Backup {
         let is_in_use = matches!(opened.try_lock_shared(), Err(TryLockError::WouldBlock));
         if is_in_use || !opened.metadata()?.is_file() {
             path = directory.path().join("backup.db");
-            let mut options = OpenOptions::new();
-            io::copy(
-                &mut opened,
-                &mut options.write(true).create_new(true).mode(0o600).open(&path)?,
-            )?;
+            // The backup holds the cluster's secrets, so only the user may read the copy.
+            let mut copy =
+                OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+            io::copy(&mut opened, &mut copy)?;
             let why = if is_in_use { "A running member has it open" } else { "It is a pipe" };
             changes.push(format!("The backup is copied to {}. {why}.", shown(&path)));
         }

@@ -23,10 +23,19 @@ impl Version<'_> {
     pub fn with(self, deployment: &Deployment) -> Version<'_> {
         Version { deployment, server: self.server }
     }
+
+    fn setup(self, member: &Member) -> Setup {
+        Setup { member: member.clone(), server: self.server }
+    }
 }
 
-/// A member's configuration, and the index of its server binary.
-pub type Setup = (Member, usize);
+/// The configuration and the server binary with which one member runs.
+#[derive(Clone)]
+pub struct Setup {
+    pub member: Member,
+    /// The index of the server binary in `Subject::servers`.
+    pub server: usize,
+}
 
 /// The change of one member.
 #[derive(Clone)]
@@ -53,16 +62,17 @@ pub enum Kind {
 
 impl Move {
     pub fn kind(&self) -> Kind {
-        let urls = |member: &Member| member.list("initial-advertise-peer-urls");
+        let urls = |setup: &Setup| setup.member.list("initial-advertise-peer-urls");
         match (&self.from, &self.to) {
             (None, _) => Kind::Add,
             (_, None) => Kind::Remove,
-            (Some((from, _)), Some((to, _))) if !from.passes_data_to(to) => Kind::Replace,
-            (Some((from, _)), Some((to, _))) if urls(from) != urls(to) => Kind::Announce,
+            (Some(from), Some(to)) if !from.member.passes_data_to(&to.member) => Kind::Replace,
+            (Some(from), Some(to)) if urls(from) != urls(to) => Kind::Announce,
             _ => Kind::Restart,
         }
     }
 
+    /// The move that takes this one back.
     pub fn undone(&self) -> Move {
         Move { host: self.host.clone(), from: self.to.clone(), to: self.from.clone() }
     }
@@ -87,14 +97,15 @@ impl Change {
         let mut main = Vec::new();
         for (host, member) in old.deployment.hosts() {
             let by_name = added.iter().position(|(_, next)| next.name() == member.name());
-            let same = by_name.or(added.iter().position(|it| it.1.peer_url() == member.peer_url()));
-            let to = same.map(|at| (added.remove(at).1.clone(), new.server));
-            main.push(Move { host, from: Some((member.clone(), old.server)), to });
+            let same =
+                by_name.or(added.iter().position(|(_, next)| next.peer_url() == member.peer_url()));
+            let to = same.map(|at| new.setup(added.remove(at).1));
+            main.push(Move { host, from: Some(old.setup(member)), to });
         }
         for (host, member) in added {
             let is_taken = main.iter().any(|it| it.host == host);
             let host = if is_taken { format!("new-{host}") } else { host };
-            main.push(Move { host, from: None, to: Some((member.clone(), new.server)) });
+            main.push(Move { host, from: None, to: Some(new.setup(member)) });
         }
         // Add members before removing any, so that the cluster never has fewer copies of the data
         // than it will have at the end.
@@ -107,19 +118,20 @@ impl Change {
         let mut change = Change::plain(old, new);
         for main in &mut change.main {
             let Move { host, from: Some(from), to: Some(to) } = main.clone() else { continue };
-            if let Some(prepared) = from.0.trusting(&to.0) {
-                main.from = Some((prepared, from.1));
+            if let Some(member) = from.member.trusting(&to.member) {
+                main.from = Some(Setup { member, ..from });
                 let to = main.from.clone();
                 change.before.push(Move { host: host.clone(), from: Some(from.clone()), to });
             }
-            if let Some(trusting) = to.0.trusting(&from.0) {
-                main.to = Some((trusting, to.1));
+            if let Some(member) = to.member.trusting(&from.member) {
+                main.to = Some(Setup { member, ..to });
                 change.after.push(Move { host, from: main.to.clone(), to: Some(to) });
             }
         }
         change
     }
 
+    /// The moves of all passes, in order.
     pub fn moves(&self) -> impl Iterator<Item = &Move> {
         self.before.iter().chain(&self.main).chain(&self.after)
     }
@@ -138,15 +150,16 @@ impl Change {
     pub fn steps(&self) -> Vec<String> {
         let mut steps = Vec::new();
         let mut old = self.main.iter().filter_map(|it| it.from.as_ref());
-        if self.has_further_steps() && old.any(|it| it.0.launcher.kind == LauncherKind::Pod) {
+        if self.has_further_steps()
+            && old.any(|setup| setup.member.launcher.kind == LauncherKind::Pod)
+        {
             steps.push(
                 "First set the updateStrategy to OnDelete, so that Kubernetes restarts no \
                 member by itself."
                     .to_owned(),
             );
         }
-        let servers = |Move { from, to, .. }: &Move| Some([from.as_ref()?.1, to.as_ref()?.1]);
-        let is_upgrade = self.main.iter().filter_map(servers).any(|[from, to]| from != to);
+        let is_upgrade = self.main.iter().any(|planned| matches!(planned, Move { from: Some(from), to: Some(to), .. } if from.server != to.server));
         let files = if is_upgrade { "the new files and release" } else { "the new files" };
         if !self.before.is_empty() {
             steps.push(
@@ -159,7 +172,7 @@ impl Change {
         }
         for group in self.main.chunk_by(|one, next| one.kind() == next.kind()) {
             let names = group.iter().filter_map(|it| it.from.as_ref().or(it.to.as_ref()));
-            let names = and(names.map(|(member, _)| member.name()).collect());
+            let names = and(names.map(|setup| setup.member.name()).collect());
             let action = match group[0].kind() {
                 Kind::Add => JOIN.to_owned(),
                 Kind::Remove => "run `etcdctl member remove ID`, and stop it".to_owned(),
@@ -185,7 +198,7 @@ impl Change {
             steps
                 .push("Remove the old authority or `peer-` flags, and restart each member.".into());
         }
-        let urls = |setup: &Option<Setup>| setup.as_ref()?.0.get("advertise-client-urls");
+        let urls = |setup: &Option<Setup>| setup.as_ref()?.member.get("advertise-client-urls");
         if self.main.iter().any(|it| urls(&it.from) != urls(&it.to)) {
             steps.push("Meanwhile, keep the endpoints of your clients up to date.".to_owned());
         }

@@ -3,6 +3,7 @@
 use detsim_deployment::{Problem, Remedy};
 use detsim_record::Located;
 
+/// One reason to change something, and that change.
 #[derive(Clone, Debug)]
 pub struct Concern {
     /// The reason, in sentences. It is empty if the step's run already shows the reason.
@@ -14,6 +15,7 @@ pub struct Concern {
 }
 
 impl Concern {
+    /// A concern that does not fail its step.
     pub fn warning(why: impl Into<Located>, remedy: Remedy) -> Concern {
         Concern { why: why.into(), is_fatal: false, remedy }
     }
@@ -23,18 +25,14 @@ impl Concern {
         Concern::warning(why, Remedy::new(action, []))
     }
 
-    /// Makes this concern fail its step, if `is_fatal` is true.
-    pub fn fatal_if(self, is_fatal: bool) -> Concern {
-        Concern { is_fatal, ..self }
-    }
-
     /// Makes this concern fail its step.
     pub fn fatal(self) -> Concern {
-        self.fatal_if(true)
+        Concern { is_fatal: true, ..self }
     }
 
+    /// The concern about a problem that was found while the user's files were read.
     pub fn of(problem: &Problem) -> Concern {
-        Concern::warning(problem.place.locate(&problem.what), problem.remedy.clone())
-            .fatal_if(problem.is_fatal)
+        let why = problem.place.locate(&problem.what);
+        Concern { why, is_fatal: problem.is_fatal, remedy: problem.remedy.clone() }
     }
 }

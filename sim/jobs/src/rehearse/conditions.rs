@@ -16,10 +16,13 @@ const LOAD: [Legal; 2] =
 
 /// The conditions that the options describe.
 pub struct Conditions {
+    /// A step fails if clients are not served for longer than this.
     pub max_outage: Duration,
+    /// The round-trip time between members.
     pub rtt: Option<Duration>,
     /// Writes per second.
     pub write_rate: Option<u64>,
+    /// The size of each written value.
     pub value_bytes: u64,
     /// The interval at which a client compacts the history. It is zero if no client does, and
     /// `None` if the user has not said.
@@ -66,26 +69,28 @@ impl Conditions {
 
     /// The heartbeat interval that suits these links and disks: a round trip plus a sync, and at
     /// least etcd's default. The election timeout should be ten times as long. Source: etcd's guide
-    /// "Tuning".
+    /// "Tuning". Only a range of `--sync` counts, and not the percentiles of a measured disk.
     pub fn heartbeat_ms(&self) -> u64 {
         let sync =
             if let Some(SyncTime::Between(time)) = &self.disk.sync { time.max_ns } else { 0 };
         let both = self.rtt.unwrap_or_default() + Duration::from_nanos(sync);
+        // The result is rounded up to a plain number. etcd accepts no election timeout above 50 s.
         (both.as_millis() as u64).next_multiple_of(50).clamp(100, 5_000)
     }
 
     /// A sentence that lists the conditions which detsim has assumed. `None` if the user has given
     /// them all.
     pub fn assumed(&self) -> Option<String> {
-        let all = [
-            self.rtt.is_none().then(|| "round trips of up to 2 ms (--rtt)".to_owned()),
-            self.disk.sync.is_none().then(|| "syncs of up to 1.5 ms (--sync)".to_owned()),
-            self.disk
-                .bandwidth
-                .is_none()
-                .then(|| format!("disks of {}/s (--disk bandwidth=)", show_size(USUAL_BANDWIDTH))),
-        ];
-        let all = Vec::from_iter(all.into_iter().flatten());
+        let mut all = Vec::new();
+        if self.rtt.is_none() {
+            all.push("round trips of up to 2 ms (--rtt)".to_owned());
+        }
+        if self.disk.sync.is_none() {
+            all.push("syncs of up to 1.5 ms (--sync)".to_owned());
+        }
+        if self.disk.bandwidth.is_none() {
+            all.push(format!("disks of {}/s (--disk bandwidth=)", show_size(USUAL_BANDWIDTH)));
+        }
         (!all.is_empty()).then(|| format!("Assumed: {}.", all.join(", ")))
     }
 }

@@ -10,11 +10,21 @@ use super::concern::Concern;
 use super::round::Judged;
 use super::steps::Step;
 
+/// The decisions of all rounds so far.
 #[derive(Default)]
 pub struct Decisions {
     all: Vec<Decision>,
-    /// Each edit of a file, with the title of its decision and its description for the user.
-    edits: Vec<(Edit, String, Option<Located>)>,
+    /// The edits of files, in the order in which the rounds make them.
+    edits: Vec<Proposed>,
+}
+
+/// An edit that a decision needs.
+struct Proposed {
+    edit: Edit,
+    /// The title of the decision.
+    title: String,
+    /// The description of the edit for the user.
+    words: Option<Located>,
 }
 
 /// Appends the items that a list lacks.
@@ -46,11 +56,27 @@ fn concerns(Judged { step, row, concerns, .. }: &Judged) -> Vec<(Outcome, Concer
 
 /// Whether two edits cannot both be made.
 fn conflict(one: &Edit, other: &Edit) -> bool {
-    let target = |edit: &Edit| match edit {
-        Edit::Set { member, flag, .. } => Some((member.clone(), flag.clone())),
-        _ => None,
-    };
-    one == other || target(one).is_some() && target(one) == target(other)
+    match (one, other) {
+        (
+            Edit::Set { member, flag, .. },
+            Edit::Set { member: other_member, flag: other_flag, .. },
+        ) => member == other_member && flag == other_flag,
+        _ => one == other,
+    }
+}
+
+/// Whether a step's result leaves no doubt about the earlier decisions for that step.
+///
+/// A step that still fails with a concern may fail for a new reason, so the earlier decision can be
+/// fixed all the same. That does not hold for the step `quota`: if it fails, the quota is still too
+/// small.
+fn is_settled(Judged { step, row, concerns, .. }: &Judged) -> bool {
+    let was_tested = row.run.is_some() || *step == Step::Settings;
+    match row.outcome {
+        Outcome::Undecided => false,
+        Outcome::Failed if concerns.is_empty() || *step == Step::Quota => false,
+        _ => was_tested,
+    }
 }
 
 impl Decisions {
@@ -59,62 +85,50 @@ impl Decisions {
     pub fn add(&mut self, steps: &[Judged], deployment: &Deployment) -> Vec<Edit> {
         let known = self.all.len();
         let mut new = Vec::new();
-        // A step that still fails with a concern may fail for a new reason, so the earlier decision
-        // can be fixed all the same. That does not hold for the step `quota`: if it fails, the
-        // quota is still too small.
-        let is_settled = |name: &&str| {
-            steps.iter().any(|step| {
-                step.row.name == *name
-                    && step.row.outcome != Outcome::Undecided
-                    && !(step.row.outcome == Outcome::Failed
-                        && (step.concerns.is_empty() || *name == Step::Quota.name()))
-                    && (step.row.run.is_some() || *name == Step::Settings.name())
-            })
-        };
+        let settles =
+            |name: &&str| steps.iter().any(|step| step.row.name == *name && is_settled(step));
         for decision in &mut self.all {
-            decision.is_fixed = decision.steps.iter().all(is_settled) && !interrupt::is_requested();
+            decision.is_fixed = decision.steps.iter().all(settles) && !interrupt::is_requested();
         }
-        for step in steps {
-            for (outcome, Concern { why, remedy, .. }) in concerns(step) {
-                let found = self.all.iter().position(|decision| decision.title == remedy.title);
-                let at = found.unwrap_or_else(|| {
-                    let title = remedy.title.clone();
+        for judged @ Judged { step, row, .. } in steps {
+            for (outcome, Concern { why, remedy, .. }) in concerns(judged) {
+                let title = remedy.title;
+                let found = self.all.iter().position(|decision| decision.title == title);
+                let at = found.unwrap_or(self.all.len());
+                if found.is_none() {
                     self.all.push(Decision {
-                        title,
+                        title: title.clone(),
                         follows_patch: known > 0,
                         ..Decision::default()
                     });
-                    self.all.len() - 1
-                });
+                }
                 let decision = &mut self.all[at];
-                let row = &step.row;
                 decision.is_fixed = false;
                 if at < known {
+                    // An earlier round has already tried this decision's edits.
                     continue;
                 }
+                let has_failed = outcome == Outcome::Failed;
+                let loses_data = has_failed && row.lost == Some(Lost::Acknowledged);
                 decision.outcome = decision.outcome.max(outcome);
-                decision.loses_data |=
-                    outcome == Outcome::Failed && row.lost == Some(Lost::Acknowledged);
-                let seen = row.seen.first().filter(|_| {
-                    why.text.is_empty()
-                        || outcome == Outcome::Failed
-                            && (row.lost == Some(Lost::Acknowledged) || step.step == Step::Runbook)
-                });
-                merge(
-                    &mut decision.reasons,
-                    seen.map(|seen| format!("{}: {seen}", row.name).into()),
-                );
-                merge(&mut decision.reasons, (!why.text.is_empty()).then_some(why));
+                decision.loses_data |= loses_data;
+                if why.text.is_empty() || loses_data || has_failed && *step == Step::Runbook {
+                    let seen = row.seen.first().map(|seen| format!("{}: {seen}", row.name).into());
+                    merge(&mut decision.reasons, seen);
+                }
+                if !why.text.is_empty() {
+                    merge(&mut decision.reasons, [why]);
+                }
                 merge(&mut decision.steps, [row.name]);
                 merge(&mut decision.procedure, remedy.procedure);
                 for edit in remedy.edits {
                     if !new.iter().any(|other| conflict(&edit, other)) {
-                        self.edits.push((
-                            edit.clone(),
-                            remedy.title.clone(),
-                            edit.words(deployment),
-                        ));
-                        new.push(edit);
+                        new.push(edit.clone());
+                        self.edits.push(Proposed {
+                            words: edit.words(deployment),
+                            edit,
+                            title: title.clone(),
+                        });
                     }
                 }
             }
@@ -126,21 +140,20 @@ impl Decisions {
     /// edits.
     pub fn ranked(mut self, patched: &Deployment, count: usize) -> Vec<Decision> {
         for decision in &mut self.all {
-            for (index, (edit, _, words)) in
-                self.edits.iter().enumerate().filter(|(_, edit)| edit.1 == decision.title)
-            {
+            for (index, Proposed { edit, title, words }) in self.edits.iter().enumerate() {
+                if *title != decision.title {
+                    continue;
+                }
                 let is_in_patch = index < count && !patched.by_hand.contains(edit);
-                merge(
-                    if is_in_patch { &mut decision.patched } else { &mut decision.by_hand },
-                    words.clone(),
-                );
+                let list = if is_in_patch { &mut decision.patched } else { &mut decision.by_hand };
+                merge(list, words.clone());
             }
+            decision.by_hand.retain(|words| !decision.patched.contains(words));
         }
-        self.all.iter_mut().for_each(|it| it.by_hand.retain(|words| !it.patched.contains(words)));
         // Drop a decision that has no edits of its own, and that another decision's edits have
         // fixed.
         self.all.retain(|decision| {
-            !decision.is_fixed || self.edits.iter().any(|edit| edit.1 == decision.title)
+            !decision.is_fixed || self.edits.iter().any(|edit| edit.title == decision.title)
         });
         self.all.sort_by_key(|decision| std::cmp::Reverse((decision.outcome, decision.loses_data)));
         self.all

@@ -56,9 +56,10 @@ pub enum Integrity {
 
 /// Reads a backup, or says what is wrong with it.
 pub(crate) fn examine(file: &Bytes) -> Result<(Imported, Integrity), Flaw> {
-    let Some(metas) = meta_pages(file).filter(|_| wrapper(file).is_none()) else {
-        return Err(without_meta_pages(file));
-    };
+    if let Some(flaw) = wrapper(file) {
+        return Err(flaw);
+    }
+    let metas = meta_pages(file).ok_or_else(|| without_meta_pages(file))?;
     let integrity = integrity(file, metas)?;
     match import(file) {
         Ok(imported) => Ok((imported, integrity)),
@@ -93,6 +94,7 @@ fn integrity(file: &[u8], metas: MetaPages) -> Result<Integrity, Flaw> {
             let lacking = counted(HASH - tail.len(), "bytes");
             return Err(truncated(format!("it lacks the last {lacking} of its SHA-256 hash")));
         }
+        // etcd itself takes a file of such a length to end in a hash.
         _ if len % SECTOR == HASH => "its content does not match its SHA-256 hash",
         _ if !len.is_multiple_of(SECTOR) && tail.iter().any(|byte| *byte != 0) => {
             "it is longer than its database, and does not end in a matching hash"
@@ -103,6 +105,7 @@ fn integrity(file: &[u8], metas: MetaPages) -> Result<Integrity, Flaw> {
     Err(damaged(what.to_owned()))
 }
 
+/// The flaw of a file that is in one of the formats of [`WRAPPERS`].
 fn wrapper(file: &[u8]) -> Option<Flaw> {
     let has = |at: usize, magic| file.get(at..).is_some_and(|rest| rest.starts_with(magic));
     let (_, _, kind, format, tool) = WRAPPERS.iter().find(|(at, magic, ..)| has(*at, magic))?;
@@ -117,9 +120,7 @@ fn without_meta_pages(file: &[u8]) -> Flaw {
     // Each page of a bbolt database begins with its page number.
     let is_page = |(id, page): (u64, &[u8])| page.starts_with(&id.to_le_bytes());
     let has_pages = (0..).zip(file.chunks(PAGE)).skip(1).any(is_page);
-    if let Some(wrapper) = wrapper(file) {
-        wrapper
-    } else if file.is_empty() {
+    if file.is_empty() {
         truncated("it is empty".to_owned())
     } else if file.len() < PAGE && file.iter().zip(BBOLT).all(|(one, other)| one == other) {
         truncated(format!("it ends after {}, in its first page", counted(file.len(), "bytes")))
@@ -127,7 +128,9 @@ fn without_meta_pages(file: &[u8]) -> Flaw {
         damaged(format!("all of its {} bytes are zero", file.len()))
     } else if has_pages || file.starts_with(BBOLT) {
         damaged("both of its meta pages are corrupt".to_owned())
-    } else if let Some(at @ 1..) = position(&file[..file.len().min(PAGE)], BBOLT) {
+    } else if let Some(at @ 1..) =
+        file[..file.len().min(PAGE)].windows(BBOLT.len()).position(|bytes| bytes == BBOLT)
+    {
         let advice = format!("Something else wrote to the file: try `tail -c +{}`.", at + 1);
         Flaw { advice, ..damaged(format!("{} before its first page", counted(at, "bytes"))) }
     } else if let Some(line) = first_line(file) {
@@ -137,17 +140,13 @@ fn without_meta_pages(file: &[u8]) -> Flaw {
     }
 }
 
-fn position(bytes: &[u8], selected: &[u8]) -> Option<usize> {
-    bytes.windows(selected.len()).position(|it| it == selected)
-}
-
 /// The first line, if the file begins with text.
 fn first_line(file: &[u8]) -> Option<&str> {
     let head = &file[..file.len().min(SECTOR)];
     let text = head.utf8_chunks().next()?.valid();
     // The head may end within a character.
     let is_text = head.len() - text.len() < 4 && !text.contains('\0');
-    text.trim_start().lines().next().filter(|_| is_text)
+    if is_text { text.trim_start().lines().next() } else { None }
 }
 
 fn truncated(what: String) -> Flaw {

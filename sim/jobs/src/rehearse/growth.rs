@@ -11,8 +11,12 @@ use super::steps::{Subject, number};
 const QUOTA: &str = "quota-backend-bytes";
 const MODE: &str = "auto-compaction-mode";
 const RETENTION: &str = "auto-compaction-retention";
-/// etcd's default quota, and the largest that it recommends.
-const QUOTAS: [u64; 2] = [2 << 30, 8 << 30];
+/// etcd's default for `quota-backend-bytes`.
+pub const DEFAULT_QUOTA: u64 = 2 << 30;
+/// The largest quota that etcd recommends.
+const QUOTA_MAX: u64 = 8 << 30;
+/// etcd's default for `max-request-bytes`, which is 1.5 MiB.
+pub const DEFAULT_REQUEST_BYTES: u64 = 1_536 << 10;
 /// The disk space of the WAL: the five segments that etcd keeps, and the one that it preallocates.
 const WAL_BYTES: u64 = 6 * 64_000_000;
 /// The size of a page of bbolt, and of the header with which it begins.
@@ -29,7 +33,12 @@ const INTERVAL_S: f64 = 300.0;
 
 /// A member's `quota-backend-bytes`, or etcd's default.
 pub fn quota(member: &Member) -> u64 {
-    number(member, QUOTA, QUOTAS[0])
+    number(member, QUOTA, DEFAULT_QUOTA)
+}
+
+/// Whether a member's auto-compaction is on.
+fn compacts(member: &Member) -> bool {
+    member.get(RETENTION).is_some_and(|retention| retention != "0")
 }
 
 /// The bytes of the database that one revision needs, for a value of this size. It includes the
@@ -52,6 +61,8 @@ fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
     let nanos = detcd::config::value::parse_duration(retention).ok();
     let amount = count.or(nanos).filter(|amount| *amount > 0)? as f64;
     let seconds = if count.is_some() { amount * HOUR_S } else { amount / 1e9 };
+    // The history also grows until the next compaction. In the mode `periodic`, that comes after the
+    // retention, or after an hour at most.
     Some(if mode == Some("revision") {
         amount + rate * INTERVAL_S
     } else {
@@ -93,7 +104,6 @@ impl<'a> Growth<'a> {
         let is_of_kubernetes =
             matches!(member.launcher.kind, LauncherKind::StaticPod | LauncherKind::Rancher);
         let stated = subject.conditions.compacted_every.map(|time| time.as_secs_f64());
-        let compacts = |member: &Member| member.get(RETENTION).is_some_and(|it| it != "0");
         let is_client_assumed = stated.is_none()
             && !is_of_kubernetes
             && !subject.deployment.understood.iter().any(compacts);
@@ -109,6 +119,7 @@ impl<'a> Growth<'a> {
         }
     }
 
+    /// The size of the database in bytes when it has this many more revisions.
     fn size(&self, revisions: f64) -> f64 {
         self.initial + revisions * self.revision_bytes
     }
@@ -167,6 +178,7 @@ impl<'a> Growth<'a> {
         }
     }
 
+    /// The concerns about the quota, the history that is kept, and the size of the volume.
     pub fn concerns(&self) -> Vec<Concern> {
         let deployment = self.subject.deployment;
         let member = self.member;
@@ -176,16 +188,17 @@ impl<'a> Growth<'a> {
         // If the write rate is only assumed, the step fails only if even one write per second would
         // fill the quota.
         let is_fatal = self.subject.conditions.write_rate.is_some()
-            || member.get(RETENTION).is_some_and(|it| it != "0") && self.peak(1.0) >= quota;
+            || compacts(member) && self.peak(1.0) >= quota;
         let mut needed = peak;
-        if peak >= quota.max(QUOTAS[0] as f64) && peak > self.size(self.rate * 2.0 * INTERVAL_S) {
-            let hourly = self.size(self.rate * 2.0 * HOUR_S);
-            let retention;
-            (retention, needed) = if hourly < quota.max(QUOTAS[0] as f64) {
-                ("1h", hourly)
-            } else {
-                ("5m", self.size(self.rate * 2.0 * INTERVAL_S))
-            };
+        // A quota below the default is raised before the history is shortened.
+        let room = quota.max(DEFAULT_QUOTA as f64);
+        // The history grows to twice its retention before a compaction shortens it.
+        let [after_5m, after_1h] =
+            [INTERVAL_S, HOUR_S].map(|kept_s| self.size(self.rate * 2.0 * kept_s));
+        if peak >= room && peak > after_5m {
+            let (retention, size) =
+                if after_1h < room { ("1h", after_1h) } else { ("5m", after_5m) };
+            needed = size;
             let edits =
                 [deployment.set(MODE, "periodic"), deployment.set(RETENTION, retention)].concat();
             let remedy = Remedy::new(
@@ -208,19 +221,21 @@ impl<'a> Growth<'a> {
         }
         if needed >= quota {
             let why = member.place_of(QUOTA).locate(self.forecast());
-            let remedy = match QUOTAS.into_iter().find(|quota| needed < *quota as f64) {
-                Some(raised) => Remedy::new(
-                    format!("Raise {QUOTA} to {}.", show_size(raised)),
-                    deployment.set(QUOTA, &raised.to_string()),
-                ),
-                None => Remedy::new("Write less, or divide the data among clusters.", []),
-            };
+            let remedy =
+                match [DEFAULT_QUOTA, QUOTA_MAX].into_iter().find(|quota| needed < *quota as f64) {
+                    Some(raised) => Remedy::new(
+                        format!("Raise {QUOTA} to {}.", show_size(raised)),
+                        deployment.set(QUOTA, &raised.to_string()),
+                    ),
+                    None => Remedy::new("Write less, or divide the data among clusters.", []),
+                };
             all.push(Concern { why, is_fatal, remedy });
         }
         all.extend(self.volume().into_iter().chain(self.limits()));
         all
     }
 
+    /// A sentence on how much history the member's settings keep.
     fn retention(&self) -> String {
         let mode = self.member.get(MODE);
         let value = self.member.get(RETENTION).unwrap_or_default();
@@ -239,7 +254,7 @@ impl<'a> Growth<'a> {
     /// Warns if the values or the quota are larger than etcd supports.
     fn limits(&self) -> Option<Concern> {
         let value = self.subject.conditions.value_bytes;
-        let request = number(self.member, "max-request-bytes", 3 << 19);
+        let request = number(self.member, "max-request-bytes", DEFAULT_REQUEST_BYTES);
         if value >= request {
             let why = format!("etcd refuses a request of more than {}.", show_size(request));
             return Some(
@@ -250,7 +265,7 @@ impl<'a> Growth<'a> {
             .member
             .place_of(QUOTA)
             .locate("etcd suggests at most 8GB, since it maps the database into memory.");
-        (quota(self.member) > QUOTAS[1])
+        (quota(self.member) > QUOTA_MAX)
             .then(|| Concern::manual(why, format!("Lower {QUOTA}, if the data fits.")))
     }
 

@@ -268,7 +268,7 @@ fn rounds<'a>(
     let worst = before.iter().map(verdict).fold(Verdict::Passed, Verdict::max);
     let has_room =
         before.iter().any(|it| (it.step, it.row.outcome) == (Step::Quota, Outcome::Passed));
-    let question = has_room.then(|| Growth::of(&subject).question()).flatten();
+    let question = if has_room { Growth::of(&subject).question() } else { None };
     let forecast = (has_room && question.is_none()).then(|| Growth::of(&subject).forecast());
     let versions = subject.servers.iter().map(|server| server.version.clone());
     let report = Report {
@@ -376,7 +376,9 @@ fn advise<'a>(
     };
     let is_advised =
         made > 0 && (decisions.iter().any(|it| it.is_fixed) || after.iter().any(may_help));
-    decisions.iter_mut().filter(|_| !is_advised).for_each(withdraw_patch);
+    if !is_advised {
+        decisions.iter_mut().for_each(withdraw_patch);
+    }
     Ok(Report {
         decisions,
         patch: is_advised
@@ -393,13 +395,17 @@ fn leave_out_guard(steps: &mut [Judged], first_start: Option<Outcome>, patched: 
     if first_start != Some(Outcome::Failed) {
         return;
     }
-    let remedies = steps.iter_mut().flat_map(|step| &mut step.concerns).map(|it| &mut it.1.remedy);
+    let remedies = steps
+        .iter_mut()
+        .flat_map(|step| &mut step.concerns)
+        .map(|(_, concern)| &mut concern.remedy);
     for remedy in remedies.filter(|remedy| remedy.title == advice::GUARD) {
         let edits = std::mem::take(&mut remedy.edits);
         remedy.procedure.extend(edits.iter().filter_map(|edit| edit.words(patched)));
     }
 }
 
+/// Turns the edits of a decision into a remark, because their patch has not helped.
 fn withdraw_patch(decision: &mut Decision) {
     let edits = Vec::from_iter(decision.patched.drain(..).map(|edit| edit.to_string())).join(" ");
     if !edits.is_empty() {
@@ -417,8 +423,10 @@ fn write_patch(
 ) -> Patch {
     let command = before.diff(after).and_then(|(directory, diff)| {
         let file = shown(&campaign.directory.note(campaign.directory.put(PATCH, diff))?);
-        let directory =
-            Some(shown(&directory)).filter(|it| !it.is_empty()).unwrap_or(".".to_owned());
+        let mut directory = shown(&directory);
+        if directory.is_empty() {
+            directory.push('.');
+        }
         let patch = command::line(["patch", "-p1", "-d", &directory]);
         Some(format!("{patch} < {}", command::line([&*file])))
     });
@@ -478,8 +486,8 @@ fn choice(
             "name the release that you run, for example with --server etcd=3.6".into(),
         ));
     };
-    let next =
-        options.upgrade_to.as_ref().or(new.release.as_ref().filter(|_| new.release != old.release));
+    let in_new_files = if new.release == old.release { None } else { new.release.as_ref() };
+    let next = options.upgrade_to.as_ref().or(in_new_files);
     let names = Vec::from_iter([Some(server), next].into_iter().flatten());
     let named = |server: &&String| {
         if server.contains('=') { (*server).clone() } else { format!("etcd={server}") }
@@ -520,6 +528,7 @@ fn refused(Flaw { kind, what, advice }: Flaw) -> Report {
     Report { rows: vec![row], decisions: vec![decision], ..Report::default() }
 }
 
+/// Writes the HTML report, and ends the campaign.
 fn conclude(
     context: &Context,
     options: &Options,

@@ -18,6 +18,9 @@ use super::scripts::Scripts;
 /// The most characters of a message from etcd that a row shows.
 const QUOTED_MAX: usize = 240;
 
+/// A row mentions the slowest request if it has waited for a second or more.
+const NOTABLE_WAIT_NS: u64 = 1_000_000_000;
+
 /// The rules whose violation means that acknowledged data is lost.
 const LOSSES: [Rule; 4] =
     [Rule::LostWrite, Rule::LostUpdate, Rule::ReplicaDivergence, Rule::ModelDivergence];
@@ -37,6 +40,7 @@ pub struct Observed {
     pub has_exits: bool,
     /// Clients have seen more than one Raft term.
     pub has_election: bool,
+    /// A liveness probe has restarted a member.
     pub was_restarted_by_probe: bool,
     /// Whether the last read of [`MARKER`] found that key. `None` if the read got no response.
     pub has_marker: Option<bool>,
@@ -49,17 +53,19 @@ impl Observed {
     pub fn of(run: &RunRecord) -> Observed {
         let exits = exits(run);
         let scripts = Scripts::of(run);
-        let mut seen = match scripts.failure().filter(|_| run.primary().is_some()) {
-            Some(failure) => vec![failure],
-            None => {
-                let all =
-                    failure(run).into_iter().chain(exits.clone().or_else(|| connection_error(run)));
-                Vec::from_iter(all.reduce(|failure, cause| format!("{failure} {cause}")))
-            }
-        };
-        seen.extend(
-            errors(run).filter(|_| run.execution.has_workloads && run.history.apps.is_empty()),
-        );
+        let mut seen = Vec::new();
+        if run.primary().is_some()
+            && let Some(failure) = scripts.failure()
+        {
+            seen.push(failure);
+        } else {
+            let cause = exits.clone().or_else(|| connection_error(run));
+            let sentences = failure(run).into_iter().chain(cause);
+            seen.extend(sentences.reduce(|failure, cause| format!("{failure} {cause}")));
+        }
+        if run.execution.has_workloads && run.history.apps.is_empty() {
+            seen.extend(errors(run));
+        }
         let began = began(run);
         let measured = run.history.operations.iter().filter(|it| it.invoked >= began);
         let terms = BTreeSet::from_iter(
@@ -113,17 +119,18 @@ fn failure(run: &RunRecord) -> Option<String> {
     if let Some(probe) = run.findings.iter().find(|finding| finding.is(Rule::ExpectProbe)) {
         return Some(format!("{}.", cut(&probe.explanation, QUOTED_MAX).replacen("the", "The", 1)));
     }
-    let is_reported_as_exit = primary.severity == Severity::Crash && exits(run).is_some();
-    match (primary.known_rule(), Diagnosis::of(run)) {
-        _ if is_reported_as_exit => None,
-        (Some(Rule::ExpectRunning), _) => Some(format!("{} stayed down.", failed_members(run))),
-        (Some(Rule::ExpectAnswer), _) if !run.history.apps.is_empty() => {
+    if primary.severity == Severity::Crash && exits(run).is_some() {
+        return None;
+    }
+    match primary.known_rule() {
+        Some(Rule::ExpectRunning) => Some(format!("{} stayed down.", failed_members(run))),
+        Some(Rule::ExpectAnswer) if !run.history.apps.is_empty() => {
             Some("The deleted key did not come back.".to_owned())
         }
-        (Some(Rule::ExpectReady), _) => {
+        Some(Rule::ExpectReady) => {
             Some(format!("{} did not begin to serve clients.", failed_members(run)))
         }
-        (_, diagnosis) => diagnosis.map(|it| cut(&without_faults(&it.sentence), 2 * QUOTED_MAX)),
+        _ => Some(cut(&without_faults(&Diagnosis::of(run)?.sentence), 2 * QUOTED_MAX)),
     }
 }
 
@@ -164,7 +171,9 @@ fn exits(run: &RunRecord) -> Option<String> {
 
 /// For a failed step, a sentence with the connection error that the members logged most often.
 fn connection_error(run: &RunRecord) -> Option<String> {
-    run.primary().filter(|it| it.severity != Severity::Safety)?;
+    if run.primary()?.severity == Severity::Safety {
+        return None;
+    }
     let with = |text: &str| {
         let errors = logged_errors(run.evidence.logs.iter().flat_map(|log| &log.lines));
         most_frequent(errors.filter(|it| it.contains(text)))
@@ -193,28 +202,22 @@ fn errors(run: &RunRecord) -> Option<String> {
     });
     let all = counted(samples.len(), "requests");
     let failed = errors.clone().count();
-    Some(match most_frequent(errors) {
-        _ if samples.is_empty() => return None,
-        None => match samples.iter().map(|it| it.latency).max() {
-            Some(slowest @ 1_000_000_000..) => {
-                format!(
-                    "None of {all} failed, but some waited for up to {} s.",
-                    seconds(slowest, 1)
-                )
-            }
-            _ => format!("None of {all} failed."),
-        },
-        Some((count, error)) => {
-            let share = if count < failed { ", most often" } else { "" };
-            let has_failed = |sample: &&Sample<'_>| {
-                sample.operation.outcome.is_some() && sample.operation.reply().is_none()
-            };
-            let times = || samples.iter().filter(has_failed).map(|it| it.due);
-            let span = seconds(times().max()?.since(times().min()?).as_nanos() as u64, 1);
-            let span = if failed > 1 { format!(" within {span} s") } else { String::new() };
-            format!("{failed} of {all} failed{span}{share} with \"{}\".", cut(error, QUOTED_MAX))
+    let Some((count, error)) = most_frequent(errors) else {
+        let slowest_ns = samples.iter().map(|sample| sample.latency).max()?;
+        if slowest_ns < NOTABLE_WAIT_NS {
+            return Some(format!("None of {all} failed."));
         }
-    })
+        let slowest = seconds(slowest_ns, 1);
+        return Some(format!("None of {all} failed, but some waited for up to {slowest} s."));
+    };
+    let share = if count < failed { ", most often" } else { "" };
+    let has_failed = |sample: &&Sample<'_>| {
+        sample.operation.outcome.is_some() && sample.operation.reply().is_none()
+    };
+    let times = || samples.iter().filter(has_failed).map(|sample| sample.due);
+    let span = seconds(times().max()?.since(times().min()?).as_nanos() as u64, 1);
+    let span = if failed > 1 { format!(" within {span} s") } else { String::new() };
+    Some(format!("{failed} of {all} failed{span}{share} with \"{}\".", cut(error, QUOTED_MAX)))
 }
 
 /// The time of the first restore that began at or after `since`.
@@ -223,6 +226,7 @@ fn restore_began(run: &RunRecord, since: Time) -> Option<Time> {
     Some(changes.find(|change| change.data == NewData::Restored && change.at >= since)?.at)
 }
 
+/// See [`Observed::recovery`]. `None` if the run has no restore, or a member never served.
 fn recovery(run: &RunRecord) -> Option<Duration> {
     let history = &run.history;
     // A restore by the user's script is recorded only when its member starts, so the time is
@@ -244,6 +248,7 @@ fn recovery(run: &RunRecord) -> Option<Duration> {
     served.iter().max().filter(|at| **at > began).map(|at| at.since(began))
 }
 
+/// Which writes were lost. `None` if the run had no write, or failed for another reason.
 fn lost(run: &RunRecord) -> Option<Lost> {
     let mut findings = run.findings.iter().chain(&run.expected);
     if findings.any(|finding| LOSSES.iter().any(|rule| finding.is(*rule))) {

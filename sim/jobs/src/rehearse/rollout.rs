@@ -20,9 +20,7 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
         format!("Run `etcdctl downgrade enable 3.{minor}`, and wait until all members are ready.")
     });
     let is_data_unknown = old.deployment.guesses.iter().any(|it| it.topic == Topic::Storage);
-    let doubt = is_data_unknown
-        .then(|| "Check that each member's data outlasts a restart. If not, stop here.".to_owned());
-    let is_simple = announcement.is_none() && !plan.has_further_steps();
+    let is_simple = !is_data_unknown && announcement.is_none() && !plan.has_further_steps();
     // Warnings that the old files had too were already excused, so any remaining warning is new.
     let has_warning = step == Step::Change && outcome(Step::Settings) == Outcome::Warning;
     let outage = row(step).and_then(|it| it.outage).map(|it| it.words()).unwrap_or_default();
@@ -46,24 +44,32 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
                 .to_owned()
         }
         passed => {
-            let condition = match passed {
-                _ if passed == Outcome::Warning || has_warning => {
-                    " if you act on the warning below"
-                }
-                _ if is_simple && doubt.is_none() => "",
-                _ => " only with the steps below",
+            let condition = if passed == Outcome::Warning || has_warning {
+                " if you act on the warning below"
+            } else if is_simple {
+                ""
+            } else {
+                " only with the steps below"
             };
             format!("is safe{condition}. The longest outage took {outage}. {}", seen(step))
         }
     };
     let is_safe = (Outcome::Passed..=Outcome::Warning).contains(&outcome(step)) && worse.is_empty();
-    let way_back = match outcome(Step::Rollback) {
-        Outcome::Passed => "Halfway, you can roll back by undoing the steps in reverse order.",
-        Outcome::Failed => "Rolling back halfway has failed.",
-        _ => "",
-    };
-    let steps = doubt.into_iter().chain(announcement).chain(plan.steps());
-    let steps = steps.chain((!way_back.is_empty()).then(|| way_back.to_owned()));
-    let is_known = outcome(step) != Outcome::Failed && worse.is_empty();
-    Rollout { verdict, is_safe, steps: steps.filter(|_| is_known).collect() }
+    if outcome(step) == Outcome::Failed || !worse.is_empty() {
+        return Rollout { verdict, is_safe, steps: Vec::new() };
+    }
+    let mut steps = Vec::new();
+    if is_data_unknown {
+        steps.push("Check that each member's data outlasts a restart. If not, stop here.".into());
+    }
+    steps.extend(announcement);
+    steps.extend(plan.steps());
+    match outcome(Step::Rollback) {
+        Outcome::Passed => {
+            steps.push("Halfway, you can roll back by undoing the steps in reverse order.".into());
+        }
+        Outcome::Failed => steps.push("Rolling back halfway has failed.".into()),
+        _ => {}
+    }
+    Rollout { verdict, is_safe, steps }
 }

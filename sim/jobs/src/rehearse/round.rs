@@ -78,6 +78,7 @@ pub struct Stage<'a> {
     pub shared: &'a Choice,
 }
 
+/// The runs of all steps with one version of the user's files.
 pub struct Round<'a> {
     stage: Stage<'a>,
     pub subject: Subject<'a>,
@@ -131,8 +132,9 @@ impl<'a> Round<'a> {
         let steps = Vec::from_iter(others.iter().map(|it| it.step));
         for (own, other) in self.judge_all(&steps)?.into_iter().zip(others) {
             let is_old = |(outcome, concern): &(Outcome, Concern)| {
-                let mut old = own.concerns.iter();
-                old.any(|it| it.0 >= *outcome && it.1.remedy.title == concern.remedy.title)
+                own.concerns
+                    .iter()
+                    .any(|(then, old)| then >= outcome && old.remedy.title == concern.remedy.title)
             };
             // With `--to`, an undecided step stays undecided, even if the old files needed the same
             // guess.
@@ -157,6 +159,7 @@ impl<'a> Round<'a> {
         self.has_passed(Step::FirstStart)
     }
 
+    /// The seeds of a step. One with a large backup gets only the first, because its runs are slow.
     fn seeds(&self, step: Step) -> Seeds {
         if self.subject.is_heavy(step) {
             Seeds::one(self.stage.options.seeds.first)
@@ -182,10 +185,10 @@ impl<'a> Round<'a> {
         self.worst(step).is_some_and(|run| run.summary.verdict.is_green())
     }
 
+    /// Runs steps that have not run yet, and keeps the runs of each in the order of their seeds.
     fn run_steps(&mut self, steps: &[Step], choice: &Choice) -> Result<(), Usage> {
         let directory = &self.stage.campaign.directory;
         let mut series = Vec::new();
-        let mut done = Vec::new();
         for &step in steps {
             let text = header::write(&self.subject.scenario(step), choice.environment());
             let path =
@@ -195,15 +198,17 @@ impl<'a> Round<'a> {
                 seeds: self.seeds(step),
             });
         }
+        let mut done = BTreeMap::<Step, Vec<Run>>::new();
         let work =
             |(step, scenario): &(Step, Loaded), seed| self.run_one(*step, scenario, choice, seed);
         self.stage.campaign.run(&series, None, work, |(step, _), run| {
             let verdict = run.summary.verdict;
-            done.push((*step, run));
+            let runs = done.entry(*step).or_default();
+            runs.push(run);
+            runs.sort_by_key(|run| run.summary.seed);
             verdict
         });
-        done.sort_by_key(|(_, run)| run.summary.seed);
-        done.into_iter().for_each(|(step, run)| self.runs.entry(step).or_default().push(run));
+        self.runs.append(&mut done);
         Ok(())
     }
 
@@ -237,6 +242,7 @@ impl<'a> Round<'a> {
         self.runs.keys().filter_map(|step| self.subject.change(*step))
     }
 
+    /// Decides the outcome of a step from its runs, its configuration and detsim's guesses.
     fn judge(&self, step: Step) -> Judged {
         let row = Row { name: step.name(), story: step.story(), ..Row::default() };
         let mut judged = Judged { step, row, verdict: Verdict::Passed, concerns: Vec::new() };
@@ -291,7 +297,7 @@ impl<'a> Round<'a> {
     /// For the step `change`, the guesses that only the new files need. The run has not tried that
     /// part of the change, so it cannot show that the change is safe.
     fn new_guesses(&self, step: Step) -> Vec<&'a Guess> {
-        let Some(running) = self.subject.running.filter(|_| step == Step::Change) else {
+        let (Step::Change, Some(running)) = (step, self.subject.running) else {
             return Vec::new();
         };
         let is_new =
@@ -305,44 +311,40 @@ impl<'a> Round<'a> {
         let Run { summary, observed, .. } = run;
         let limit = self.subject.conditions.max_outage;
         self.describe(step, run, &mut judged.row);
-        let excuse = (step == Step::Runbook && !summary.verdict.is_green())
-            .then(|| observed.scripts.excuse(&self.subject));
-        match (summary.verdict, excuse.flatten()) {
-            _ if depends_on_guess => {
-                return judged.say(
-                    Outcome::Undecided,
-                    "The result is not reliable, because detsim had to guess a setting that this \
-                     step depends on.",
-                );
-            }
-            (Verdict::Skipped | Verdict::Undecided, _) => return judged.worsen(Outcome::Undecided),
-            (Verdict::Harness, _) => {
+        if depends_on_guess {
+            let why = "The result is not reliable, because detsim had to guess a setting that \
+                       this step depends on.";
+            return judged.say(Outcome::Undecided, why);
+        }
+        match summary.verdict {
+            Verdict::Skipped | Verdict::Undecided => return judged.worsen(Outcome::Undecided),
+            Verdict::Harness => {
                 judged.verdict = Verdict::Harness;
                 return judged.worsen(Outcome::Undecided);
             }
-            (_, Some(excuse)) => {
-                return judged.add(Outcome::Undecided, excuse);
-            }
-            (failure, None) if !failure.is_green() => {
-                (judged.row.outcome, judged.verdict) = (Outcome::Failed, failure)
+            failure if !failure.is_green() => {
+                if step == Step::Runbook
+                    && let Some(excuse) = observed.scripts.excuse(&self.subject)
+                {
+                    return judged.add(Outcome::Undecided, excuse);
+                }
+                judged.row.outcome = Outcome::Failed;
+                judged.verdict = failure;
             }
             _ if step.forbids_elections() && observed.has_election => {
                 judged.say(Outcome::Failed, "There was an election.")
             }
             _ if self.subject.limits_outages(step) && observed.exceeds(limit) => {
-                judged.say(
-                    Outcome::Failed,
-                    format!(
-                        "An outage lasted longer than {}, or never ended.",
-                        show_duration(limit)
-                    ),
-                );
+                let limit = show_duration(limit);
+                let why = format!("An outage lasted longer than {limit}, or never ended.");
+                judged.say(Outcome::Failed, why);
             }
             _ => self.judge_passed(step, observed, judged),
         }
         let has_failed = judged.row.outcome == Outcome::Failed;
         let concerns = match step {
-            Step::Runbook => Vec::from_iter(observed.scripts.concern(&self.subject, !has_failed)),
+            Step::Runbook if has_failed => vec![observed.scripts.remedy(&self.subject)],
+            Step::Runbook => Vec::from_iter(observed.scripts.missing_bump(&self.subject)),
             Step::RestartsOnly if !self.has_passed(Step::Change) => Vec::new(),
             Step::RestartsOnly => {
                 let why = if has_failed { "" } else { "Otherwise the member list is out of date." };
@@ -378,9 +380,11 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// Fills a step's row with what its worst run has shown.
     fn describe(&self, step: Step, Run { summary, observed, replay }: &Run, row: &mut Row) {
-        (row.seen, row.lost, row.run) =
-            (observed.seen.clone(), observed.lost, Some(replay.clone()));
+        row.seen.clone_from(&observed.seen);
+        row.lost = observed.lost;
+        row.run = Some(replay.clone());
         if let Step::Backup | Step::Runbook = step {
             let recovery = observed.recovery.filter(|_| summary.verdict.is_green());
             row.outage = recovery.map(|lasts| Downtime { lasts, has_ended: true });

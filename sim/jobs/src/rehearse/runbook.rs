@@ -5,6 +5,9 @@ use detsim::language::value::quoted;
 use detsim_deployment::{Deployment, Guess, LauncherKind, Topic, initial_cluster};
 use detsim_results::command;
 
+/// How often a guessed answer is typed. A script that asks more often reads the end of its input.
+const QUESTIONS_MAX: usize = 5;
+
 /// The user's scripts. The step `runbook` runs only if there is a restore script.
 #[derive(Clone, Debug)]
 pub struct Runbook {
@@ -64,8 +67,11 @@ impl Runbook {
     /// Guesses what the restore script wants to hear. `None` if it asks no question, or if the user
     /// has given `--answer`.
     pub(super) fn guessed_answer(&self) -> Option<&'static str> {
-        let (_, words) =
-            apps::split(self.restore_script.as_ref().filter(|_| self.answer.is_empty())?)?;
+        if !self.answer.is_empty() {
+            return None;
+        }
+        let (_, words) = apps::split(self.restore_script.as_ref()?)?;
+        // A program that is not a readable text file is assumed to ask nothing.
         let text = std::fs::read_to_string(&words[0]).ok()?;
         let question = text.find("read ")?;
         ["yes", "YES"].into_iter().find(|answer| text[question..].contains(answer)).or(Some("y"))
@@ -78,8 +84,10 @@ impl Runbook {
         let mut restores = Vec::new();
         let names = deployment.names();
         let mut apps = Vec::new();
-        let answers =
-            self.guessed_answer().map_or(self.answer.join("\n"), |answer| [answer; 5].join("\n"));
+        let answers = match self.guessed_answer() {
+            Some(answer) => [answer; QUESTIONS_MAX].join("\n"),
+            None => self.answer.join("\n"),
+        };
         let app = |name: &str, index: usize, script: &str| {
             let typed = format!("{script} <<<{}", command::line([&*answers]));
             let command = format!(
@@ -97,16 +105,11 @@ impl Runbook {
                 app("second-backup", 0, script),
             ]);
         }
+        let restore = self.restore_script.as_ref().expect("the step is skipped without one");
         for (index, (host, member)) in deployment.hosts().enumerate() {
             let unit =
                 if member.launcher.kind == LauncherKind::StaticPod { "kubelet" } else { "etcd" };
-            restores.push(
-                app(
-                    &format!("restore-{host}"),
-                    index,
-                    self.restore_script.as_deref().unwrap_or_default(),
-                ) + " retry=1s",
-            );
+            restores.push(app(&format!("restore-{host}"), index, restore) + " retry=1s");
             apps.push(format!(
                 "app operator-{host} on={host} cmd=\"systemctl start --no-block {unit}\""
             ));

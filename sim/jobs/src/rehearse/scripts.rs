@@ -27,11 +27,14 @@ pub struct Scripts {
     is_bumped: Option<bool>,
 }
 
+/// The name of a command's program, without its directory.
 fn program(command: &ScriptCommand) -> &str {
     command.line.split(' ').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
 }
 
-/// Whether a line of a script's output suggests that the sandbox lacks a file or a program.
+/// Whether a line of a script's output suggests that the sandbox lacks a file or a program. Scripts
+/// report such errors only as text, so this is a heuristic. A wrong yes makes the step undecided,
+/// and never passes it.
 fn suggests_sandbox_limit(line: &str) -> bool {
     let line = line.to_lowercase();
     let has = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
@@ -51,41 +54,42 @@ fn suggests_sandbox_limit(line: &str) -> bool {
         ])
 }
 
+/// Quotes the clearest sign that a script needs something that the sandbox lacks. `has_failed` says
+/// whether a script has exited with an error.
+fn lack(run: &RunRecord, has_failed: bool) -> Option<String> {
+    let history = &run.history;
+    let commands = || history.apps.iter().flat_map(|app| &app.commands);
+    let quote = |command: &ScriptCommand| format!("`{}`", command.line);
+    let refused =
+        commands().find(|command| command.has_failed && command.error.contains("in the sandbox"));
+    let logs = history.apps.iter().filter_map(|app| run.evidence.logs.get(app.host?.0));
+    let printed =
+        logs.flat_map(|log| &log.lines).find(|line| suggests_sandbox_limit(&line.message));
+    let was_stopped =
+        history.exits.iter().any(|exit| exit.requested && history.app_on(exit.member).is_some());
+    let unserved = commands().find(|command| match program(command) {
+        // The sandbox has only stand-ins for these, so any use may be why a script did not succeed.
+        "kubectl" | "crictl" => has_failed || was_stopped,
+        other => command.has_failed && UNAVAILABLE_PROGRAMS.contains(&other),
+    });
+    let printed = printed.map(|line| format!("\"{}\"", cut(&line.message, 200)));
+    refused.map(quote).or(printed).or(unserved.map(quote))
+}
+
 impl Scripts {
     pub fn of(run: &RunRecord) -> Scripts {
         let history = &run.history;
-        let commands = || history.apps.iter().flat_map(|app| &app.commands);
         let failed_app = history
             .own_exits()
             .filter(|exit| exit.code != 0)
             .find_map(|exit| history.app_on(exit.member));
-        let restore = commands().rfind(|command| {
+        let restore = history.apps.iter().flat_map(|app| &app.commands).rfind(|command| {
             program(command).contains("etcd")
                 && command.line.contains(" snapshot ")
                 && command.line.contains(" restore")
         });
         let last = failed_app
             .and_then(|app| app.commands.iter().rfind(|it| it.has_failed && !it.error.is_empty()));
-        let logs = history.apps.iter().filter_map(|app| run.evidence.logs.get(app.host?.0));
-        let printed = logs
-            .flat_map(|log| &log.lines)
-            .map(|line| &line.message)
-            .find(|line| suggests_sandbox_limit(line));
-        let is_unfinished = history
-            .exits
-            .iter()
-            .any(|exit| exit.requested && history.app_on(exit.member).is_some());
-        let is_stand_in = |command: &ScriptCommand| {
-            ["kubectl", "crictl"].contains(&program(command))
-                && (failed_app.is_some() || is_unfinished)
-        };
-        let unserved = commands().find(|command| {
-            command.has_failed && UNAVAILABLE_PROGRAMS.contains(&program(command))
-                || is_stand_in(command)
-        });
-        let refused = commands()
-            .find(|command| command.has_failed && command.error.contains("in the sandbox"));
-        let quote = |command: &ScriptCommand| format!("`{}`", command.line);
         let began = history
             .apps
             .iter()
@@ -99,10 +103,7 @@ impl Scripts {
             failed: restore.filter(|it| it.has_failed).or(last).cloned(),
             restore: restore.cloned(),
             has_failed: failed_app.is_some(),
-            lack: refused
-                .map(quote)
-                .or(printed.map(|line| format!("\"{}\"", cut(line, 200))))
-                .or(unserved.map(quote)),
+            lack: lack(run, failed_app.is_some()),
             is_bumped: restored.map(|restored| restored.bumped > 0),
         }
     }
@@ -126,14 +127,15 @@ impl Scripts {
                 command.line.contains(".sh")
                     || command.error.to_lowercase().contains("no such file")
             });
+        if let Some(restore) = &self.restore
+            && restore.has_failed
+            && !lacks_snapshot
+            && !restore.error.contains("not empty")
+        {
+            // The script got as far as the restore, and its own arguments made that fail.
+            return None;
+        }
         let (why, action) = match (&self.restore, &self.lack, runbook.guessed_answer()) {
-            (Some(restore), ..)
-                if restore.has_failed
-                    && !lacks_snapshot
-                    && !restore.error.contains("not empty") =>
-            {
-                return None;
-            }
             (_, Some(lack), _) => (
                 format!("The script needs something that the sandbox lacks: {lack}."),
                 "Try the script on a real host, or without that part.",
@@ -158,16 +160,19 @@ impl Scripts {
         Some(Concern::manual(why, action))
     }
 
-    /// Says what to change in the scripts, if anything.
-    pub fn concern(&self, subject: &Subject<'_>, has_passed: bool) -> Option<Concern> {
-        let (why, title) = match &self.restore {
-            _ if has_passed && (self.is_bumped != Some(false) || !subject.can_bump()) => {
-                return None;
-            }
-            _ if has_passed => (
+    /// Warns if the scripts have restored the cluster without bumping its revision.
+    pub fn missing_bump(&self, subject: &Subject<'_>) -> Option<Concern> {
+        (self.is_bumped == Some(false) && subject.can_bump()).then(|| {
+            Concern::manual(
                 "Without these flags, clients see the revision go back after a restore.",
                 "Add --bump-revision and --mark-compacted to your restore.",
-            ),
+            )
+        })
+    }
+
+    /// Says what to change in the scripts after their step has failed.
+    pub fn remedy(&self, subject: &Subject<'_>) -> Concern {
+        let (why, title) = match &self.restore {
             Some(restore) if program(restore) == "etcdctl" && !subject.is_older_than(6, 0) => {
                 ("From etcd 3.6 on, etcdctl cannot restore a snapshot.", "Restore with etcdutl.")
             }
@@ -185,6 +190,6 @@ impl Scripts {
             }
             _ => ("", "Fix the script."),
         };
-        Some(Concern::manual(why, title))
+        Concern::manual(why, title)
     }
 }

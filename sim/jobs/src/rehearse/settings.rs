@@ -46,12 +46,16 @@ fn ineffective(deployment: &Deployment, server: &Server) -> Vec<Ineffective> {
         );
     }
     all.sort();
-    all.dedup_by(|one, other| {
-        (&one.setting.place, &one.setting.name) == (&other.setting.place, &other.setting.name)
-    });
+    all.dedup_by(|one, other| is_same(&one.setting, &other.setting));
     all
 }
 
+/// Whether two settings come from one line of one file, which several members may share.
+fn is_same(one: &Setting, other: &Setting) -> bool {
+    one.place == other.place && one.name == other.name
+}
+
+/// Says why a setting has no effect on a server. `None` if it has one, or is not meant for etcd.
 fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffective> {
     let flag = setting.flag();
     let version = &server.version;
@@ -95,6 +99,7 @@ fn has(server: &Server, flag: &str, value: &str) -> bool {
     server.has_flag(flag, value).unwrap_or(true)
 }
 
+/// Whether a server acts on a key of its configuration file.
 fn knows_key(server: &Server, setting: &Setting) -> bool {
     let keys = file_keys(match server.release.map(|it| it.minor) {
         Some(..=5) => CompatVersion::V3_5,
@@ -125,8 +130,10 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
         .iter()
         .any(|it| has_https(&format!("listen-{it}-urls")));
     let is_off = |flag: &str| member.get(flag).is_none_or(|it| ["0", "false"].contains(&&*it));
+    if is_off(flag) {
+        return None;
+    }
     match flag.strip_prefix("peer-") {
-        _ if is_off(flag) => None,
         Some(name)
             if is_of_tls(name)
                 && !has_https("listen-peer-urls")
@@ -148,14 +155,19 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
 fn successor(server: &Server, flag: &str, value: &str) -> Option<(String, String)> {
     let flags = vec![(flag.to_owned(), value.to_owned())];
     let launch = Launch { flags, is_translated: true, ..Launch::default() };
-    let mut translated = server.flags(&launch).ok().filter(|_| is_flag(flag))?;
-    translated.pop().filter(|(name, _)| name != flag && translated.is_empty())
+    // An error means that the server has nothing in the flag's place.
+    match server.flags(&launch).as_deref() {
+        Ok([only @ (name, _)]) if is_flag(flag) && name != flag => Some(only.clone()),
+        _ => None,
+    }
 }
 
 /// Finds the flag that a misspelt name probably means. Dangerous flags are never suggested.
 fn meant(server: &Server, name: &str, value: &str) -> Option<(String, String)> {
-    let flag = nearest(name, TABLE.iter().map(|flag| flag.name))
-        .filter(|_| !is_flag(name) && !name.starts_with('.'))?;
+    if is_flag(name) || name.starts_with('.') {
+        return None;
+    }
+    let flag = nearest(name, TABLE.iter().map(|flag| flag.name))?;
     let is_harmful = ["force-new-cluster", "unsafe-no-fsync"].contains(&&*flag);
     (has(server, &flag, "") && !is_harmful).then(|| (flag, value.to_owned()))
 }
@@ -178,11 +190,10 @@ fn replacements(deployment: &Deployment, all: &[Ineffective]) -> Vec<Edit> {
     for member in &deployment.members {
         let written = [member.written(), member.overridden.clone()].concat();
         let mut gates = Vec::new();
-        for ineffective in all.iter().filter(|ineffective| {
-            written.iter().any(|own| {
-                (&own.place, &own.name) == (&ineffective.setting.place, &ineffective.setting.name)
-            })
-        }) {
+        for ineffective in all {
+            if !written.iter().any(|own| is_same(own, &ineffective.setting)) {
+                continue;
+            }
             edits.push(Edit::Remove(ineffective.setting.clone()));
             match &ineffective.successor {
                 Some((flag, value)) if flag == GATES => gates.push(value.clone()),

@@ -240,7 +240,10 @@ impl<'a> Subject<'a> {
 
     /// Whether a step begins with an aged cluster.
     pub fn begins_aged(&self, step: Step) -> bool {
-        self.running.filter(|_| step.is_change()).unwrap_or(self).is_aged
+        match self.running {
+            Some(running) if step.is_change() => running.is_aged,
+            _ => self.is_aged,
+        }
     }
 
     pub fn server(&self) -> &'a Server {
@@ -256,8 +259,13 @@ impl<'a> Subject<'a> {
     /// The minor version for `etcdctl downgrade enable`, if going from the server `from` to the
     /// server `to` is a downgrade.
     pub fn downgrade_target(&self, from: usize, to: usize) -> Option<u32> {
-        let [from, to] = [from, to].map(|it| Some(self.servers.get(it)?.release?.minor));
-        to.filter(|_| to < from)
+        let from = self.minor(from)?;
+        self.minor(to).filter(|to| *to < from)
+    }
+
+    /// The minor version of the server with this index, if it is a release of etcd.
+    fn minor(&self, server: usize) -> Option<u32> {
+        Some(self.servers.get(server)?.release?.minor)
     }
 
     /// Whether `--max-outage` applies to a step. It does not apply if the cluster is lost, or if an
@@ -280,7 +288,7 @@ impl<'a> Subject<'a> {
 
     /// The minor versions before and after the upgrade, if both are releases of etcd.
     pub fn minors(&self) -> Option<(u32, u32)> {
-        Some((self.servers.first()?.release?.minor, self.servers.get(1)?.release?.minor))
+        self.minor(0).zip(self.minor(1))
     }
 
     /// Whether the server is a release of etcd before 3.MINOR.PATCH.
@@ -374,19 +382,17 @@ impl<'a> Subject<'a> {
 
     /// The user's backup, if a step runs on it.
     pub fn data(&self, step: Step) -> Option<&Backup> {
-        self.backup.filter(|backup| match step {
+        let backup = self.backup?;
+        let can_serve =
+            self.can_log_in() && backup.held.downgrade.is_none() && self.newer_backup().is_none();
+        let is_used = match step {
             Step::Backup => true,
             Step::FirstStart | Step::Quota | Step::Settings => false,
-            _ if !self.begins_aged(step)
-                || !self.can_log_in()
-                || backup.held.downgrade.is_some() =>
-            {
-                false
-            }
-            _ if self.newer_backup().is_some() => false,
+            _ if !can_serve || !self.begins_aged(step) => false,
             Step::Defragmentation | Step::Change | Step::Upgrade | Step::Downgrade => true,
             _ => backup.content.size_bytes <= SMALL_BACKUP_MAX,
-        })
+        };
+        is_used.then_some(backup)
     }
 
     fn data_size(&self, step: Step) -> u64 {

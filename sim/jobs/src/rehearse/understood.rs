@@ -12,6 +12,7 @@ use super::decisions::merge;
 const ALWAYS: [&str; 5] =
     ["name", "initial-advertise-peer-urls", "advertise-client-urls", "data-dir", "initial-cluster"];
 
+/// The summary of the cluster that a rehearsal shows first, with what detsim could not find out.
 pub fn cluster(deployment: &Deployment, conditions: &Conditions) -> Cluster {
     let members = &deployment.understood;
     let guesses = deployment.guesses.iter().filter(|guess| guess.topic < Topic::Storage);
@@ -34,6 +35,7 @@ pub fn cluster(deployment: &Deployment, conditions: &Conditions) -> Cluster {
     }
 }
 
+/// The settings of a member that have a value, each with its origin.
 fn settings(member: &Member) -> MemberSettings {
     let mut flags = ALWAYS.map(str::to_owned).to_vec();
     merge(&mut flags, member.written().iter().map(|setting| setting.flag()));

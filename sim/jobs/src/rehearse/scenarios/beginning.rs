@@ -10,10 +10,13 @@ use super::super::steps::{SMALL_QUOTA, Step};
 use super::{KEYS, Writer};
 
 impl Writer<'_> {
+    /// Writes everything that comes before the step itself. The step `backup` creates its own cluster.
     pub(super) fn begin(&mut self) {
         self.declare();
+        if self.step == Step::Backup {
+            return;
+        }
         match self.subject.data(self.step) {
-            _ if self.step == Step::Backup => return,
             Some(backup) => self.restore_users_backup(backup),
             None => self.lines.extend(self.deployment.first_start(self.patience)),
         }
@@ -114,9 +117,10 @@ impl Writer<'_> {
         self.lines.extend(starts.iter().flat_map(|[start, _]| start.clone()));
         self.expect_soon("all ready");
         self.lines.extend(starts.into_iter().flat_map(|[_, afterwards]| afterwards));
-        self.lines.extend(
-            data.filter(|backup| !backup.held.alarms.is_empty()).map(|_| "alarm-disarm".to_owned()),
-        );
+        if data.is_some_and(|backup| !backup.held.alarms.is_empty()) {
+            lines!(self: "alarm-disarm");
+        }
+        // More writes than `snapshot-count` make each member take a Raft snapshot.
         lines!(self: "repeat 12", "put {KEYS}/past v", "end");
         if let Some((last, member)) = self.deployment.hosts().skip(2).last() {
             self.readd(&last);

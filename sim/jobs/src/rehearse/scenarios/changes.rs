@@ -8,6 +8,7 @@ use super::super::steps::{Loss, Step};
 use super::{MARKER, Writer};
 
 impl Writer<'_> {
+    /// Moves the cluster from the step's first version to its second, and back if the step says so.
     pub(super) fn change(&mut self) {
         let [old, new] = self.subject.versions(self.step);
         let [from, to] = [old, new].map(|it| self.subject.reduced(self.step, it.deployment));
@@ -16,8 +17,9 @@ impl Writer<'_> {
         self.lines.extend(to.authorities().into_iter().skip(from.authorities().len()));
         // Clients cannot present an old and a new certificate at once, so they switch now only if
         // they had none.
-        let has_tls = !from.clients().is_empty();
-        self.lines.extend(to.clients().into_iter().filter(|_| !has_tls));
+        if from.clients().is_empty() {
+            self.lines.extend(to.clients());
+        }
         let is_plain = matches!(self.step, Step::RollingRestart | Step::RestartsOnly);
         let change = if is_plain { Change::plain(old, new) } else { Change::planned(old, new) };
         for added in change.main.iter().filter(|it| it.from.is_none()) {
@@ -52,6 +54,11 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// The name of the first member that the cluster has now.
+    fn first_host(&self) -> String {
+        self.members[0].0.clone()
+    }
+
     fn await_version(&mut self) {
         lines!(self: "# The leader sets the cluster's version within four seconds.", "wait 5s");
     }
@@ -71,8 +78,8 @@ impl Writer<'_> {
         }
         let Some(to) = to else { return };
         self.install(host, to);
-        let is_empty = from.as_ref().is_none_or(|(from, _)| !from.passes_data_to(&to.0));
-        self.start(host, &to.0, is_empty);
+        let is_empty = from.as_ref().is_none_or(|from| !from.member.passes_data_to(&to.member));
+        self.start(host, &to.member, is_empty);
         self.expect_soon(&format!("{host} ready"));
         lines!(self: "wait 1s");
     }
@@ -97,10 +104,11 @@ impl Writer<'_> {
             (_, None) => {}
             (Kind::Add | Kind::Replace, Some(to)) => {
                 self.install(host, to);
-                self.join(host, &to.0);
+                self.join(host, &to.member);
             }
-            (Kind::Announce, Some((to, _))) => {
-                let urls = quoted_if_needed(&to.list("initial-advertise-peer-urls").join(","));
+            (Kind::Announce, Some(to)) => {
+                let urls =
+                    quoted_if_needed(&to.member.list("initial-advertise-peer-urls").join(","));
                 lines!(self: "member-update {host} urls={urls} via={host}");
                 self.replace_files(planned);
             }
@@ -109,7 +117,7 @@ impl Writer<'_> {
     }
 
     /// Gives a stopped member its new files.
-    fn install(&mut self, host: &str, (member, server): &Setup) {
+    fn install(&mut self, host: &str, Setup { member, server }: &Setup) {
         lines!(self: "clear-flags {host}");
         // The new deployment's list of certificate authorities begins with those of the old one, so
         // it can configure a member of either.
@@ -117,22 +125,24 @@ impl Writer<'_> {
         if self.subject.servers.len() > 1 {
             self.lines.push(format!("flags {host} server={}", server + 1));
         }
-        self.members.iter_mut().filter(|it| it.0 == host).for_each(|it| it.1 = member.clone());
+        if let Some((_, installed)) = self.members.iter_mut().find(|(name, _)| name == host) {
+            installed.clone_from(member);
+        }
     }
 
     /// Removes a member that is running.
     fn remove(&mut self, host: &str) {
         self.members.retain(|(name, _)| name != host);
-        let other = self.members[0].0.clone();
+        let other = self.first_host();
         self.await_connections();
         lines!(self: "member-remove {host} via={other}", "expect {host} exits within=20s");
-        let others = Vec::from_iter(self.members.iter().map(|it| it.0.clone())).join(" ");
+        let others = Vec::from_iter(self.members.iter().map(|(name, _)| name.clone())).join(" ");
         self.expect_soon(&format!("leader in {others}"));
     }
 
     /// Adds a member as a learner and promotes it, as the advice `JOIN` tells the operator to do.
     pub(super) fn join(&mut self, host: &str, member: &Member) {
-        let other = self.members[0].0.clone();
+        let other = self.first_host();
         if self.members.len() > 1 {
             self.await_connections();
         }
@@ -144,7 +154,8 @@ impl Writer<'_> {
 
     /// Starts a member on an empty disk, with the settings that `etcdctl member add` prints.
     pub(super) fn start_as_new_member(&mut self, host: &str, member: &Member) {
-        let listed = initial_cluster(&Vec::from_iter(self.members.iter().map(|it| it.1.clone())));
+        let listed =
+            initial_cluster(&Vec::from_iter(self.members.iter().map(|(_, member)| member.clone())));
         let flags = [("initial-cluster-state", "existing"), ("initial-cluster", &listed)];
         self.start_once(host, member, &format!("start {host} wipe"), &flags);
     }
@@ -154,8 +165,10 @@ impl Writer<'_> {
     pub(super) fn lost_quorum(&mut self) {
         let all = self.members.clone();
         let (chosen, member) = &all[0];
-        let lost = Vec::from_iter(self.names[all.len() / 2..].iter().cloned()).join(" ");
-        if let Some((stale, _)) = all.get(1).filter(|_| all.len() > 3) {
+        let lost = self.names[all.len() / 2..].join(" ");
+        // Only a cluster of more than three members has a second survivor.
+        if all.len() > 3 {
+            let (stale, _) = &all[1];
             lines!(self: "# This survivor misses the last write.", "stop {stale}");
             self.expect_soon("leader");
         }

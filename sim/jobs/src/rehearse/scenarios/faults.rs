@@ -8,6 +8,7 @@ use super::super::steps::{Loss, Step};
 use super::{KEYS, MARKER, Writer};
 
 impl Writer<'_> {
+    /// Kills the first member, which its supervisor must restart.
     pub(super) fn crash(&mut self) {
         let (first, member) = self.members[0].clone();
         let launcher = &member.launcher;
@@ -29,6 +30,7 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// Ends all members with the statement `fault`, and starts each after the delay of its launcher.
     pub(super) fn restart_together(&mut self, fault: &str, loss: Loss) {
         self.supervise();
         lines!(self: "{fault} all", "wait 2s");
@@ -92,12 +94,15 @@ impl Writer<'_> {
     /// quorum does not answer its request for the member list.
     fn read_after_join(&mut self, emptied: &Member) {
         if !emptied.is_guarded() {
+            // This is how etcd computes its request timeout.
             self.wait(Duration::from_secs(5) + self.election * 2);
             self.wait_for_elections();
         }
         self.for_each_member(|name| format!("get {MARKER} via={name} timeout=1s; expect any"));
     }
 
+    /// Starts the leader on an empty disk. If a minority can miss a write, only that minority runs
+    /// beside it, so a vote of the emptied member would lose the write.
     pub(super) fn disk_loss(&mut self) {
         let (first, member) = self.members[0].clone();
         let others = if self.names.len() > 1 { self.names[1..].join(" ") } else { first.clone() };
@@ -130,6 +135,7 @@ impl Writer<'_> {
         );
     }
 
+    /// Starts a majority on empty disks, and then the other members with their data.
     pub(super) fn second_cluster(&mut self) {
         let [majority, rest] = self.halves();
         let first = &majority[0];
@@ -144,8 +150,9 @@ impl Writer<'_> {
         self.wait_for_elections();
         lines!(self: "get {MARKER} via={first}; expect any");
         self.lines.extend((!rest.is_empty()).then(|| format!("start {}", rest.join(" "))));
-        self.wait(emptied[0].1.launcher.next_restart().min(self.subject.conditions.max_outage));
-        self.read_after_join(&emptied[0].1);
+        let (_, member) = &emptied[0];
+        self.wait(member.launcher.next_restart().min(self.subject.conditions.max_outage));
+        self.read_after_join(member);
         lines!(self:
             "# They may refuse to run, but must not pass an empty cluster off as the old one.",
             "allow finding process",
@@ -153,8 +160,10 @@ impl Writer<'_> {
         );
     }
 
+    /// Fills the quota, and recovers as etcd's guide "Maintenance" describes.
     pub(super) fn quota(&mut self) {
         self.supervise();
+        // These values take 2.75 MB, which is safely more than `SMALL_QUOTA`.
         lines!(self:
             "repeat 44",
             "put {KEYS}/large v size=64KB; expect any",
@@ -174,6 +183,7 @@ impl Writer<'_> {
         );
     }
 
+    /// Lets the certificates expire, restarts a member, and renews them.
     pub(super) fn expiry(&mut self) {
         let (name, first) = self.members[0].clone();
         lines!(self: "expire all", "wait 1s", "put {KEYS}/expired v", "kill {name}");

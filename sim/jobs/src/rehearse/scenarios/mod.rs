@@ -25,6 +25,10 @@ const KEYS: &str = "/detsim-rehearsal";
 /// A key that some steps write before a fault. Its last read shows whether the data has survived.
 pub const MARKER: &str = "/detsim-marker";
 
+/// A liveness probe that tolerates failures for longer than this is not waited for to its end. The
+/// value is a chosen limit on what a step costs.
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
+
 impl Subject<'_> {
     /// The scenario of a step.
     pub fn scenario(&self, step: Step) -> String {
@@ -62,6 +66,7 @@ impl Subject<'_> {
     }
 }
 
+/// The scenario of one step, while it is being written.
 struct Writer<'a> {
     subject: &'a Subject<'a>,
     step: Step,
@@ -84,6 +89,7 @@ impl<'a> Writer<'a> {
         let copying_s = subject
             .data(step)
             .map_or(0, |backup| backup.content.size_bytes / subject.conditions.bandwidth());
+        // The factor is a margin, because a member reads and writes its database more than once.
         let patience = patience + Duration::from_secs(3 * copying_s);
         Writer {
             subject,
@@ -109,6 +115,7 @@ impl<'a> Writer<'a> {
         self.lines.extend((!time.is_zero()).then(|| format!("wait {}", show_duration(time))));
     }
 
+    /// Waits long enough for an election. Raft draws each timeout from one to two times the setting.
     fn wait_for_elections(&mut self) {
         self.wait(self.election * 3 + Duration::from_secs(1));
     }
@@ -158,7 +165,7 @@ impl<'a> Writer<'a> {
             probes.filter(|probe| !probe.is_startup).map(|probe| probe.tolerance() + probe.delay);
         if let Some(time) = times.max() {
             lines!(self: "converge", "settle", "{begin}");
-            self.wait(time.min(Duration::from_secs(900)) + Duration::from_secs(3));
+            self.wait(time.min(PROBE_WAIT_MAX) + Duration::from_secs(3));
             lines!(self: "{end}");
         }
         self.end();

@@ -8,6 +8,7 @@ use detsim_deployment::{LauncherKind, url};
 use super::{KEYS, MARKER, Writer};
 
 impl Writer<'_> {
+    /// Writes a key through each URL that a member advertises.
     pub(super) fn advertised_urls(&mut self) {
         // A host name that several members advertise belongs to a load balancer, which the sandbox
         // lacks.
@@ -24,6 +25,7 @@ impl Writer<'_> {
         lines!(self: "check all");
     }
 
+    /// Removes the first member, adds it again, and starts it on an empty disk.
     pub(super) fn replacement(&mut self) {
         let (first, member) = self.members[0].clone();
         self.readd(&first);
@@ -39,6 +41,7 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// Defragments each member. With a real etcd, it also tests whether a lock outlasts that.
     pub(super) fn defragmentation(&mut self) {
         self.lines.push(self.subject.conditions.limited_disks());
         self.supervise();
@@ -79,11 +82,13 @@ impl Writer<'_> {
         );
     }
 
+    /// Saves a snapshot, loses all disks, and restores the cluster.
     pub(super) fn restore(&mut self) {
         let first = &self.names[0];
         lines!(self: "get {KEYS}/saved via={first}", "save nightly via={first}", "wait 2s", "kill all");
         let restore = "restore all wipe from=nightly token=restored";
         if self.subject.can_bump() {
+            // Any bump beyond the revisions that were lost would do.
             lines!(self: "{restore} bump-revision=1000000000 mark-compacted");
         } else {
             lines!(self: "{restore}", "allow finding restores");
@@ -93,6 +98,7 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// Restores the user's backup, and counts its keys on each member.
     pub(super) fn backup(&mut self) {
         let backup = self.subject.backup.expect("the step is skipped without one");
         self.lines.push(self.subject.conditions.limited_disks());
@@ -118,6 +124,7 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// Runs the user's backup script, deletes a key, and expects the restore script to bring it back.
     pub(super) fn runbook(&mut self) {
         let runbook = self.subject.runbook;
         let first = self.names[0].clone();

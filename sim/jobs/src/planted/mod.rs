@@ -27,19 +27,22 @@ use detsim_results::run_summary;
 
 pub use self::sweep::sweep;
 
-/// The minimum number of seeds that must pass with the trigger off.
-const CONTROL_SEEDS: u64 = 5;
+/// A control runs as many seeds as the search needed, within these chosen bounds on its cost.
+const CONTROL_SEEDS_MIN: u64 = 5;
+const CONTROL_SEEDS_MAX: u64 = 20;
 
 /// The values of `Mechanism:`, which say how a planted bug relates to the historical bug of etcd
 /// that it imitates.
-const MARKS: [&str; 2] = ["same", "analogue"];
+const MECHANISMS: [&str; 2] = ["same", "analogue"];
 
 /// The claims in a scenario's header comment: `Mechanism: same.`, `Seen by: a, b/rule.` and
 /// `Within: 20 seeds.` For two bugs, `Seen by: a and b.` requires that neither bug masks the other.
 struct Claim {
-    mark: &'static str,
+    /// One of [`MECHANISMS`].
+    mechanism: &'static str,
     /// For each bug, the checkers or rules that may detect it.
     seen_by: Vec<Vec<String>>,
+    /// The most seeds that the search may need.
     seeds: u64,
 }
 
@@ -66,42 +69,44 @@ fn require_defects() -> Result<(), Usage> {
 /// events are added to its record, and all control runs pass.
 pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<bool, Usage> {
     let scenarios = chosen(context, selected)?;
-    let mut found = 0;
-    let mut passing_controls = 0;
-    let mut hidden = 0;
-    let mut shares = MARKS.map(|mark| (mark, 0, 0));
+    let mut is_sound = true;
+    // The mechanism of each bug that was tried, and of each that was found.
+    let mut tried = Vec::new();
+    let mut found = Vec::new();
     for scenario in &scenarios {
         let defect = defect_of(scenario)?;
         let claim = claim_of(scenario)?;
         let search = search(scenario, &claim, budget);
-        found += usize::from(search.found.is_some());
-        for (_, found, of) in shares.iter_mut().filter(|share| share.0 == claim.mark) {
-            *found += usize::from(search.found.is_some());
-            *of += 1;
+        tried.push(claim.mechanism);
+        if search.found.is_some() {
+            found.push(claim.mechanism);
         }
         context.monitor.announce(&search_row(scenario, &defect, &search));
         for change in search.found.iter().flat_map(detsim::invariance::hidden_by) {
             context.monitor.announce(&format!("{:32} HIDDEN by {change}", scenario.name));
-            hidden += 1;
+            is_sound = false;
         }
-        let seeds = search.seeds.clamp(CONTROL_SEEDS, 4 * CONTROL_SEEDS);
-        let mut controls_pass = true;
+        let seeds = search.seeds.clamp(CONTROL_SEEDS_MIN, CONTROL_SEEDS_MAX);
         for (what, quiet) in
             [("trigger", without_trigger(scenario)?), ("defect", without_bug(scenario)?)]
         {
             let failure = first_finding(&quiet, seeds);
-            controls_pass &= failure.is_none();
+            is_sound &= failure.is_none();
             context.monitor.announce(&control_row(scenario, what, failure.as_ref()));
         }
-        passing_controls += usize::from(controls_pass);
     }
-    let shares = shares.map(|(mark, found, of)| format!("{mark} {found} of {of}"));
+    let shares = MECHANISMS.map(|name| {
+        let [found, tried] =
+            [&found, &tried].map(|all| all.iter().filter(|own| **own == name).count());
+        format!("{name} {found} of {tried}")
+    });
     context.monitor.announce(&format!(
-        "found {found} of {}: {}",
-        scenarios.len(),
+        "found {} of {}: {}",
+        found.len(),
+        tried.len(),
         shares.join(", ")
     ));
-    Ok(found == scenarios.len() && passing_controls == scenarios.len() && hidden == 0)
+    Ok(is_sound && found.len() == tried.len())
 }
 
 /// Finds every planted bug, shrinks its failing run within the time `each`, and reports the size
@@ -124,18 +129,17 @@ pub fn shrink(
         };
         let began = Instant::now();
         let small = shrink_run(scenario, record, &Choice::default(), each, context.workers())?;
-        seconds.push(began.elapsed().as_secs());
+        let took = began.elapsed().as_secs();
+        seconds.push(took);
         let Shrunk { script, record, ingredients, .. } = small;
-        lines.push(script.lines.iter().filter(|line| line.statement.is_some()).count() as u64);
+        let length = script.lines.iter().filter(|line| line.statement.is_some()).count() as u64;
+        lines.push(length);
         let without = without_bug(&scenario.with_script(script))?;
         let controls_pass = simulate(&without, record.seed).verdict == Verdict::Passed;
         fail_without_bug += u64::from(!controls_pass);
         context.monitor.announce(&format!(
-            "{:32} {:3} lines after {:3} s: {}{}",
+            "{:32} {length:3} lines after {took:3} s: {ingredients}{}",
             scenario.name,
-            lines[lines.len() - 1],
-            seconds[seconds.len() - 1],
-            ingredients,
             if controls_pass { "" } else { "; FAILS WITHOUT ITS BUG" }
         ));
     }
@@ -190,6 +194,7 @@ pub fn signatures(
     Ok(())
 }
 
+/// The median, or 0 if nothing was measured.
 fn median(measurements: &mut [u64]) -> u64 {
     measurements.sort_unstable();
     measurements.get(measurements.len() / 2).copied().unwrap_or(0)
@@ -217,12 +222,13 @@ fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
         rest.split_once('.').map(|(given, _)| given.trim().to_owned())
     };
     let seeds = given("Within:").and_then(|given| given.split_once(" seed")?.0.parse().ok());
-    let mechanism = given("Mechanism:").unwrap_or_default();
-    let mark = MARKS.into_iter().find(|mark| mechanism.split(',').next() == Some(mark));
-    match (given("Seen by:"), seeds, mark) {
-        (Some(checkers), Some(seeds), Some(mark)) => {
+    let mechanism = given("Mechanism:").and_then(|given| {
+        MECHANISMS.into_iter().find(|name| given.split(',').next() == Some(name))
+    });
+    match (given("Seen by:"), seeds, mechanism) {
+        (Some(checkers), Some(seeds), Some(mechanism)) => {
             let of_one = |checkers: &str| checkers.split(", ").map(str::to_owned).collect();
-            Ok(Claim { mark, seen_by: checkers.split(" and ").map(of_one).collect(), seeds })
+            Ok(Claim { mechanism, seen_by: checkers.split(" and ").map(of_one).collect(), seeds })
         }
         _ => Err(Usage(format!(
             "the header comment of {} must contain three sentences: `Mechanism: same.` (or \
@@ -258,6 +264,7 @@ fn is_found(record: &RunRecord, claim: &Claim) -> bool {
         && claim.seen_by.iter().all(|by| record.findings.iter().any(|it| is_seen(it, by)))
 }
 
+/// The first run that does not pass, among the seeds from 1 to `seeds`.
 fn first_finding(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
     let mut runs = (1..=seeds).map(|seed| simulate(scenario, seed));
     runs.find(|record| record.verdict != Verdict::Passed)

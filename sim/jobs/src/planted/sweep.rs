@@ -69,6 +69,7 @@ pub fn sweep(
     require_defects()?;
     let defects = defects(context, selected)?;
     let searches: Vec<_> = defects.iter().map(|_| Mutex::new(Search::new(seeds))).collect();
+    // The bugs take turns, until each is found or has no seeds left.
     let mut turns = (0..defects.len()).cycle();
     let all = std::iter::from_fn(|| {
         let mut round = turns.by_ref().take(defects.len());
@@ -78,14 +79,19 @@ pub fn sweep(
     let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));
     let work = |(defect, seed): (usize, u64)| {
         let plain = Loaded::generated(swarm.draw(seed).script, context.registry);
-        let record = simulate(&with(&defects[defect], &plain), seed);
+        let record = simulate(&with_bug(&defects[defect], &plain), seed);
         let is_found = record.verdict >= Verdict::Unmet && passes(&plain, seed, &controls);
         lock(&searches[defect]).observe(&defects[defect], &record, is_found)
     };
     context.workers().begin(Goal::within(budget)).run(all, work, |row, _| {
-        row.iter().for_each(|row| context.monitor.announce(row));
+        if let Some(row) = row {
+            context.monitor.announce(&row);
+        }
     });
-    let searches: Vec<Search> = searches.into_iter().flat_map(Mutex::into_inner).collect();
+    let searches: Vec<Search> = searches
+        .into_iter()
+        .map(|search| search.into_inner().expect("no worker has panicked"))
+        .collect();
     context.monitor.announce(&summary(&defects, &searches));
     Ok(())
 }
@@ -108,7 +114,7 @@ fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> b
 }
 
 /// Returns a generated scenario with a bug planted in it.
-fn with(defect: &str, scenario: &Loaded) -> Loaded {
+fn with_bug(defect: &str, scenario: &Loaded) -> Loaded {
     scenario.drawn(scenario.script.with_option("planted", Value::Text(defect.to_owned())))
 }
 

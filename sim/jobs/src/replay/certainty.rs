@@ -42,10 +42,11 @@ pub(super) fn find(
     let fails = |script: Script| {
         let job = Job { scenario: &loaded.with_script(script), seed: record.seed };
         let record = run_within(&job, choice, deadline, Duration::MAX);
-        let predicate = |found: &Finding| found.at <= until && found.signature() == signature;
-        record.findings.iter().any(predicate)
+        let is_same = |found: &Finding| found.at <= until && found.signature() == signature;
+        record.findings.iter().any(is_same)
     };
     let ended = loaded.script.with_option("until", Value::Duration(Duration::from_nanos(until.0)));
+    // Branches stop at that time to save work, unless the original run then no longer fails.
     let script = if fails(ended.clone()) { &ended } else { &loaded.script };
     let fails = |branch: &Branch| fails(script.before_cluster(Statement::From(branch.clone())));
     let mut judge = |branches: &[Branch]| {

@@ -56,7 +56,7 @@ pub fn diff(
     let name = other.unwrap_or(&source.name).to_owned();
     let other = find(context, &Source { name, ..source.clone() }, without)?;
     let have_traces = !one.trace.is_empty() && !other.trace.is_empty();
-    let difference = first_difference(&one.trace, &other.trace).filter(|_| have_traces);
+    let difference = if have_traces { first_difference(&one.trace, &other.trace) } else { None };
     let first_event = difference.map(|(number, left, right)| {
         let events = [(left, &one), (right, &other)].map(|(line, run)| {
             let event = line.and_then(|line| trace_event(line, &run.record));
@@ -78,6 +78,7 @@ fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
     let time = parts.next()?;
     let source = parts.next()?;
     let rest = parts.next()?;
+    // The last three decimals are dropped.
     let time = time.get(..time.len().saturating_sub(3))?;
     let Some(member) = source.parse().ok().and_then(|index: usize| run.history.members.get(index))
     else {
@@ -87,9 +88,12 @@ fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
         // The line is from the simulation's kernel or from a real server, so it has no direction.
         return Some(format!("{time} s  {}: {}", member.0, rest.split(" {").next()?));
     };
+    // `TimerFired` becomes ` timer fired`.
     let mut kind = String::new();
     for letter in event.chars().take_while(char::is_ascii_alphabetic) {
-        kind.extend(letter.is_ascii_uppercase().then_some(' '));
+        if letter.is_ascii_uppercase() {
+            kind.push(' ');
+        }
         kind.push(letter.to_ascii_lowercase());
     }
     let direction = if direction == "<" { "input" } else { "output" };

@@ -41,12 +41,15 @@ pub fn explain(
         run(context, source, certainty)?
     };
     let file = match file {
-        Some(file) => evidence::write_report(file, &record, &command).map(|()| file.to_owned()),
+        Some(file) => {
+            evidence::write_report(file, &record, &command)?;
+            file.to_owned()
+        }
         None => {
             let directory = OutputDirectory::open(context.out.as_deref(), "explain")?;
-            directory.put_run(&format!("{}.html", directory.name(&record)), &record, &command)
+            directory.put_run(&format!("{}.html", directory.name(&record)), &record, &command)?
         }
-    }?;
+    };
     Ok(Explained { record, file })
 }
 

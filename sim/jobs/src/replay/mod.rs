@@ -84,6 +84,7 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
     } else {
         context.replay_command(job.scenario, &record, choice)
     };
+    // The replay's verdict counts even if its files cannot be saved.
     if let Err(Usage(what)) = keep_replay(context, &record, &command) {
         context.monitor.note(&what);
     }
@@ -154,8 +155,11 @@ fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<
         Some(original) => (original.recorded_by.clone(), Some(original.run.seed)),
         None => (named.loaded.recorded_by.clone(), planned_seed(&named.loaded.script)),
     };
-    let recorder = recorder.filter(|_| seed == named.seed && named.choice.is_deterministic());
-    if let Some(change) = recorder.and_then(|recorder| binary::build().change_since(&recorder)) {
+    if seed == named.seed
+        && named.choice.is_deterministic()
+        && let Some(recorder) = recorder
+        && let Some(change) = binary::build().change_since(&recorder)
+    {
         context.monitor.note(&format!("this run may differ from the recorded one: {change}"));
         named.choice.difference.get_or_insert(change);
     }
@@ -189,15 +193,14 @@ fn compare(
         }
     };
     let difference = difference + &cause.unwrap_or_default();
-    // A user who names another release, world or seed expects a different run.
-    let Context { world, server, .. } = context;
     // A plan of the loop world names no world.
     let has_left_loop = header::read(&loaded.story) == Ok(None) && replay.world != LOOP;
     let is_elsewhere = choice.replacement.is_some()
         || original.map_or(has_left_loop, |then| then.run.world != replay.world);
-    let is_meant = is_elsewhere && (world.is_some() || !server.is_empty())
-        || original.is_some_and(|then| then.run.seed != replay.seed);
-    if is_meant || !has_passed {
+    // A user who names another release, world or seed expects a different run.
+    let names_world = context.world.is_some() || !context.server.is_empty();
+    let names_seed = original.is_some_and(|then| then.run.seed != replay.seed);
+    if is_elsewhere && names_world || names_seed || !has_passed {
         return Some(difference);
     }
     replay.verdict = Verdict::Undecided;

@@ -1,7 +1,6 @@
 //! Writes `issue.md`, with the sections that etcd's template for bug reports asks for.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
 use detsim::language::ast::Statement;
 use detsim_record::{Authority, LogEvent, LogLevel, MemberLog, PerMember, RunRecord, words};
@@ -16,6 +15,8 @@ const STEPS_MAX: usize = 40;
 /// The most lines that are shown from a member's log, for each of these: warnings, stalls, and the
 /// end of the log.
 const LOG_LINES: usize = 8;
+/// A longer line is cut, so that a large value cannot fill the report.
+const LINE_MAX: usize = 400;
 /// The beginning of the line that the sandbox writes into a member's log when it stalls a thread.
 const STALL: &str = "detsim: thread";
 
@@ -80,7 +81,7 @@ fn proof(record: &RunRecord) -> String {
     let findings = story::findings(record, Detail::Verbose);
     let lines = findings.lines().skip_while(|line| !line.starts_with(' '));
     let lines = lines.take_while(|line| line.starts_with(' '));
-    let proof = String::from_iter(lines.map(|line| words::cut(line.trim(), 400) + "\n"));
+    let proof = String::from_iter(lines.map(|line| words::cut(line.trim(), LINE_MAX) + "\n"));
     if proof.is_empty() {
         return proof;
     }
@@ -94,15 +95,16 @@ fn proof(record: &RunRecord) -> String {
 fn scenario(Report { record, script, .. }: &Report<'_>) -> String {
     let mut text = String::new();
     if let Some(environment) = &record.environment {
-        let _ = writeln!(text, "# World: {}", environment.world);
+        text += &format!("# World: {}\n", environment.world);
         text.extend(environment.servers.iter().map(|it| format!("# Server: {}\n", it.release())));
     }
-    let _ = writeln!(text, "seed {}", record.seed);
+    text += &format!("seed {}\n", record.seed);
     let statements = script.statements().filter(|(_, it)| !matches!(it, Statement::Seed(_)));
     text.extend(statements.map(|(_, statement)| format!("{statement}\n")));
     text
 }
 
+/// Says which guarantee the run has violated, and where it comes from.
 fn guarantee(report: &Report<'_>) -> String {
     let Some(entry) = report.diagnosis.finding.known_rule().map(|rule| rule.entry()) else {
         return format!("The check `{}` should hold.", report.diagnosis.signature);
@@ -134,8 +136,8 @@ fn steps(report: &Report<'_>) -> String {
         let is_cited = diagnosis.finding.operations.contains(&operation.id);
         if is_cited || operations.len() <= STEPS_MAX {
             let member = record.target(operation).unwrap_or_default();
-            let call = words::cut(&words::call(&operation.call), 200);
-            let outcome = words::cut(&words::outcome(operation), 200);
+            let call = words::cut(&words::call(&operation.call), LINE_MAX / 2);
+            let outcome = words::cut(&words::outcome(operation), LINE_MAX / 2);
             let text = format!(
                 "op {} sends `` {call} `` to {member}, and gets `` {outcome} ``",
                 operation.id.0
@@ -146,6 +148,7 @@ fn steps(report: &Report<'_>) -> String {
     for (member, log) in record.history.members.iter().zip(&record.evidence.logs) {
         let stalls = log.lines.iter().rev().filter(|line| line.at <= diagnosis.finding.at);
         let stalls = stalls.filter_map(|it| Some((it.at, it.message.strip_prefix(STALL)?)));
+        // Only the last stall at each place in the code is listed.
         let mut places = BTreeSet::new();
         let last =
             stalls.filter(|(_, what)| places.insert(what.split_once(" near ").map(|it| it.1)));
@@ -161,6 +164,7 @@ fn steps(report: &Report<'_>) -> String {
 /// The distinct command lines with which members were started.
 fn flags(report: &Report<'_>) -> String {
     let lines = report.record.history.processes.iter().map(|process| {
+        // If the flags cannot be translated for one release, they are shown as the scenario has them.
         let flags = report.flags(process).unwrap_or_else(|_| process.flags.clone());
         format!("etcd {}\n", detsim_servers::arguments(&flags).join(" "))
     });
@@ -187,9 +191,9 @@ fn logs(report: &Report<'_>) -> String {
         let mut lines: Vec<LogEvent> =
             earlier.take(LOG_LINES).chain(warnings.take(LOG_LINES)).cloned().collect();
         lines.reverse();
-        let _ = writeln!(text, "# {}", record.history.members[member.0].0);
+        text += &format!("# {}\n", record.history.members[member.0].0);
         let shown = MemberLog { lines, ..MemberLog::default() }.to_json_lines();
-        text.extend(shown.lines().map(|line| words::cut(line, 400) + "\n"));
+        text.extend(shown.lines().map(|line| words::cut(line, LINE_MAX) + "\n"));
     }
     text
 }

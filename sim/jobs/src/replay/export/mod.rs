@@ -17,13 +17,15 @@ use detsim_campaign::{Context, OutputDirectory, Usage, shown};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
 use detsim_record::{Call, Operation, RunRecord, ServerProcess, Time, Verdict};
-use detsim_servers::Flags;
-use detsim_servers::Server;
+use detsim_servers::{Flags, Server};
 
 use super::{Replayed, Source, replay};
 
 /// How often the exported script is run, to see how reliably it shows the bug.
 const RUNS: usize = 5;
+/// The script's exit codes, which are those that `git bisect run` expects.
+const REPRODUCED: i32 = 1;
+const CANNOT_TEST: i32 = 125;
 
 /// The result of [`export()`].
 #[derive(Clone, Debug)]
@@ -136,8 +138,10 @@ fn try_script(context: &Context, script: &Path, server: Option<&Server>) -> Resu
         let errors = String::from_utf8_lossy(&output.stderr);
         match output.status.code() {
             Some(0) => {}
-            Some(1) => sightings += 1,
-            Some(125) => obstacles.push(errors.lines().next().unwrap_or_default().to_owned()),
+            Some(REPRODUCED) => sightings += 1,
+            Some(CANNOT_TEST) => {
+                obstacles.push(errors.lines().next().unwrap_or_default().to_owned())
+            }
             _ => return Err(Usage(format!("{} was interrupted: {errors}", shown(script)))),
         }
     }

@@ -15,7 +15,9 @@ pub fn summary(history: &History, operation: &Operation) -> Option<Vec<String>> 
     let mut words = Words(vec!["ok".to_owned()]);
     if let Call::Watch(watch) = &operation.call {
         // curl cannot ask for progress on an open stream.
-        (watch.request_progress_ms == 0 && !watch.progress_notify).then_some(())?;
+        if watch.request_progress_ms > 0 || watch.progress_notify {
+            return None;
+        }
         for watched in history.watched.iter().filter(|it| it.op == operation.id) {
             words.field("compact_revision", watched.message.compact_revision);
             words.field("cancel_reason", &watched.message.cancel_reason);
@@ -68,9 +70,11 @@ pub fn summary(history: &History, operation: &Operation) -> Option<Vec<String>> 
     Some(words.0)
 }
 
+/// The words of a summary. The first is `ok`, and stays first when the others are sorted.
 struct Words(Vec<String>);
 
 impl Words {
+    /// Adds a field, unless it has its default value, which the JSON gateway leaves out.
     fn field(&mut self, name: &str, value: impl ToString) {
         let value = value.to_string();
         if !["", "0", "false"].contains(&value.as_str()) {
@@ -118,6 +122,7 @@ impl Words {
                 TxnOpReply::DeleteRange { revision, deleted, prev_kvs } => {
                     self.write(*revision, *deleted, prev_kvs);
                 }
+                // etcd leaves the header of a nested transaction empty.
                 TxnOpReply::Txn(nested) => self.txn(0, nested),
             }
         }

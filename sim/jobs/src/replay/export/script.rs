@@ -5,7 +5,6 @@
 //! gets the same responses to the writes and to the operations that the finding cites, it has
 //! reproduced the bug.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use detsim::client::{convert, gateway_request};
@@ -104,12 +103,12 @@ pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     let sentence = sentence.replace(char::is_control, " ");
     let mut text = format!("#!/usr/bin/env bash\n# {sentence}\n{}", include_str!("prelude.sh"));
     for member in record.history.members.indices() {
-        let _ = writeln!(text, "member {}", name(record, member));
+        text += &format!("member {}\n", name(record, member));
     }
     let mut clock = Time::ZERO;
     for Event { at, commands, is_wait } in events {
         if !is_wait && at.since(clock) >= PAUSE_MIN {
-            let _ = writeln!(text, "sleep {}", words::seconds(at.0 - clock.0, 3));
+            text += &format!("sleep {}\n", words::seconds(at.0 - clock.0, 3));
         }
         text.push_str(&commands);
         clock = at;
@@ -189,9 +188,10 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
     for ready in &record.internals.ready {
         add(ready.at, ready.member, "ready {}", "serves clients");
     }
-    let leaderships = facts.leaderships(&record.internals.raft);
-    for led in leaderships.iter().filter(|_| record.history.members.len() > 1) {
-        add(led.from, led.member, "lead {}", "is the leader");
+    if record.history.members.len() > 1 {
+        for led in facts.leaderships(&record.internals.raft).iter() {
+            add(led.from, led.member, "lead {}", "is the leader");
+        }
     }
     Ok(events)
 }
@@ -199,19 +199,22 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
 /// The command that restores the snapshot with which a member starts next.
 fn restore(record: &RunRecord, host: MemberIndex, at: Time) -> Result<String, Obstacle> {
     let history = &record.history;
-    let entering =
-        |cluster: &&Restored| cluster.entered.iter().any(|it| it.0 == host && at <= it.1);
+    let entering = |cluster: &&Restored| {
+        cluster.entered.iter().any(|(member, entered)| *member == host && at <= *entered)
+    };
     let is_next = |next: &&ServerProcess| next.member == host && at <= next.started;
     let restored =
         history.restored.iter().find(entering).zip(history.processes.iter().find(is_next));
+    // A member that never starts from the restored data needs no restore.
     let Some((restored, process)) = restored else { return Ok(String::new()) };
     let mut command = format!("restore {{}} ../{}.db", restored.saved.0);
     for flag in ["name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls"] {
-        command +=
-            &process.flag(flag).map_or(Ok(String::new()), |it| argument(record, flag, it))?;
+        if let Some(value) = process.flag(flag) {
+            command += &argument(record, flag, value)?;
+        }
     }
     if restored.bumped > 0 {
-        let _ = write!(command, " --bump-revision={} --mark-compacted", restored.bumped);
+        command += &format!(" --bump-revision={} --mark-compacted", restored.bumped);
     }
     Ok(format!("{command} --initial-cluster-token=restored-{}", restored.saved.0))
 }
@@ -271,11 +274,13 @@ fn requests(
     let what = names.replace_ids(&words::call(call)).into_owned();
     let say = command::line(["say", &format!("{what}, at {member}")]);
     let is_cited = diagnosis.finding.operations.contains(&id);
-    let summary =
-        responses::summary(&record.history, operation).filter(|_| is_cited || !call.is_read());
+    // A read that the finding does not cite may get another response without changing anything.
+    let is_compared = is_cited || !call.is_read();
+    let summary = if is_compared { responses::summary(&record.history, operation) } else { None };
     let is_unknown = matches!(operation.outcome, None | Some(Outcome::Unknown(_)));
     let is_watch = matches!(call, Call::Watch(_));
-    if is_cited && summary.is_none() && (is_watch || !is_unknown) || operation.login.is_some() {
+    let needs_response = is_cited && (is_watch || !is_unknown);
+    if needs_response && summary.is_none() || operation.login.is_some() {
         return Err(format!("curl cannot show the response to `{what}`"));
     }
     let quoted = |text: &str| with_urls(record, &format!("'{text}'"), |it| format!("'\"${it}\"'"));

@@ -179,6 +179,7 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
         eprintln!("cannot handle signals, so an interrupt will leave no report: {error}");
     }
     let mut words = Vec::from_iter(std::env::args_os());
+    let command_line = args::own_command(&words);
     // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit".
     let is_for_git = words
         .iter()
@@ -200,8 +201,8 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
         hosted,
         monitor: &Console::Text,
         // Printed commands name the program as it was called, so that they work in the same shell.
-        program: std::env::args().next().unwrap_or_else(|| "detsim".to_owned()),
-        command_line: args::own_command(),
+        program: words.first().map_or("detsim".to_owned(), |word| word.display().to_string()),
+        command_line,
         executable: std::env::current_exe().ok(),
         ..Context::default()
     };

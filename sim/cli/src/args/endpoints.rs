@@ -1,5 +1,6 @@
 //! The options that name a running cluster. They have the same names as in etcdctl.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -112,9 +113,10 @@ impl EndpointArgs {
     }
 }
 
-/// This process's command line with all passwords hidden, for use in reports.
-pub fn own_command() -> String {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+/// A command line with all passwords hidden, for use in reports. `words` begins with the program's
+/// name.
+pub fn own_command(words: &[OsString]) -> String {
+    let words = Vec::from_iter(words.iter().skip(1).map(|word| word.display().to_string()));
     let shown = without_passwords(&words);
     detsim_results::command::line(["detsim"].into_iter().chain(shown.iter().map(String::as_str)))
 }
@@ -157,5 +159,13 @@ mod tests {
             shown,
             "--user a:PASSWORD --user=a:PASSWORD --password PASSWORD --password=PASSWORD --user a"
         );
+    }
+
+    #[test]
+    fn an_argument_need_not_be_utf8() {
+        use std::os::unix::ffi::OsStringExt;
+
+        let words = ["detsim".into(), "check".into(), OsString::from_vec(b"a\xff.json".to_vec())];
+        assert!(own_command(&words).contains("a\u{fffd}.json"));
     }
 }

@@ -312,6 +312,18 @@ fn a_sweep_with_json_output_shrinks_its_failures() {
 }
 
 #[test]
+fn fmt_checks_standard_input() {
+    let workdir = Workdir::new("fmt-input");
+    let file = workdir.0.join("input");
+    for (input, code) in [("cluster   n1\n", 2), ("cluster n1\n", 0)] {
+        std::fs::write(&file, input).unwrap();
+        let mut command = workdir.detsim(&["fmt", "--check", "-"]);
+        let output = command.stdin(std::fs::File::open(&file).unwrap()).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
+}
+
+#[test]
 fn fmt_takes_the_scenarios_below_a_directory() {
     let workdir = Workdir::new("fmt-directory");
     std::fs::create_dir_all(workdir.0.join("a/b")).unwrap();

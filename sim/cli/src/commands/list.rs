@@ -252,7 +252,11 @@ pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
     let files = &command.files[..];
     if files == [PathBuf::from("-")] {
         let text = std::io::read_to_string(std::io::stdin()).about("standard input")?;
-        print!("{}", canonical("-", &text, context.registry)?);
+        let formatted = canonical("-", &text, context.registry)?;
+        if command.check {
+            return Ok(if formatted == text { 0 } else { USAGE });
+        }
+        print!("{formatted}");
         return Ok(0);
     }
     let expand = |path: &PathBuf| {

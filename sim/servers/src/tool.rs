@@ -29,9 +29,12 @@ pub fn restore_arguments(
             return Err(ServerError::Unsupported(what));
         }
     }
-    let flags = flags.iter().map(|(name, value)| match SWITCHES.contains(&name.as_str()) {
-        true => format!("--{name}"),
-        false => format!("--{name}={value}"),
+    let flags = flags.iter().map(|(name, value)| {
+        if SWITCHES.contains(&name.as_str()) {
+            format!("--{name}")
+        } else {
+            format!("--{name}={value}")
+        }
     });
     let command = ["snapshot".to_owned(), "restore".to_owned(), file.display().to_string()];
     Ok(command.into_iter().chain(flags).collect())
@@ -52,17 +55,20 @@ pub fn status_arguments(file: &Path) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// Fails if the output is not JSON.
+/// Fails if the output is not JSON, or lacks a field.
 pub fn parse_status(stdout: &[u8]) -> Result<BackupStatus, ServerError> {
-    let printed: Value = serde_json::from_slice(stdout).map_err(|error| {
-        ServerError::Unusable(format!("cannot parse the output of `snapshot status`: {error}"))
-    })?;
-    let number = |name: &str| printed[name].as_u64().unwrap_or_default();
+    let unusable = |why: String| {
+        ServerError::Unusable(format!("cannot parse the output of `snapshot status`: {why}"))
+    };
+    let printed: Value =
+        serde_json::from_slice(stdout).map_err(|error| unusable(error.to_string()))?;
+    let number =
+        |name: &str| printed[name].as_u64().ok_or_else(|| unusable(format!("it lacks `{name}`")));
     Ok(BackupStatus {
-        hash: number("hash") as u32,
-        revision: number("revision") as i64,
-        keys: number("totalKey"),
-        size_bytes: number("totalSize"),
+        hash: number("hash")? as u32,
+        revision: number("revision")? as i64,
+        keys: number("totalKey")?,
+        size_bytes: number("totalSize")?,
     })
 }
 
@@ -72,4 +78,16 @@ pub fn exit_reason(stderr: &[u8]) -> String {
     let mut lines = given.trim_end().lines().rev();
     let error = lines.clone().find_map(|line| line.strip_prefix("Error: "));
     error.or(lines.next()).unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_must_have_all_fields() {
+        let status = parse_status(br#"{"hash":1,"revision":2,"totalKey":0,"totalSize":4}"#);
+        assert_eq!(status.map(|status| (status.revision, status.keys)), Ok((2, 0)));
+        assert!(parse_status(br#"{"hash":1,"totalKey":3,"totalSize":4}"#).is_err());
+    }
 }

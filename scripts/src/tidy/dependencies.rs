@@ -11,8 +11,8 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
             is_in_section = line == "[workspace.dependencies]";
         } else if is_in_section && !line.contains("path =") {
             // Our own crates have a `path`, and need no justification.
-            let name = line.split(['=', ' ']).next().unwrap_or_default();
-            if !name.is_empty() && !document.contains(&format!("`{name}`")) {
+            let Some((name, _)) = line.split_once(" = ") else { continue };
+            if !name.starts_with('#') && !document.contains(&format!("`{name}`")) {
                 let message =
                     format!("`{name}`: give its reason in docs/dependencies.md, or remove it");
                 findings.add("Cargo.toml", at + 1, "dependency", message);

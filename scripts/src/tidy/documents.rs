@@ -18,8 +18,10 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
                 format!("{lines} lines, {README_LINES_MAX} are allowed: move detail into a guide");
             findings.add(path, 0, "readme", message);
         }
-        let guide = path.strip_prefix(GUIDES).filter(|_| path != INDEX);
-        if guide.is_some_and(|name| !index.contains(&format!("]({name}"))) {
+        if let Some(name) = path.strip_prefix(GUIDES)
+            && path != INDEX
+            && !index.contains(&format!("]({name}"))
+        {
             findings.add(path, 0, "guide", format!("list it in {INDEX}"));
         }
         for (line, text) in prose(&source.text) {
@@ -58,7 +60,8 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
 /// Whether a link in the document `from` names a file, a directory or a heading.
 fn exists(tree: &Tree, from: &str, target: &str) -> bool {
     let (file, heading) = target.split_once('#').unwrap_or((target, ""));
-    let path = if file.is_empty() { from.to_owned() } else { resolve(from, file) };
+    let path = if file.is_empty() { Some(from.to_owned()) } else { resolve(from, file) };
+    let Some(path) = path else { return false };
     if heading.is_empty() {
         let directory = format!("{path}/");
         return tree.sizes.keys().any(|it| *it == path || it.starts_with(&directory));
@@ -68,17 +71,18 @@ fn exists(tree: &Tree, from: &str, target: &str) -> bool {
 }
 
 /// The path from the repository's root of a link that is relative to the document `from`.
-fn resolve(from: &str, relative: &str) -> String {
+/// `None` if the link leaves the repository.
+fn resolve(from: &str, relative: &str) -> Option<String> {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
     for part in relative.split('/') {
-        if part == ".." {
-            parts.pop();
-        } else if !matches!(part, "" | ".") {
-            parts.push(part);
+        match part {
+            "" | "." => {}
+            ".." => _ = parts.pop()?,
+            name => parts.push(name),
         }
     }
-    parts.join("/")
+    Some(parts.join("/"))
 }
 
 /// The anchor that GitHub gives a heading.

@@ -53,3 +53,14 @@ fn a_tidy_tree_has_no_findings() {
                 === README.md\n# Title\n\n```\n# no title\n```\n";
     assert_eq!(check(&tree(tidy)), []);
 }
+
+#[test]
+fn a_link_must_stay_in_the_repository() {
+    let findings = check(&tree("=== README.md\n# Title\n\n[itself](../README.md)\n"));
+    assert_eq!(Vec::from_iter(findings.iter().map(|finding| finding.rule)), ["link"]);
+}
+
+#[test]
+fn a_comment_is_not_a_dependency() {
+    assert_eq!(check(&tree("=== Cargo.toml\n[workspace.dependencies]\n# Why a = b.\n")), []);
+}

@@ -30,6 +30,7 @@ impl Display {
             return Display::Lines { next: FIRST_LINE };
         }
         let style = ProgressStyle::with_template("{bar:30} {msg}").expect("the template is legal");
+        // The position is `Progress::per_mille`.
         Display::Bar(ProgressBar::new(1_000).with_style(style))
     }
 }

@@ -17,8 +17,10 @@ use detsim_campaign::{MakeHosted, Usage};
 /// command that installs it.
 pub fn hand_over(world: &'static str) -> Result<MakeHosted, Usage> {
     let name = format!("detsim-{world}");
-    let beside = std::env::current_exe().unwrap_or_default().with_file_name(&name);
-    let program = if beside.is_file() { beside } else { PathBuf::from(&name) };
+    let program = match std::env::current_exe().map(|own| own.with_file_name(&name)) {
+        Ok(beside) if beside.is_file() => beside,
+        _ => PathBuf::from(&name),
+    };
     let mut arguments = std::env::args_os();
     // Keep the name with which the user called detsim, because reports print commands with it.
     let called = arguments.next().unwrap_or_default();

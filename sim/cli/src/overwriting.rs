@@ -87,25 +87,26 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     }
     let file_of = |id| Some(destination(matches.try_get_one::<PathBuf>(id).ok()??));
     for Output { id, option, kind, is_of_this_kind } in OUTPUTS {
+        let Some(file) = &file_of(id) else { continue };
         // A terminal or a pipe has nothing to lose.
-        let Some(file) = &file_of(id).filter(|file| file.is_file() || !file.exists()) else {
+        if file.exists() && !file.is_file() {
             continue;
-        };
+        }
         let others = Vec::from_iter(other_arguments(context, matches, id));
-        let is_of_kind = |file: &PathBuf| head(file).map(|text| is_of_this_kind(&text));
-        let why = match is_of_kind(file) {
-            _ if others.iter().any(|other| is_same(file, other)) => {
-                "the command also uses that file for something else".to_owned()
-            }
-            _ if is_stream(file) => continue,
-            Some(false) => format!("the file exists, and is not a {kind}"),
-            Some(true) if others.iter().any(|other| is_of_kind(other) == Some(true)) => {
-                format!(
-                    "the file is a {kind}, like the command's input, so you may have meant it \
-                     as an input too"
-                )
-            }
-            _ => continue,
+        let is_of_kind = |file: &PathBuf| head(file).is_some_and(|text| is_of_this_kind(&text));
+        let why = if others.iter().any(|other| is_same(file, other)) {
+            "the command also uses that file for something else".to_owned()
+        } else if is_stream(file) || !has_content(file) {
+            continue;
+        } else if !is_of_kind(file) {
+            format!("the file exists, and is not a {kind}")
+        } else if others.iter().any(is_of_kind) {
+            format!(
+                "the file is a {kind}, like the command's input, so you may have meant it as an \
+                 input too"
+            )
+        } else {
+            continue;
         };
         let file = shown(file);
         return Err(Usage(format!(
@@ -113,7 +114,10 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
         )));
     }
     let is_dry = matches!(matches.try_get_one("dry_run"), Ok(Some(&true)));
-    if let Some(old) = file_of(JUNIT).filter(|file| file.is_file() && !file.is_symlink() && !is_dry)
+    if !is_dry
+        && let Some(old) = file_of(JUNIT)
+        && old.is_file()
+        && !old.is_symlink()
     {
         // If the file cannot be removed, writing the new report fails later and says why.
         let _ = fs::remove_file(old);
@@ -146,17 +150,17 @@ fn other_arguments(
     })
 }
 
-/// Reads the beginning of a file. `None` unless it is a regular file that is not empty. For an
-/// unreadable file it returns the error's text, which matches no kind, so that the file is
-/// protected.
+fn has_content(file: &Path) -> bool {
+    file.metadata().is_ok_and(|found| found.is_file() && found.len() > 0)
+}
+
+/// Reads the beginning of a regular file. `None` if the file is empty or cannot be read. An
+/// unreadable file is thus of no kind, and so is protected.
 fn head(file: &Path) -> Option<String> {
-    file.metadata().ok().filter(|found| found.is_file() && found.len() > 0)?;
+    if !has_content(file) {
+        return None;
+    }
     let mut bytes = Vec::new();
-    let read = File::open(file).and_then(|opened| opened.take(HEAD).read_to_end(&mut bytes));
-    Some(
-        read.map_or_else(
-            |error| error.to_string(),
-            |_| String::from_utf8_lossy(&bytes).into_owned(),
-        ),
-    )
+    File::open(file).ok()?.take(HEAD).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -140,10 +140,14 @@ fn replacement(words: &[OsString], option: &str) -> Option<(std::ops::Range<usiz
     })
 }
 
+/// The words of a replacement in [`OPTIONS`], with `value` in place of `{}`.
 fn filled(template: &str, value: &str) -> Vec<String> {
-    let fill = |word: &str| match word.contains("={}") {
-        true => Vec::from_iter(value.split(',').map(|part| word.replace("{}", part))).join(","),
-        false => word.replace("{}", value),
+    let fill = |word: &str| {
+        if word.contains("={}") {
+            Vec::from_iter(value.split(',').map(|part| word.replace("{}", part))).join(",")
+        } else {
+            word.replace("{}", value)
+        }
     };
     template.split(' ').map(fill).collect()
 }

@@ -45,9 +45,15 @@ pub struct EndpointArgs {
     password: Option<String>,
 }
 
-/// Parses an endpoint into its host and port, and whether its scheme asks for TLS. The latter is
-/// `None` if the URL has no scheme.
-fn parse(url: &str) -> Result<((String, u16), Option<bool>), Usage> {
+/// One value of `--endpoints`.
+struct Endpoint {
+    host: String,
+    port: u16,
+    /// Whether the scheme asks for TLS, or `None` if the URL has no scheme.
+    has_tls: Option<bool>,
+}
+
+fn parse(url: &str) -> Result<Endpoint, Usage> {
     let wrong = || {
         Usage(format!(
             "--endpoints: expected `http://HOST:PORT` or `https://HOST:PORT`, found `{url}`"
@@ -58,12 +64,15 @@ fn parse(url: &str) -> Result<((String, u16), Option<bool>), Usage> {
         Some(_) => return Err(wrong()),
         None => (None, url),
     };
-    let (host, port) = match address.rsplit_once(':').filter(|it| !it.1.ends_with(']')) {
-        Some((host, port)) => (host, port.parse().map_err(|_| wrong())?),
-        None => (address, PORT),
+    let (host, port) = match address.rsplit_once(':') {
+        // The last colon of an IPv6 address without a port is inside the brackets.
+        Some((host, port)) if !port.ends_with(']') => (host, port.parse().map_err(|_| wrong())?),
+        _ => (address, PORT),
     };
-    let is_host = !host.is_empty() && !host.contains(['/', '@']);
-    is_host.then(|| ((host.trim_matches(['[', ']']).to_owned(), port), has_tls)).ok_or_else(wrong)
+    if host.is_empty() || host.contains(['/', '@']) {
+        return Err(wrong());
+    }
+    Ok(Endpoint { host: host.trim_matches(['[', ']']).to_owned(), port, has_tls })
 }
 
 impl Configure for EndpointArgs {
@@ -82,9 +91,11 @@ impl EndpointArgs {
             insecure_skip_tls_verify: self.insecure_skip_tls_verify,
         };
         // As in etcdctl, a URL without a scheme uses TLS if any TLS option is given.
-        let mut have_tls = parsed.iter().map(|it| it.1.unwrap_or(files != ClientFiles::default()));
+        let mut have_tls = parsed
+            .iter()
+            .map(|endpoint| endpoint.has_tls.unwrap_or(files != ClientFiles::default()));
         let Some(has_tls) = have_tls.next() else { return Ok(None) };
-        if have_tls.any(|it| it != has_tls) {
+        if have_tls.any(|other| other != has_tls) {
             return Err(Usage(
                 "--endpoints: some URLs use TLS and others do not; write all with `https://`, \
                  or all with `http://`"
@@ -93,13 +104,15 @@ impl EndpointArgs {
         }
         let tls = has_tls.then(|| Tls::of_client(&files)).transpose().map_err(Usage)?;
         Ok(Some(Cluster {
-            endpoints: parsed.into_iter().map(|it| it.0).collect(),
+            endpoints: parsed.into_iter().map(|endpoint| (endpoint.host, endpoint.port)).collect(),
+            // All runs of the process share these settings, so they are never freed.
             tls: tls.map(|tls| &*Box::leak(Box::new(tls))),
             login: self.login()?,
             prefix: self.prefix.clone().unwrap_or_else(|| "/detsim".to_owned()),
         }))
     }
 
+    /// The name and the password of the user, if there is one.
     fn login(&self) -> Result<Option<(String, String)>, Usage> {
         let Some(user) = &self.user else { return Ok(None) };
         match (&self.password, user.split_once(':'), std::env::var("ETCDCTL_PASSWORD")) {
@@ -121,21 +134,27 @@ pub fn own_command(words: &[OsString]) -> String {
     detsim_results::command::line(["detsim"].into_iter().chain(shown.iter().map(String::as_str)))
 }
 
+/// Hides the values of `--password`, and what follows the colon in those of `--user`.
 fn without_passwords(words: &[String]) -> Vec<String> {
-    let hide = |(at, word): (usize, &String)| {
-        let before = at.checked_sub(1).map_or("", |at| &*words[at]);
-        let (option, value) = word
-            .split_once('=')
-            .filter(|_| !["--user", "--password"].contains(&before))
-            .unwrap_or((before, word));
-        let kept = match option {
-            "--password" => 0,
-            "--user" if value.contains(':') => value.find(':').map_or(0, |colon| colon + 1),
-            _ => return word.clone(),
+    let mut shown = Vec::new();
+    let mut previous = "";
+    for word in words {
+        let (option, value) = match previous {
+            "--user" | "--password" => (previous, word.as_str()),
+            _ => word.split_once('=').unwrap_or_default(),
         };
-        format!("{}PASSWORD", &word[..word.len() - value.len() + kept])
-    };
-    words.iter().enumerate().map(hide).collect()
+        let password = match option {
+            "--password" => Some(value),
+            "--user" => value.split_once(':').map(|(_, password)| password),
+            _ => None,
+        };
+        shown.push(match password.and_then(|password| word.strip_suffix(password)) {
+            Some(kept) => format!("{kept}PASSWORD"),
+            None => word.clone(),
+        });
+        previous = word;
+    }
+    shown
 }
 
 #[cfg(test)]
@@ -144,7 +163,11 @@ mod tests {
 
     #[test]
     fn urls_are_read_as_by_etcdctl() {
-        let of = |url| parse(url).ok().map(|((host, port), tls)| format!("{host} {port} {tls:?}"));
+        let of = |url| {
+            parse(url)
+                .ok()
+                .map(|Endpoint { host, port, has_tls }| format!("{host} {port} {has_tls:?}"))
+        };
         assert_eq!(of("https://[::1]:22379/").unwrap(), "::1 22379 Some(true)");
         assert_eq!(of("etcd.test").unwrap(), "etcd.test 2379 None");
         assert_eq!(["unix://socket", "http://a:b", "http://a/b", ""].map(of), [const { None }; 4]);

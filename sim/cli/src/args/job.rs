@@ -154,7 +154,10 @@ impl FormatArgs {
 
     /// Writes the JUnit report, if one is asked for.
     pub fn write_junit(&self, xml: impl FnOnce() -> String) -> Result<(), Usage> {
-        self.junit.as_ref().map_or(Ok(()), |file| write(file, xml()))
+        match &self.junit {
+            Some(file) => write(file, xml()),
+            None => Ok(()),
+        }
     }
 
     /// Writes the JUnit report, and returns the exit code. A job fails if one of its reports could

@@ -74,6 +74,7 @@ fn span(text: &str) -> Result<(Duration, Duration), String> {
 }
 
 impl DiskArgs {
+    /// Splits each value of `--disk` at its commas, unless the whole value names a file.
     pub fn disk(&self) -> Disk {
         let words = self.disk.iter().flat_map(|list| {
             let is_one_name = std::path::Path::new(list).is_file();

@@ -311,8 +311,8 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
             println!("{}", usual_disks(read_disk(&file)?).expect("it has a latency"));
         }
         Some(Other::Simulator { measures, quick }) => {
-            let scale = if quick { 1 } else { 100 };
-            print!("{}", detsim::bench::table(&detsim::bench::measure(&measures, scale)));
+            let percent = if quick { 1 } else { 100 };
+            print!("{}", detsim::bench::table(&detsim::bench::measure(&measures, percent)));
         }
     }
     Ok(0)
@@ -323,6 +323,7 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.job, &command.running])?;
     let Bench { scenarios, seeds, faults, against, .. } = command;
     let LoadArgs { mut load, time } = command.load;
+    // The jobs have fields for these two settings, so they are taken out of the load's list.
     let mut take = |name: &str| {
         load.extract_if(.., |word| word.starts_with(name))
             .last()
@@ -375,13 +376,17 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
 /// Prints and writes the figures, and returns the exit code.
 fn print<R>(measured: Measured<R>, format: &FormatArgs, csv: Option<&Path>) -> u8 {
     let Measured { rendered, cases, mut conclusion, .. } = measured;
-    if let Some(Err(why)) = csv.map(|file| write(file, rendered.csv)) {
+    if let Some(file) = csv
+        && let Err(why) = write(file, rendered.csv)
+    {
         conclusion.write_error.get_or_insert(format!("--csv: {why}"));
     }
     print!("{}", if format.json { rendered.json } else { rendered.text });
     if interrupt::is_requested() {
         format.say(INTERRUPTED);
     }
-    output::index(&conclusion).iter().for_each(|path| format.say(&format!("\n{path}")));
+    if let Some(path) = output::index(&conclusion) {
+        format.say(&format!("\n{path}"));
+    }
     format.finish(&conclusion, || junit(&cases, &[]))
 }

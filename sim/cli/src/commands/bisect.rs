@@ -67,11 +67,14 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
         let tested = bisect::test_build(context, options, build, rate)?;
         let case = print_build(&tested, &format);
         format.write_junit(|| junit(&[case], &[]))?;
-        return Ok(tested.fails.map_or(GIT_SKIP, |fails| u8::from(fails != command.find_fix)));
+        let Some(fails) = tested.fails else { return Ok(GIT_SKIP) };
+        return Ok(u8::from(fails != command.find_fix));
     }
     let mut cases = Vec::new();
     let change = bisect::bisect(context, options, &builds, |tested| {
         cases.push(print_build(tested, &format));
+        // The JUnit report is written after each build, so that an interrupt leaves one. It must not
+        // pass before the failure has been seen.
         let why = "No build has shown the failure so far.".to_owned();
         let is_open = !cases.iter().any(RunSummary::has_failed);
         let open = is_open.then(|| own_case("bisect", Verdict::Undecided, why));

@@ -88,7 +88,9 @@ fn print(done: &Enumerated) {
     let runs = &done.runs;
     let failed = || runs.iter().filter(|run| run.has_failed() && run.overruled.is_none());
     let mut by_kind: BTreeMap<&str, Vec<&RunSummary>> = BTreeMap::new();
-    failed().for_each(|run| by_kind.entry(run.failure()).or_default().push(run));
+    for run in failed() {
+        by_kind.entry(run.failure()).or_default().push(run);
+    }
     for (kind, runs) in by_kind {
         println!("\n{kind}: {}", counted(runs.len(), "points"));
         for run in runs.iter().take(SHOWN_MAX) {
@@ -101,7 +103,7 @@ fn print(done: &Enumerated) {
         println!("{} skipped, the first because {}", tally.skipped, run.explanation);
     }
     let rate = runs.len() as f64 / done.took.as_secs_f64().max(0.001);
-    let digits = usize::from(rate < 10.0);
+    let digits = if rate < 10.0 { 1 } else { 0 };
     let tried = counted(runs.len(), "crash points");
     println!("{} of {tried} passed, {rate:.digits$} per second", tally.passed);
     let all = counted(done.points, "points");

@@ -31,15 +31,20 @@ pub struct Planted {
     signatures: Option<NonZeroUsize>,
 }
 
+/// Returns the exit code 1 if the harness has failed a test. `--signatures` and `--sweep` only
+/// measure, and cannot fail.
 pub fn planted(context: &Context, command: &Planted) -> Result<u8, Usage> {
     let Planted { ref scenarios, budget, seeds, .. } = *command;
-    let has_passed = match (command.signatures, command.sweep, command.shrink) {
-        (Some(count), ..) => {
-            planted::signatures(context, scenarios, budget, count.get()).map(|()| true)
-        }
-        (_, Some(total), _) => planted::sweep(context, scenarios, total, seeds).map(|()| true),
-        (.., Some(each)) => planted::shrink(context, scenarios, budget, each),
-        _ => planted::test(context, scenarios, budget),
+    let has_passed = if let Some(count) = command.signatures {
+        planted::signatures(context, scenarios, budget, count.get())?;
+        true
+    } else if let Some(total) = command.sweep {
+        planted::sweep(context, scenarios, total, seeds)?;
+        true
+    } else if let Some(each) = command.shrink {
+        planted::shrink(context, scenarios, budget, each)?
+    } else {
+        planted::test(context, scenarios, budget)?
     };
-    Ok(u8::from(!has_passed?))
+    Ok(u8::from(!has_passed))
 }

@@ -115,6 +115,8 @@ struct RunbookArgs {
     answer: Vec<String>,
 }
 
+/// Checks the command of a script. A file in the current directory gets `./`, because a shell would
+/// look for it only on the `PATH`.
 fn script(text: &str) -> Result<String, String> {
     let (_, words) =
         apps::split(text).ok_or("the command is empty, or has a quote that is not closed")?;
@@ -128,7 +130,7 @@ fn script(text: &str) -> Result<String, String> {
 }
 
 fn absolute(text: &str) -> Result<String, &'static str> {
-    text.starts_with('/').then(|| text.to_owned()).ok_or("expected an absolute path")
+    if text.starts_with('/') { Ok(text.to_owned()) } else { Err("expected an absolute path") }
 }
 
 pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
@@ -173,6 +175,8 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     let Rehearsed { report, fails_on_warnings, conclusion } =
         rehearse::rehearse(context, &options)?;
     print!("{}", if format.json { report.json() } else { report.text() });
-    output::index(&conclusion).iter().for_each(|path| format.say(path));
+    if let Some(path) = output::index(&conclusion) {
+        format.say(&path);
+    }
     Ok(format.finish(&conclusion, || report.junit(fails_on_warnings)))
 }

@@ -121,7 +121,7 @@ fn moment(text: &str) -> Result<Moment, &'static str> {
 }
 
 fn bundle(text: &str) -> Result<PathBuf, &'static str> {
-    text.ends_with(".bundle").then(|| text.into()).ok_or("the name must end in .bundle")
+    if text.ends_with(".bundle") { Ok(text.into()) } else { Err("the name must end in .bundle") }
 }
 
 pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
@@ -186,7 +186,9 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
         let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
         print!("{}", story::render(record, detail));
     }
-    comparison.iter().for_each(|line| format.say(line));
+    if let Some(line) = comparison {
+        format.say(line);
+    }
     match command.stop_at {
         Some(moment) => inspect(command, moment, replayed)?,
         None if format.json => println!("{}", json_line(record, again)),
@@ -231,7 +233,9 @@ fn inspect(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), 
             println!("        and {}", counted(stacks.len() - listed, "more stacks"));
         }
     }
-    if let Some(host) = hosts.first().filter(|_| !choice.servers().is_empty()) {
+    if !choice.servers().is_empty()
+        && let Some(host) = hosts.first()
+    {
         println!("\nTo debug a member from this moment on, add `--gdb {}`.", host.name.0);
     }
     Ok(())

@@ -112,11 +112,15 @@ fn execute(context: &Context, run_args: &RunArgs, options: &Options) -> Result<u
         return check_determinism(context, options, format);
     }
     let done = run::run(context, options)?;
-    let is_toured = options.is_tour && !run_args.verbose;
-    match tour::screen(&context.program, &done).filter(|_| is_toured) {
-        _ if format.json => eprint!("{}", overruled(&done.runs)),
-        Some(screen) => print!("{screen}"),
-        None => print(&done, run_args),
+    if format.json {
+        eprint!("{}", overruled(&done.runs));
+    } else if options.is_tour
+        && !run_args.verbose
+        && let Some(screen) = tour::screen(&context.program, &done)
+    {
+        print!("{screen}");
+    } else {
+        print(&done, run_args);
     }
     Ok(format.finish(&done.conclusion, || junit(&done.runs, &[])))
 }
@@ -132,7 +136,10 @@ fn print(done: &Runs, run_args: &RunArgs) {
         summary::renamed_table(&summary::by_directory(runs), &Tally::of(runs), colours)
     };
     print!("{rows}{}", done.requested.summary(&done.requests()));
-    if let Some(line) = skipped(runs).filter(|_| done.is_long() && !run_args.verbose) {
+    if done.is_long()
+        && !run_args.verbose
+        && let Some(line) = skipped(runs)
+    {
         println!("{line}");
     }
     if done.planted > 0 {
@@ -142,14 +149,15 @@ fn print(done: &Runs, run_args: &RunArgs) {
             planted::COMMAND
         );
     }
-    let counts = BTreeSet::from_iter(done.counts().into_values());
+    let mut counts = Vec::from_iter(done.counts().into_values());
+    counts.sort_unstable();
     if interrupt::is_requested() {
         println!("{INTERRUPTED}");
-    } else if done.had_budget && done.counts().len() > 1 {
-        let each = match counts.first().zip(counts.last()) {
-            Some((least, most)) if least < most => format!("{least} to {most} seeds"),
-            _ => counted(counts.first().copied().unwrap_or(0), "seeds"),
-        };
+    } else if done.had_budget
+        && let [least, .., most] = counts[..]
+    {
+        let each =
+            if least < most { format!("{least} to {most} seeds") } else { counted(least, "seeds") };
         println!("each scenario ran with {each}; `--budget 10m` runs more");
     }
     let directory = shown(&done.conclusion.directory);

@@ -42,7 +42,9 @@ pub fn serve(context: &Context, command: Serve) -> Result<u8, Usage> {
     };
     let Served { record, summary, report } = serve::serve(context, &scenario, seed, announce)?;
     format.say(&format!("\n{}", story::render(&record, story::Detail::Brief).trim_end()));
-    report.iter().for_each(|path| format.say(path));
+    if let Some(path) = report {
+        format.say(&path);
+    }
     let runs = &[summary];
     overruled(runs).lines().for_each(|line| format.say(line));
     format.write_junit(|| junit::xml(runs))?;

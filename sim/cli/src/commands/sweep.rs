@@ -89,14 +89,17 @@ pub struct Nightly {
     suite: SuiteArgs,
 }
 
-/// The value of `nightly --seeds`: either a count or a range.
-type NightSeeds = (Option<NonZeroU64>, Option<Seeds>);
+/// The value of `nightly --seeds`.
+#[derive(Clone, Copy, Debug)]
+enum NightSeeds {
+    Count(NonZeroU64),
+    Range(Seeds),
+}
 
 fn night_seeds(text: &str) -> Result<NightSeeds, &'static str> {
-    match (text.parse().ok(), text.parse().ok()) {
-        (None, None) => Err("expected a count like `500`, or a range like `1..500`"),
-        seeds => Ok(seeds),
-    }
+    let count = text.parse().map(NightSeeds::Count);
+    let either = count.or_else(|_| text.parse().map(NightSeeds::Range));
+    either.map_err(|_| "expected a count like `500`, or a range like `1..500`")
 }
 
 #[derive(Args, Debug)]
@@ -288,7 +291,11 @@ pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
     if format.json {
         context.monitor = &Console::Json;
     }
-    let (count, seeds) = command.seeds.unwrap_or_default();
+    let (count, seeds) = match command.seeds {
+        Some(NightSeeds::Count(count)) => (Some(count), None),
+        Some(NightSeeds::Range(seeds)) => (None, Some(seeds)),
+        None => (None, None),
+    };
     let options = nightly::Options {
         sweep: command.suite.options(seeds, command.budget),
         count,

@@ -57,7 +57,7 @@ pub fn serve(
     let command = context.command_on_run("serve", &scenario, seed, arguments);
     let mut summary = RunSummary { command, ..RunSummary::of(&record) };
     let has_run = record.verdict != Verdict::Skipped;
-    let report = has_run.then(|| keep_run(&directory, &record, &mut summary)).transpose()?;
+    let report = if has_run { Some(keep_run(&directory, &record, &mut summary)?) } else { None };
     context.monitor.run_ended(&gate.as_demanded(&record, &choice), &summary.command);
     gate.judge(std::slice::from_mut(&mut summary), &choice);
     Ok(Served { record, summary, report })

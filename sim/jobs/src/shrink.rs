@@ -94,8 +94,8 @@ fn shrink_one(
     budget: Duration,
 ) -> Result<ShrunkRun, Usage> {
     let directory = &campaign.directory;
-    let html_report = run.html_report.as_deref().unwrap_or_default();
-    let name = html_report.strip_suffix(".html").unwrap_or(html_report);
+    let name = run.html_report.as_ref().and_then(|report| report.strip_suffix(".html"));
+    let name = name.ok_or_else(|| Usage("the run was not saved".to_owned()))?;
     let plan = directory.path().join(format!("{name}.plan"));
     let plan = context.library().one(&plan.to_string_lossy())?;
     let loaded = Loaded { name: run.scenario.clone(), ..plan };
@@ -138,13 +138,16 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
     let shrunk = shrink_run(&loaded, record, &choice, budget, context.workers())?;
     let text = scenario_text(&loaded, &shrunk);
     let file = match &options.file {
-        Some(file) => write(file, &text).map(|()| file.clone()),
+        Some(file) => {
+            write(file, &text)?;
+            file.clone()
+        }
         None => {
             let directory = OutputDirectory::open(context.out.as_deref(), "shrink")?;
             let name = directory.name(&RunRecord::of(&loaded.name, seed));
-            directory.put(&format!("{name}.scenario"), &text)
+            directory.put(&format!("{name}.scenario"), &text)?
         }
-    }?;
+    };
     Ok(Shrunk { text, file, is_unfinished: shrunk.is_unfinished })
 }
 

@@ -40,13 +40,15 @@ pub(crate) fn find(
         return Ok((named, Some(read_record(path)?)));
     }
     // A report directory has the record beside the plan. The record is used only if the plan still
-    // has the same statements, because an edited plan is a different run.
+    // has the same statements, because an edited plan is a different run. A file that is missing or
+    // is no record belongs to something else.
     let beside = read_record(&path.with_extension("json")).ok();
     let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
     let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
     Ok((named, beside))
 }
 
+/// Whether a path names a run's record, which is a JSON file.
 pub(crate) fn is_record(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "json") && path.is_file()
 }

@@ -522,13 +522,13 @@ impl Choice {
         Choice { environment, own, checkpoints: None, ..self.clone() }
     }
 
-    /// The same world with another first server: `etcd=PATH`.
+    /// The same world with another first server: `etcd=PATH`. Errors name the `option`.
     ///
     /// # Errors
     ///
     /// If there is no such server.
-    pub fn with_server(&self, given: &str) -> Result<Choice, Usage> {
-        let first = Server::identify(&named("--server", given)?).about("--server")?;
+    pub fn with_server(&self, option: &str, given: &str) -> Result<Choice, Usage> {
+        let first = Server::identify(&named(option, given)?).about(option)?;
         let servers = [first].into_iter().chain(self.servers.iter().skip(1).cloned()).collect();
         Ok(Choice { servers, own: BTreeMap::new(), ..self.clone() })
     }

@@ -23,6 +23,9 @@ pub struct Demonstration {
 
 /// The violation that a run demonstrates, if it does.
 pub(super) fn violation<'a>(scenario: &Loaded, record: &'a RunRecord) -> Option<Diagnosis<'a>> {
-    (record.verdict.is_green() && scenario.expects_finding())
-        .then(|| Diagnosis::expected(record))?
+    if record.verdict.is_green() && scenario.expects_finding() {
+        Diagnosis::expected(record)
+    } else {
+        None
+    }
 }

@@ -47,7 +47,8 @@ impl Options {
         let seeds =
             self.seeds.unwrap_or(if self.budget.is_some() { Seeds::ALL } else { DEFAULT_SEEDS });
         let has_end = self.seeds.is_some_and(|seeds| seeds.last.is_some());
-        (seeds, self.budget.or((!has_end).then_some(DEFAULT_BUDGET)))
+        let default = if has_end { None } else { Some(DEFAULT_BUDGET) };
+        (seeds, self.budget.or(default))
     }
 }
 
@@ -83,8 +84,11 @@ impl Selection {
             // A plan reproduces its run only with its own seed. Override that only if the user
             // named both the plan and the seeds.
             let is_explicit = options.seeds.is_some() && named.contains(&scenario.name);
-            let planned = detsim::run::planned_seed(&scenario.script).filter(|_| !is_explicit);
-            Series { case: scenario, seeds: planned.map_or(seeds, Seeds::one) }
+            let seeds = match detsim::run::planned_seed(&scenario.script) {
+                Some(planned) if !is_explicit => Seeds::one(planned),
+                _ => seeds,
+            };
+            Series { case: scenario, seeds }
         });
         let selection = Selection { series: series.collect(), seeds, budget, choice, planted };
         Ok((selection, Gate::new(demands, &context.criteria)))

@@ -43,7 +43,9 @@ impl Runs {
     /// The number of runs of each scenario.
     pub fn counts(&self) -> BTreeMap<&str, usize> {
         let mut counts = BTreeMap::new();
-        self.runs.iter().for_each(|run| *counts.entry(&*run.scenario).or_default() += 1);
+        for run in &self.runs {
+            *counts.entry(&*run.scenario).or_default() += 1;
+        }
         counts
     }
 
@@ -96,7 +98,7 @@ impl<'a> Collector<'a> {
         let seed = record.seed;
         let shown = self.done.demonstrations.get(&scenario.name);
         let is_first = shown.is_none_or(|shown| seed < shown.seed);
-        let violation = is_first.then(|| violation(scenario, record)).flatten();
+        let violation = if is_first { violation(scenario, record) } else { None };
         if summary.html_report.is_none() && (violation.is_some() || self.options.is_tour) {
             let file = format!("{}.html", directory.name(record));
             summary.html_report =

@@ -43,13 +43,12 @@ pub struct Apps {
 }
 
 impl Apps {
-    /// Writes the profile to a file, from which any seed can be replayed. Returns its path.
+    /// Writes the profile to a file, from which any seed can be replayed. Returns its path, or
+    /// `None` if there is no program, or an error that the directory has noted.
     pub(super) fn save(&self, directory: &OutputDirectory, registry: Registry) -> Option<String> {
-        let saved =
-            directory.put(&format!("{NAME}.scenario"), self.profile(registry).ok()??.text());
-        let path = saved.as_deref().ok().map(shown);
-        directory.note(saved);
-        path
+        let profile = directory.note(self.profile(registry))??;
+        let path = directory.note(directory.put(&format!("{NAME}.scenario"), profile.text()))?;
+        Some(shown(&path))
     }
 
     /// The cluster, its API server, and the kubectl that applies the manifests. No fault aims at
@@ -91,7 +90,9 @@ impl Apps {
         if self.commands.is_empty() {
             return Ok(None);
         }
-        let mut words = self.commands.iter().flat_map(|it| split(it).unwrap_or_default().1);
+        // A command that cannot be split is refused by the parser below.
+        let mut words =
+            self.commands.iter().filter_map(|command| split(command)).flat_map(|(_, words)| words);
         if let Some(word) = words.find(|it| ["&&", "||", "|", ">"].contains(&it.as_str())) {
             return Err(Usage(format!("--app: `{word}` needs a shell: use `bash -c \"...\"`")));
         }
@@ -113,16 +114,16 @@ impl Apps {
                 ("cpus", self.cores.map(Value::Count)),
             ];
             let settings = Settings(
-                all.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))).collect(),
+                all.into_iter()
+                    .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+                    .collect(),
             );
             text += &format!("{}\n", Statement::App { name: format!("a{number}"), settings });
         }
         // The user has written no file, so a line and a column would mean nothing.
         let unplaced = |Usage(all)| {
-            Usage(format!(
-                "--app: {}",
-                all.lines().next().and_then(|it| it.split_once(": ")).map_or(&*all, |it| it.1)
-            ))
+            let first = all.lines().next().and_then(|line| line.split_once(": "));
+            Usage(format!("--app: {}", first.map_or(&*all, |(_, what)| what)))
         };
         Ok(Some(parse(NAME, NAME, &text, registry).map_err(unplaced)?.0))
     }
@@ -131,9 +132,11 @@ impl Apps {
 /// Renames the profile of `--app` to the path that [`Apps::save`] returned, so that `replay` can
 /// find it. Other scenarios are returned unchanged.
 pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, Loaded> {
-    match file.filter(|_| scenario.name == NAME) {
-        Some(file) => Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() }),
-        None => Cow::Borrowed(scenario),
+    match file {
+        Some(file) if scenario.name == NAME => {
+            Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() })
+        }
+        _ => Cow::Borrowed(scenario),
     }
 }
 

@@ -10,11 +10,12 @@ use detsim::run::Options;
 use detsim_campaign::{Choice, Context, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 
-/// A known bug must appear again on the patched build with `REPEATS.0` of `REPEATS.1` other seeds.
-const REPEATS: (usize, u64) = (2, 5);
+/// A known bug must appear again on the patched build with [`REPEATS_MIN`] of this many other seeds.
+const PATCHED_SEEDS: u64 = 5;
+const REPEATS_MIN: usize = 2;
 /// The number of seeds with which the base may show a failure. A known bug that is equally likely
 /// on both builds is then blamed on the patch in at most one of 100 comparisons.
-const SEEDS: u64 = 20;
+const BASE_SEEDS: u64 = 20;
 
 /// The build without the patch.
 pub struct Base {
@@ -24,9 +25,7 @@ pub struct Base {
 impl Base {
     /// `server` is the value of `--base`.
     pub fn new(context: &Context, server: &str, patched: &Choice) -> Result<Base, Usage> {
-        let choice = patched
-            .with_server(server)
-            .map_err(|it| Usage(it.0.replacen("--server", "--base", 1)))?;
+        let choice = patched.with_server("--base", server)?;
         let [own, other] = [&choice, patched].map(|it| it.servers().first()?.sha256().ok());
         if own == other {
             context.monitor.note("--base and --server are the same binary, so no patch is tested");
@@ -42,20 +41,21 @@ impl Base {
         scenario: &Loaded,
         run: &RunRecord,
     ) -> Option<(String, Loaded)> {
+        if run.verdict != Verdict::Accepted {
+            return None;
+        }
         let accepted = BTreeSet::from_iter(
             run.labels.iter().filter(|label| label.is_accepted).map(|label| &label.defect),
         );
-        let name =
-            accepted.into_iter().filter(|_| run.verdict == Verdict::Accepted).find(|name| {
-                let shows =
-                    |other: &RunRecord| other.labels.iter().any(|label| label.defect == **name);
-                others(patched, scenario, run.seed, REPEATS.1)
-                    .filter(shows)
-                    .nth(REPEATS.0 - 1)
-                    .is_some()
-                    && !others(&self.choice, scenario, run.seed, SEEDS).any(|it| shows(&it))
-                    && !interrupt::is_requested()
-            })?;
+        let is_from_patch = |name: &&String| {
+            let shows = |other: &RunRecord| other.labels.iter().any(|label| label.defect == **name);
+            // The runs are lazy, so each search stops as soon as its answer is known.
+            let repeats = others(patched, scenario, run.seed, PATCHED_SEEDS).filter(shows);
+            repeats.take(REPEATS_MIN).count() == REPEATS_MIN
+                && !others(&self.choice, scenario, run.seed, BASE_SEEDS).any(|other| shows(&other))
+                && !interrupt::is_requested()
+        };
+        let name = accepted.into_iter().find(is_from_patch)?;
         // The plan already says which requests the workloads avoid, so the new option changes only
         // the verdict and not the run.
         let plan = Loaded::read(&scenario.name, &run.plan, scenario.registry).ok()?.script;
@@ -64,7 +64,7 @@ impl Base {
         let why = format!(
             "The known bug {name} is not accepted here, because the patch seems to cause it: \
              this scenario shows it with several seeds on the patched build, and with none of \
-             {SEEDS} on the base."
+             {BASE_SEEDS} on the base."
         );
         Some((why, scenario.drawn(plan.with_option("reproduce", Value::Text(names)))))
     }

@@ -65,6 +65,7 @@ impl Meter {
         };
         // A changed condition may run all the time, and matter only with its rarer outcome.
         let changed = changed.map(|lines| code.with_outcomes(&lines));
+        // The first line of a function shows whether a run has entered it.
         let is_asked = |at: &usize| {
             let function = code.lines[*at].function;
             at.checked_sub(1).is_none_or(|before| code.lines[before].function != function)
@@ -96,12 +97,15 @@ impl Meter {
     pub(super) fn totals(&self) -> CodeCoverage {
         let lines = &self.coverage.code.lines;
         let mut all = CodeCoverage::default();
-        (all.runs, all.unmatched) = (self.runs.load(Relaxed), self.unmatched.clone());
+        all.runs = self.runs.load(Relaxed);
+        all.unmatched.clone_from(&self.unmatched);
         for (index, Line { file, number, .. }) in lines.iter().enumerate() {
             let own = all.functions.entry(self.function(index).to_owned()).or_default();
             let runs = self.coverage.runs(index);
             if own.lines.is_empty() {
-                (own.package, own.runs) = (package(file).to_owned(), runs.into());
+                // A function has run as often as its first line.
+                own.package = package(file).to_owned();
+                own.runs = runs.into();
             }
             *own.lines.entry(file.to_string()).or_default().entry(*number).or_default() |= runs > 0;
         }
@@ -115,7 +119,8 @@ impl Meter {
     }
 }
 
-/// The coverage that a sweep has left in its directory, if any.
+/// The coverage that a sweep has left in its directory, if any. A damaged file counts as none,
+/// because coverage decides no verdict.
 pub(super) fn saved(directory: &Path) -> Option<CodeCoverage> {
     serde_json::from_slice(&std::fs::read(directory.join(NAME)).ok()?).ok()
 }
@@ -138,6 +143,8 @@ fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
     Ok(lines_where(code, |line| is_new[line.function]))
 }
 
+/// The indices of the lines that a diff changes. Adds to `unmatched` the diff's files that the server
+/// may be built from, but that match none of its lines.
 fn changed_by(
     diff: &Path,
     code: &Code,
@@ -160,36 +167,57 @@ fn changed_by(
     Ok(changed.into_iter().collect())
 }
 
+/// The path in the text after `+++`, without its timestamp and git's prefix. That prefix is `b/`, or
+/// another letter with `diff.mnemonicPrefix`.
+fn changed_path(header: &str) -> &str {
+    let path = header.split('\t').next().unwrap_or(header);
+    match path.split_once('/') {
+        Some((prefix, rest)) if prefix.len() == 1 => rest,
+        _ => path,
+    }
+}
+
+/// The first line after the change in a hunk header such as `-3,4 +5,6 @@`. The limit leaves room
+/// for counting the hunk's lines.
+fn hunk_start(header: &str) -> Option<u32> {
+    let (_, new) = header.split_once('+')?;
+    new.split([',', ' ']).next()?.parse().ok().filter(|start| *start < 1 << 31)
+}
+
 /// The changed line numbers of each file in a unified diff, as they are after the change. Where
 /// lines were only removed, the two lines on either side count as changed, because the nearest line
 /// is often just a brace.
 fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
     let mut files: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
     let mut path = "";
+    // Within a hunk, the number that the next line has after the change.
     let mut next = None;
     let mut lines = text.lines().zip(1..).peekable();
     while let Some((line, number)) = lines.next() {
-        let following = lines.peek().map_or("", |it| it.0);
-        if let Some(new) = following.strip_prefix("+++ ").filter(|_| line.starts_with("--- ")) {
-            path = new.split('\t').next().unwrap_or_default();
-            // git's prefix is `b/`, or another letter with `diff.mnemonicPrefix`.
-            let plain = path.split_once('/').filter(|it| it.0.len() == 1);
-            (path, next) = (plain.map_or(path, |it| it.1), None);
+        let following = lines.peek().map_or("", |(line, _)| line);
+        if line.starts_with("--- ")
+            && let Some(header) = following.strip_prefix("+++ ")
+        {
+            path = changed_path(header);
+            next = None;
             files.entry(path).or_default();
         } else if let Some(hunk) = line.strip_prefix("@@ ") {
-            let start = hunk.split_once('+').and_then(|it| it.1.split([',', ' ']).next());
-            let start = start.and_then(|it| it.parse::<u32>().ok()).filter(|it| *it < 1 << 31);
-            next = Some(start.ok_or(format!("line {number} is not a valid hunk header"))?);
+            next =
+                Some(hunk_start(hunk).ok_or(format!("line {number} is not a valid hunk header"))?);
         } else if line == "-- " {
             // This line begins the signature that `git format-patch` appends.
             next = None;
         } else if let Some(at) = &mut next {
             let changed = files.entry(path).or_default();
             match line.chars().next() {
+                // The last of the lines that are removed or replaced marks the place.
                 Some('-')
                     if following.starts_with(['-', '+']) && !following.starts_with("--- ") => {}
                 Some('-') => changed.extend(at.saturating_sub(2)..*at + 2),
-                Some('+') => _ = changed.insert(std::mem::replace(at, *at + 1)),
+                Some('+') => {
+                    changed.insert(*at);
+                    *at += 1;
+                }
                 Some(' ') | None => *at += 1,
                 Some(_) => {}
             }

@@ -12,6 +12,7 @@ mod suite;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -21,9 +22,9 @@ use detsim::language::Script;
 use detsim::language::value::{show_duration, show_percent};
 use detsim::requests;
 use detsim::seed::{Draw, Streams};
-use detsim::swarm::goals;
 use detsim::swarm::profiles::Subject;
 use detsim::swarm::states::{STATES, overlaps};
+use detsim::swarm::{Drawn, goals};
 use detsim_campaign::criteria::failing_on;
 use detsim_campaign::library::Form;
 use detsim_campaign::progress::rough_duration;
@@ -198,7 +199,8 @@ pub(crate) fn execute(
     suite: &Suite,
 ) -> Result<(SweepRecorder, Campaign), Usage> {
     let shard = options.shard.unwrap_or_default();
-    if let Some(seeds) = options.seeds.filter(|seeds| shard.count(*seeds) == Some(0)) {
+    let seeds = options.seeds();
+    if shard.count(seeds) == Some(0) {
         return Err(Usage(format!(
             "shard {shard} of the seeds {seeds} is empty; use more seeds or fewer shards"
         )));
@@ -225,7 +227,7 @@ pub(crate) fn execute(
         .monitor
         .note(&format!("{extent}, {} at a time; reports in {location}", workers.threads));
     // With an explicit `--resume`, the sweep gets its whole time budget again.
-    let spent = spent.filter(|_| !options.resume).unwrap_or_default();
+    let spent = if options.resume { Duration::ZERO } else { spent.unwrap_or_default() };
     let campaign = Campaign::new(workers, directory, gate).resumable(key, spent);
     run(context, options, suite, &mut recorder, &campaign);
     recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
@@ -278,8 +280,8 @@ fn run(
         if let Task::Given(job) = task {
             suite.observe(job.scenario, record.verdict);
         }
-        let selected = swept.summary.has_failed() || context.monitor.wants_runs();
-        (swept, selected.then(|| Box::new(record)))
+        let needs_record = swept.summary.has_failed() || context.monitor.wants_runs();
+        (swept, needs_record.then(|| Box::new(record)))
     };
     campaign.run_each(tasks, goal, work, |(swept, record)| {
         let verdict = swept.summary.verdict;
@@ -287,7 +289,9 @@ fn run(
             context.monitor.announce(&swept.script);
         }
         let again = recorder.add(context, swept, record.as_deref());
-        record.iter().for_each(|record| campaign.show_run(record, &suite.choice, again));
+        if let Some(record) = record {
+            campaign.show_run(&record, &suite.choice, again);
+        }
         verdict
     });
     recorder.results.sort();
@@ -319,31 +323,27 @@ fn sweep_one(
     profile: Option<&str>,
     check_per_10k: u32,
 ) -> (SeedResult, RunRecord) {
-    // The criteria are written into the saved scenario, so that it fails without the sweep's
-    // options.
-    let text = |scenario: &Loaded| {
-        suite.choice.of(&scenario.name).criteria.apply(&scenario.script).to_string()
-    };
-    let generated;
-    let (job, (features, profiles), mut script) = match task {
-        Task::Given(job) if job.scenario.is_generator() => {
-            let drawn = suite.draw(job.scenario, job.seed);
-            generated = job.scenario.drawn(drawn.script);
-            let job = Job { scenario: &generated, ..*job };
-            (job, (drawn.features, drawn.profiles), text(&generated))
+    let (scenario, seed, features, profiles) = match *task {
+        Task::Given(Job { scenario, seed }) if !scenario.is_generator() => {
+            (Cow::Borrowed(scenario), seed, Vec::new(), Vec::new())
         }
-        Task::Given(job) if matches!(job.scenario.form, Form::Drawn) => {
-            (*job, Default::default(), text(job.scenario))
+        Task::Given(Job { scenario, seed }) => {
+            let Drawn { script, features, profiles } = suite.draw(scenario, seed);
+            (Cow::Owned(scenario.drawn(script)), seed, features, profiles)
         }
-        Task::Given(job) => (*job, Default::default(), String::new()),
         Task::Generated(seed) => {
-            let drawn = suite.swarm.draw(*seed);
-            generated = Loaded::generated(drawn.script, context.registry);
-            let job = Job { scenario: &generated, seed: *seed };
-            (job, (drawn.features, drawn.profiles), text(&generated))
+            let Drawn { script, features, profiles } = suite.swarm.draw(seed);
+            (Cow::Owned(Loaded::generated(script, context.registry)), seed, features, profiles)
         }
     };
+    let job = Job { scenario: &scenario, seed };
     let choice = suite.choice.of(&job.scenario.name);
+    // Only a generated script is saved. The criteria are written into it, so that it fails without
+    // the sweep's options.
+    let mut script = match scenario.form {
+        Form::Drawn => choice.criteria.apply(&scenario.script).to_string(),
+        _ => String::new(),
+    };
     let repeated = choice.is_deterministic()
         && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
     let choice = if repeated { &choice.hashing_memory() } else { choice };
@@ -354,7 +354,8 @@ fn sweep_one(
     let regression =
         suite.base.as_ref().and_then(|it| it.regression(choice, job.scenario, &record));
     if let Some((why, strict)) = &regression {
-        (record, script) = (run_in(choice, strict, job.seed), strict.text());
+        record = run_in(choice, strict, job.seed);
+        script = strict.text();
         record.remarks.push(why.clone());
     }
     apps::note_unconnected(&mut record);

@@ -75,7 +75,9 @@ impl SweepRecorder {
 
     /// Adds the line coverage of some runs, if it was measured.
     pub(super) fn add_code(&mut self, code: Option<CodeCoverage>) {
-        code.into_iter().for_each(|it| self.results.code.get_or_insert_default().add(it));
+        if let Some(code) = code {
+            self.results.code.get_or_insert_default().add(code);
+        }
     }
 
     fn new(
@@ -110,13 +112,15 @@ impl SweepRecorder {
         mut swept: SeedResult,
         record: Option<&RunRecord>,
     ) -> &str {
-        if let Some(record) = record.filter(|_| swept.summary.has_failed()) {
+        if swept.summary.has_failed()
+            && let Some(record) = record
+        {
             let saved = self.save(context, &mut swept, record);
             self.directory.note(saved);
         }
         self.directory.note(self.state.add(&swept));
         self.results.add(swept);
-        self.results.runs.last().map_or("", |run| &run.command)
+        &self.results.runs.last().expect("it was just added").command
     }
 
     /// Calls `visit` with each run in the log. A run that was shrunk appears twice, and the later
@@ -210,7 +214,9 @@ impl SweepRecorder {
         if !self.gaps.is_empty() {
             let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
             title = format!("{title}, {explanation}");
-            code = if code == 0 { Verdict::Harness.exit_code() } else { code };
+            if code == 0 {
+                code = Verdict::Harness.exit_code();
+            }
             incomplete = Some(own_case("merge", Verdict::Harness, explanation));
         }
         let json = self.write_reports(&title, "index.html");

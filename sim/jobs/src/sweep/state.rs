@@ -91,7 +91,10 @@ impl Head {
             let text = digest(scenario.text().as_bytes());
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
         }
-        self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));
+        if suite.generates {
+            // Generated scenarios have no text of their own, and no `seed` line.
+            self.scenarios.insert(super::NAME.to_owned(), (0, None));
+        }
         if suite.generates && !suite.choice.servers().is_empty() {
             self.left_out = suite.swarm.left_out();
         }
@@ -122,7 +125,7 @@ impl Head {
         self.environment_of(self.scenarios.keys().find(|name| self.test(name) == test)?)
     }
 
-    /// A digest of a scenario's text.
+    /// A digest of a scenario's text, or 0 for a scenario that has no file.
     pub fn digest(&self, scenario: &str) -> u64 {
         self.scenarios.get(scenario).map_or(0, |(digest, _)| *digest)
     }
@@ -155,11 +158,14 @@ impl Head {
             ("--faults", &self.faults, &now.faults),
             ("--check-determinism", &self.check_determinism, &now.check_determinism),
         ];
-        let other = options.into_iter().find(|(_, then, now)| then != now);
-        other
-            .map(|(option, then, now)| format!("it was started with {option} {then}, not {now}"))
-            .or_else(|| now.environment.as_ref()?.change_since(self.environment.as_ref()?))
-            .or_else(|| self.scenarios.keys().find_map(moved))
+        for (option, then, now) in options {
+            if then != now {
+                return Some(format!("it was started with {option} {then}, not {now}"));
+            }
+        }
+        let environments = now.environment.as_ref().zip(self.environment.as_ref());
+        let change = environments.and_then(|(now, then)| now.change_since(then));
+        change.or_else(|| self.scenarios.keys().find_map(moved))
     }
 }
 
@@ -186,8 +192,8 @@ impl StateFile {
         let path = directory.join(NAME);
         let mut done = Distinct::default();
         let Done { head: then, lines, .. } = read(&path, |run| done.add(run)).about("--resume")?;
-        let other = format!("it was started as shard {}, not {}", then.shard, head.shard);
-        let other = (then.shard != head.shard).then_some(other);
+        let other = (then.shard != head.shard)
+            .then(|| format!("it was started as shard {}, not {}", then.shard, head.shard));
         if let Some(difference) = then.difference(head).or(other) {
             let path = shown(&path);
             return Err(Usage(format!(

@@ -40,8 +40,16 @@ pub struct Suite {
     pub(super) base: Option<Base>,
     /// The generator for each named profile, in that profile's world.
     swarms: BTreeMap<String, Swarm>,
-    /// How often each scenario was skipped. The value is `None` once the scenario has run.
-    skips: Mutex<BTreeMap<String, Option<u32>>>,
+    /// What has become of each scenario's runs so far.
+    skips: Mutex<BTreeMap<String, Skips>>,
+}
+
+/// Whether a scenario is worth more seeds.
+enum Skips {
+    /// All of its runs were skipped, and this is their number.
+    All(u32),
+    /// At least one run was not skipped.
+    NotAll,
 }
 
 impl Suite {
@@ -54,8 +62,8 @@ impl Suite {
         let named: Vec<String> =
             options.scenarios.iter().filter(|it| *it != NAME).cloned().collect();
         let of_apps = options.apps.profile(context.registry)?;
-        let generates = options.scenarios.is_empty() && of_apps.is_none()
-            || named.len() < options.scenarios.len();
+        let names_swarm = named.len() < options.scenarios.len();
+        let generates = names_swarm || named.is_empty() && of_apps.is_none();
         let mut scenarios =
             if named.is_empty() { Vec::new() } else { context.library().select(&named)? };
         scenarios.extend(of_apps);
@@ -88,7 +96,7 @@ impl Suite {
         if let Some(names) = &options.reproduce {
             require_known(names, &choice, generates || !swarms.is_empty())?;
         }
-        let own = scenarios.iter().filter_map(|it| match &it.form {
+        let own = scenarios.iter().filter_map(|scenario| match &scenario.form {
             Form::Profile(profile) => Some(&**profile),
             _ => None,
         });
@@ -131,7 +139,7 @@ impl Suite {
     /// skipped is left out.
     pub fn with_seed(&self, seed: u64) -> Vec<Job<'_>> {
         let skips = lock(&self.skips);
-        let may_run = |name: &str| skips.get(name).copied().flatten().unwrap_or(0) < SKIPS_MAX;
+        let may_run = |name: &str| !matches!(skips.get(name), Some(Skips::All(SKIPS_MAX..)));
         let is_open = |scenario: &&Loaded| {
             planned_seed(&scenario.script).is_none() && may_run(&scenario.name)
         };
@@ -143,12 +151,14 @@ impl Suite {
     pub fn observe(&self, scenario: &Loaded, verdict: Verdict) {
         let world = self.choice.of(&scenario.name).kind();
         let mut skips = lock(&self.skips);
-        let count = skips.entry(scenario.name.clone()).or_insert(Some(0));
-        *count = count.filter(|_| verdict == Verdict::Skipped).map(|count| {
+        let so_far = skips.entry(scenario.name.clone()).or_insert(Skips::All(0));
+        if verdict != Verdict::Skipped {
+            *so_far = Skips::NotAll;
+        } else if let Skips::All(count) = so_far {
             let is_certain = scenario.template().is_none()
                 && scenario.needs().into_iter().any(|need| !world.has(need));
-            if is_certain { SKIPS_MAX } else { count + 1 }
-        });
+            *count = if is_certain { SKIPS_MAX } else { *count + 1 };
+        }
     }
 }
 
@@ -174,19 +184,24 @@ fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Us
     let releases: Vec<_> = choice.servers().iter().filter_map(|it| it.release).collect();
     let defects = detsim::defects::of_releases(&releases).into_iter();
     let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
-    let unknown = names.split(',').find(|name| *name != Policy::ALL && !known.contains(name));
-    let what = match unknown {
-        _ if !generates => {
+    let refuse = |what: &str| Err(Usage(format!("--reproduce: {what}")));
+    if !generates {
+        return refuse(
             "this flag applies only to generated scenarios; in a scenario file, use `option \
-             reproduce=`"
-                .into()
-        }
-        _ if known.is_empty() => {
-            "only releases of etcd have known bugs; add an option such as `--server etcd=3.7`"
-                .to_owned()
-        }
-        Some(name) => format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")),
-        None => return Ok(()),
-    };
-    Err(Usage(format!("--reproduce: {what}")))
+             reproduce=`",
+        );
+    }
+    if known.is_empty() {
+        return refuse(
+            "only releases of etcd have known bugs; add an option such as `--server etcd=3.7`",
+        );
+    }
+    if let Some(name) = names.split(',').find(|name| *name != Policy::ALL && !known.contains(name))
+    {
+        return refuse(&format!(
+            "expected all, {}; found `{name}`",
+            Vec::from_iter(known).join(", ")
+        ));
+    }
+    Ok(())
 }

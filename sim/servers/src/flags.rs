@@ -125,11 +125,12 @@ impl Server {
             return Ok(flags);
         };
         let own = format!("3.{}", release.minor);
-        let other =
-            flags.extract_if(.., |(name, _)| name == COMPAT).find(|(_, version)| *version != own);
-        other.map_or(Ok(flags), |(_, other)| {
-            Err(Unsupported(format!("run etcd {own} as version {other}")))
-        })
+        for (_, version) in flags.extract_if(.., |(name, _)| name == COMPAT) {
+            if version != own {
+                return Err(Unsupported(format!("run etcd {own} as version {version}")));
+            }
+        }
+        Ok(flags)
     }
 }
 

@@ -21,6 +21,7 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
     };
     let mut groups: Vec<Goroutines> = counts.into_iter().map(group).collect();
     groups.sort_by_key(|group| {
+        // `runn` matches both `running` and `runnable`.
         let is_held =
             ["Mutex", "semacquire", "syscall", "runn"].iter().any(|how| group.state.contains(how));
         let is_central = ["etcdserver.", "mvcc.", "lease."]
@@ -35,9 +36,12 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
 /// recover from a panic in order to log it, as etcd's scheduler does, are left out.
 pub fn stacks(output: &str) -> Vec<Stack> {
     let functions = |group: Goroutines| {
-        let start =
-            group.frames.iter().rposition(|frame| frame.0 == "panic").map_or(0, |at| at + 1);
-        group.frames.into_iter().skip(start).map(|frame| frame.0).collect()
+        let start = group
+            .frames
+            .iter()
+            .rposition(|(function, _)| function == "panic")
+            .map_or(0, |at| at + 1);
+        group.frames.into_iter().skip(start).map(|(function, _)| function).collect()
     };
     parse("", output).into_iter().map(functions).collect()
 }
@@ -51,6 +55,7 @@ fn goroutine(paragraph: &str) -> Option<(String, Vec<Frame>)> {
     let lines: Vec<&str> =
         paragraph.lines().take_while(|line| !line.starts_with("created by ")).collect();
     let state = lines.first()?.split(['[', ']', ',']).nth(1)?;
+    // A frame has two lines: the call, and then its place in the source after a tab.
     let frame = |pair: &[&str]| {
         let function = pair[0].rsplit_once('(')?.0;
         let line = pair[1].strip_prefix('\t')?.split(" +0x").next()?.split(" fp=").next()?;

@@ -24,6 +24,10 @@ pub use self::obtain::{is_release, obtain, obtain_tools};
 pub use self::server::{Server, choose, identify};
 
 /// Removes from a world's capabilities those that these servers or their tools lack.
+///
+/// # Panics
+///
+/// Panics if there is no server.
 pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {
     let utility = servers[0].utility();
     if !utility.is_file() {

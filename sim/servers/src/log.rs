@@ -46,11 +46,12 @@ pub fn exit_reason(log: &str) -> String {
     let panicked = || {
         let message = after("panic: ").or(of_rust).or(fault).or(after("fatal error: "))?;
         // A message of the Go runtime does not say where it occurred, so add the package.
-        let package = panicking_package(&lines).filter(|_| message.starts_with("runtime error: "));
-        Some(
-            package
-                .map_or_else(|| message.to_owned(), |package| format!("{message}, in {package}")),
-        )
+        if message.starts_with("runtime error: ")
+            && let Some(package) = panicking_package(&lines)
+        {
+            return Some(format!("{message}, in {package}"));
+        }
+        Some(message.to_owned())
     };
     // etcd's job scheduler recovers from a panic, and logs it in a fatal line of its own.
     at_level(&["fatal", "panic"])
@@ -75,7 +76,8 @@ fn panicking_package<'a>(lines: &[&'a str]) -> Option<&'a str> {
 
 /// Parses a log line. The event's time is zero, and the caller must set it.
 pub fn parse(line: &str) -> LogEvent {
-    parse_timed(line).1
+    let (_, event) = parse_timed(line);
+    event
 }
 
 /// Like [`parse`], but also returns the time of day in the line, in nanoseconds since midnight.
@@ -119,6 +121,7 @@ fn time_of_day(text: &str) -> Option<i64> {
     let end = clock
         .find(|character: char| !character.is_ascii_digit() && !matches!(character, ':' | '.'));
     let mut parts = clock[..end.unwrap_or(clock.len())].split(':');
+    // A leap second is number 60.
     let mut part = || parts.next()?.parse::<f64>().ok().filter(|number| *number < 61.0);
     let seconds = part()? * 3_600.0 + part()? * 60.0 + part()?;
     Some((seconds * 1e9).round() as i64)
@@ -136,7 +139,10 @@ pub fn transfer_change(line: &str) -> Option<i32> {
 
 /// The index of a leader's snapshot, if the line says that one has been applied.
 pub fn installed_snapshot(line: &str) -> Option<u64> {
-    let event = line.contains("\"applied snapshot\"").then(|| parse(line))?;
+    if !line.contains("\"applied snapshot\"") {
+        return None;
+    }
+    let event = parse(line);
     let (_, index) =
         event.fields.iter().find(|(name, _)| name == "incoming-leader-snapshot-index")?;
     index.parse().ok()

@@ -64,7 +64,9 @@ fn script(
 ) -> Result<(Option<PathBuf>, Option<i32>), ServerError> {
     let mut bash = Command::new("bash");
     bash.args(["-c", SCRIPT, "peers.sh", switch]);
-    bash.args(release.ends_with(OFFICIAL).then_some("--official"));
+    if release.ends_with(OFFICIAL) {
+        bash.arg("--official");
+    }
     let release = release.trim_end_matches(OFFICIAL);
     let output = bash.arg(release).stderr(progress).output();
     let output = output.map_err(|error| {
@@ -76,6 +78,7 @@ fn script(
     Ok((server.map(PathBuf::from), output.status.code()))
 }
 
+/// Finds an etcd of this release on the `PATH`, and warns that its build is unknown.
 fn on_path(release: &str) -> Option<PathBuf> {
     let is_meant = |program: &PathBuf| {
         let found = Server::identify(program).ok().and_then(|server| server.release);

@@ -49,8 +49,9 @@ fn parameters(of: &Certificate, began_s: i64) -> Result<CertificateParams, Box<d
     if !of.common_name.is_empty() {
         parameters.distinguished_name.push(DnType::CommonName, &of.common_name);
     }
-    parameters.not_before = OffsetDateTime::from_unix_timestamp(began_s + of.valid.0)?;
-    parameters.not_after = OffsetDateTime::from_unix_timestamp(began_s + of.valid.1)?;
+    let (from_s, until_s) = of.valid;
+    parameters.not_before = OffsetDateTime::from_unix_timestamp(began_s + from_s)?;
+    parameters.not_after = OffsetDateTime::from_unix_timestamp(began_s + until_s)?;
     if of.issuer.is_none() {
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     }
@@ -72,9 +73,9 @@ pub struct Client {
 
 /// A wall clock that stands still, which is close enough for one handshake.
 #[derive(Debug)]
-struct At(Duration);
+struct StoppedClock(Duration);
 
-impl TimeProvider for At {
+impl TimeProvider for StoppedClock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(self.0))
     }
@@ -94,7 +95,7 @@ impl Client {
         for authority in CertificateDer::pem_slice_iter(self.trusted.as_bytes()) {
             roots.add(authority?)?;
         }
-        let builder = ClientConfig::builder_with_details(provider(), Arc::new(At(now)));
+        let builder = ClientConfig::builder_with_details(provider(), Arc::new(StoppedClock(now)));
         let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
         let mut config = match &self.identity {
             Some((certificate, key)) => builder.with_client_auth_cert(

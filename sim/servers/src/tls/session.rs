@@ -61,7 +61,7 @@ pub(super) fn key(seed: &[u8; 32]) -> Result<KeyPair, Box<dyn std::error::Error>
     Ok(Ed25519KeyPair::from_seed_unchecked(seed)?.to_pkcs8v1()?.as_ref().try_into()?)
 }
 
-/// Replaces the client's random numbers and ephemeral keys with constants.
+/// Replaces the client's random numbers and ephemeral keys with constants. Any values would do.
 #[derive(Debug)]
 struct Fixed;
 
@@ -77,7 +77,7 @@ impl SupportedKxGroup for Fixed {
         let private =
             PrivateKey::from_private_key(&X25519, &[3; 32]).expect("any 32 bytes are a valid key");
         let public = private.compute_public_key().expect("each private key has a public key");
-        Ok(Box::new(Exchange(private, public)))
+        Ok(Box::new(Exchange { private, public }))
     }
 
     fn name(&self) -> NamedGroup {
@@ -85,17 +85,21 @@ impl SupportedKxGroup for Fixed {
     }
 }
 
-struct Exchange(PrivateKey, PublicKey);
+/// The client's half of a key exchange.
+struct Exchange {
+    private: PrivateKey,
+    public: PublicKey,
+}
 
 impl ActiveKeyExchange for Exchange {
     fn complete(self: Box<Self>, theirs: &[u8]) -> Result<SharedSecret, rustls::Error> {
         let theirs = UnparsedPublicKey::new(&X25519, theirs);
         let invalid = PeerMisbehaved::InvalidKeyShare;
-        agreement::agree(&self.0, theirs, invalid.into(), |secret| Ok(secret.into()))
+        agreement::agree(&self.private, theirs, invalid.into(), |secret| Ok(secret.into()))
     }
 
     fn pub_key(&self) -> &[u8] {
-        self.1.as_ref()
+        self.public.as_ref()
     }
 
     fn group(&self) -> NamedGroup {
@@ -206,7 +210,9 @@ impl Encryption for Session {
             self.0.process_new_packets().map_err(io::Error::other)?;
             match self.0.reader().read_to_end(plain) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                ended => return ended.and(Err(ErrorKind::UnexpectedEof.into())),
+                Err(error) => return Err(error),
+                // The reader ends only if the server has closed the session.
+                Ok(_) => return Err(ErrorKind::UnexpectedEof.into()),
             }
         }
         Ok(())

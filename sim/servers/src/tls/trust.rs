@@ -11,17 +11,22 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 
 use super::ClientFiles;
 
+/// Reads the certificates in a PEM file, which must have one. Errors name the `flag`.
 fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let wrong = |what: &dyn std::fmt::Display| format!("{flag}: {}: {what}", file.display());
     let all = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match all.map_err(|error| wrong(&error))? {
-        none if none.is_empty() => Err(wrong(&"the file contains no certificate in PEM format")),
-        all => Ok(all),
+    let all = all.map_err(|error| wrong(&error))?;
+    if all.is_empty() {
+        return Err(wrong(&"the file contains no certificate in PEM format"));
     }
+    Ok(all)
 }
 
+/// Builds the configuration of a gRPC client. The error is a message that names the wrong file.
 pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
+    // An authority that rustls cannot use is left out, because a bundle of many may well have one.
+    // If it was needed, the handshake fails with an unknown issuer.
     roots.add_parsable_certificates(match &files.cacert {
         Some(file) => certificates("--cacert", file)?,
         None => rustls_native_certs::load_native_certs().certs,

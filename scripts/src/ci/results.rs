@@ -81,6 +81,7 @@ fn is_unchanged_since(root: &Path, commit: &str) -> bool {
 
 /// The commit that is checked out, marked if the tree differs from it.
 pub fn commit(root: &Path) -> String {
+    // Outside a repository there is no hash. The mark alone then makes the result stale.
     let head = git(root, &["rev-parse", "--short=8", "HEAD"]).unwrap_or_default();
     if is_unchanged_since(root, &head) { head } else { head + CHANGED }
 }

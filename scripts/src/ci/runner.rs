@@ -83,6 +83,7 @@ impl Runner<'_> {
         Ok(ended(outcome, began.elapsed().as_secs(), failed))
     }
 
+    /// Runs a step, and returns whether it succeeded.
     fn passes(&mut self, step: &str) -> io::Result<bool> {
         let earlier = self.test_results.len();
         let script = format!("{}\n{step}", self.prelude);
@@ -109,6 +110,7 @@ impl Runner<'_> {
         command
     }
 
+    /// Runs a command, prints its output, and keeps the closing lines of its test programs.
     fn follow(&mut self, command: &mut Command) -> io::Result<ExitStatus> {
         let mut child = command.spawn()?;
         for line in BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n') {

@@ -27,7 +27,7 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
             }
             // Links have a rule of their own.
             let is_link = word.contains("://") || path.ends_with(".md") && word.contains("](");
-            if let Some((name, heading)) = document(word).filter(|_| !is_link) {
+            if !is_link && let Some((name, heading)) = document(word) {
                 for message in missing(tree, name, heading, &words[at + 1..]) {
                     push(message);
                 }

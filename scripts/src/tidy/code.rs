@@ -189,14 +189,17 @@ impl Ban {
     }
 }
 
+/// Whether a character can be part of an identifier.
+pub fn is_in_word(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
+}
+
 /// Whether the line contains `word` with no adjacent letter, digit or underscore.
 pub fn has_word(line: &str, word: &str) -> bool {
-    let is_name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
-        let before = line[..at].chars().next_back();
-        let after = line[at + word.len()..].chars().next();
-        let extends_left = word.starts_with(is_name) && before.is_some_and(is_name);
-        let extends_right = word.ends_with(is_name) && after.is_some_and(is_name);
+        let extends_left = word.starts_with(is_in_word) && line[..at].ends_with(is_in_word);
+        let extends_right =
+            word.ends_with(is_in_word) && line[at + word.len()..].starts_with(is_in_word);
         !extends_left && !extends_right
     })
 }

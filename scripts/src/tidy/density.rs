@@ -3,6 +3,7 @@
 //! A count must equal its limit, so that an improvement leaves no room for a new occurrence.
 //! Comments and literals count too, which lets a plain search find every place.
 
+use super::code::is_in_word;
 use super::{Findings, Tree};
 
 const LIMITS: &str = "scripts/src/tidy/limits.toml";
@@ -92,8 +93,4 @@ fn is_tuple_binding(before: &str, after: &str) -> bool {
         && after.split_once('=').is_some_and(|(pattern, value)| {
             pattern.ends_with(") ") && !pattern.contains(';') && value.trim_start().starts_with('(')
         })
-}
-
-fn is_in_word(character: char) -> bool {
-    character.is_alphanumeric() || character == '_'
 }

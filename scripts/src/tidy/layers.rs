@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::code::is_in_word;
 use super::{Findings, Tree};
 
 /// Each source directory with its modules, lowest layer first.
@@ -193,7 +194,10 @@ fn imports<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<(&'a str, &'a str), 
     for (module, path, code) in files(tree, directory) {
         for (line, name) in uses(code, &prefixes(directory, &path[directory.len()..])) {
             // A name that the root re-exports stands for the module that defines it.
-            let used = *reexported.get(name).filter(|_| !modules.contains(name)).unwrap_or(&name);
+            let used = match reexported.get(name) {
+                Some(owner) if !modules.contains(name) => owner,
+                _ => name,
+            };
             if used != module {
                 imports.entry((module, used)).or_insert((path, line));
             }
@@ -249,7 +253,9 @@ fn heads(text: &str) -> Vec<&str> {
     let mut heads = Vec::new();
     let mut depth = 0;
     for part in text.split_inclusive(['{', ',', '}']) {
-        heads.extend(names(part).next().filter(|_| depth == 1));
+        if depth == 1 {
+            heads.extend(names(part).next());
+        }
         depth += i32::from(part.ends_with('{')) - i32::from(part.ends_with('}'));
         if depth == 0 {
             break;
@@ -260,7 +266,7 @@ fn heads(text: &str) -> Vec<&str> {
 
 /// The identifiers in a text.
 fn names(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|name| !name.is_empty())
+    text.split(|character| !is_in_word(character)).filter(|name| !name.is_empty())
 }
 
 /// For each name that the root of a directory re-exports, the module that it comes from.

@@ -1,6 +1,8 @@
 //! Masks comments and the contents of string and character literals in Rust source. Lines and
 //! columns are preserved, so positions in the mask match those in the file.
 
+use super::code::is_in_word;
+
 /// The placeholder for each character inside a literal.
 pub const LITERAL: char = '\u{1}';
 
@@ -97,9 +99,11 @@ fn block_comment_end(text: &str) -> usize {
 /// The number of `#` signs, if `text` starts a raw string. `before` is the preceding source, so
 /// that an `r` within an identifier is not taken for a prefix.
 fn raw_string_hashes(text: &str, before: &str) -> Option<usize> {
-    let is_in_name = before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
+    if before.ends_with(is_in_word) {
+        return None;
+    }
     let text = text.strip_prefix('b').or_else(|| text.strip_prefix('c')).unwrap_or(text);
-    let after = text.strip_prefix('r').filter(|_| !is_in_name)?;
+    let after = text.strip_prefix('r')?;
     let hashes = after.len() - after.trim_start_matches('#').len();
     after[hashes..].starts_with('"').then_some(hashes)
 }

@@ -1,4 +1,7 @@
 //! Tests with the tonic-based etcd-client crate. A failed expectation does not stop the run.
+//!
+//! The arguments are the server's endpoint, and a file with its process ID. The caller must restart
+//! the server when it is killed.
 
 use std::fmt::Debug;
 use std::process::{Command, ExitCode};
@@ -36,7 +39,7 @@ impl Judge {
 }
 
 /// The gRPC status code and message of a result.
-fn said<T>(answer: Result<T>) -> (String, String) {
+fn status_of<T>(answer: Result<T>) -> (String, String) {
     match answer {
         Ok(_) => ("Ok".to_owned(), String::new()),
         Err(Error::GRpcStatus(status)) => {
@@ -46,7 +49,8 @@ fn said<T>(answer: Result<T>) -> (String, String) {
     }
 }
 
-fn error(code: &str, text: &str) -> (String, String) {
+/// An expected result of [`status_of`].
+fn status(code: &str, text: &str) -> (String, String) {
     (code.to_owned(), text.to_owned())
 }
 
@@ -98,19 +102,20 @@ async fn keys(judge: &mut Judge, client: &mut Client) -> Result<()> {
 
     let future = client.get("a", Some(GetOptions::new().with_revision(1_000_000))).await;
     let text = "etcdserver: mvcc: required revision is a future revision";
-    judge.expect("a future revision", said(future), error("OutOfRange", text));
+    judge.expect("a future revision", status_of(future), status("OutOfRange", text));
     for key in ["large/1", "large/2", "large/3", "large/4", "large/5"] {
         client.put(key, vec![0; 1 << 20], None).await?;
     }
     let large = client.get("large/", Some(GetOptions::new().with_prefix())).await;
-    let (code, _) = said(large);
+    let (code, _) = status_of(large);
     judge.expect("an answer of 5 MiB is too much for the library", &*code, "OutOfRange");
     let large = client.get("large/1", None).await?;
     judge.expect("a value of 1 MiB", large.kvs()[0].value().len(), 1 << 20);
     Ok(())
 }
 
-/// The next events of a watch as text, and the revision of the compaction that ended it.
+/// The next events of a watch as text, and the revision of the compaction that ended it. The
+/// revision is 0 if there was no compaction, and -1 if the stream has closed.
 async fn next(watch: &mut WatchStream) -> Result<(Vec<String>, i64)> {
     loop {
         let Some(answer) = watch.message().await? else { return Ok((Vec::new(), -1)) };
@@ -130,8 +135,8 @@ async fn watches(judge: &mut Judge, client: &mut Client) -> Result<()> {
     client.delete("w", None).await?;
     let old = || Some(WatchOptions::new().with_start_revision(first));
     let mut watch = client.watch("w", old()).await?;
-    let told = vec!["Put 1".to_owned(), "Delete ".to_owned()];
-    judge.expect("a watch from an old revision", next(&mut watch).await?, (told, 0));
+    let events = vec!["Put 1".to_owned(), "Delete ".to_owned()];
+    judge.expect("a watch from an old revision", next(&mut watch).await?, (events, 0));
     client.put("w", "2", None).await?;
     judge.expect("its next event", next(&mut watch).await?, (vec!["Put 2".to_owned()], 0));
     client.compact(first + 2, None).await?;
@@ -144,6 +149,7 @@ async fn leases(judge: &mut Judge, client: &mut Client) -> Result<()> {
     let lease = client.lease_grant(2, None).await?.id();
     client.put("l", "", Some(PutOptions::new().with_lease(lease))).await?;
     let (mut keeper, mut answers) = client.lease_keep_alive(lease).await?;
+    // These renewals take 3 s, which is longer than the lease would last without them.
     for _ in 0..6 {
         keeper.keep_alive().await?;
         answers.message().await?;
@@ -157,7 +163,7 @@ async fn leases(judge: &mut Judge, client: &mut Client) -> Result<()> {
     judge.expect("its key", client.get("l", None).await?.count(), 0);
     let put = client.put("l", "", Some(PutOptions::new().with_lease(lease))).await;
     let text = "etcdserver: requested lease not found";
-    judge.expect("a put with it", said(put), error("NotFound", text));
+    judge.expect("a put with it", status_of(put), status("NotFound", text));
     Ok(())
 }
 
@@ -177,7 +183,7 @@ async fn locks(judge: &mut Judge, client: &mut Client) -> Result<()> {
     let key = elected.leader().cloned().unwrap_or_default();
     client.resign(Some(ResignOptions::new().with_leader(key))).await?;
     let text = "election: no leader";
-    judge.expect("nobody leads", said(client.leader("boss").await), error("Unknown", text));
+    judge.expect("nobody leads", status_of(client.leader("boss").await), status("Unknown", text));
     Ok(())
 }
 
@@ -187,6 +193,7 @@ async fn restart(judge: &mut Judge, client: &mut Client, process_file: &str) -> 
     let process = std::fs::read_to_string(process_file).map_err(Error::IoError)?;
     Command::new("kill").args(["-9", process.trim()]).status().map_err(Error::IoError)?;
     judge.expect("a watch when the server is killed", next(&mut watch).await.is_err(), true);
+    // The server gets 30 s to come back.
     let mut tries = 0;
     while client.get("r", None).await.is_err() && tries < 300 {
         tries += 1;
@@ -203,17 +210,18 @@ async fn users(judge: &mut Judge, client: &mut Client, endpoint: &str) -> Result
     client.user_grant_role("root", "root").await?;
     client.auth_enable().await?;
     let text = "etcdserver: user name is empty";
-    judge.expect("nobody", said(client.get("r", None).await), error("InvalidArgument", text));
+    judge.expect("nobody", status_of(client.get("r", None).await), status("InvalidArgument", text));
     let known = |password| Some(ConnectOptions::new().with_user("root", password));
     let text = "etcdserver: authentication failed, invalid user ID or password";
-    let refused = said(Client::connect([endpoint], known("wrong")).await);
-    judge.expect("a wrong password", refused, error("InvalidArgument", text));
+    let refused = status_of(Client::connect([endpoint], known("wrong")).await);
+    judge.expect("a wrong password", refused, status("InvalidArgument", text));
     let mut root = Client::connect([endpoint], known("secret")).await?;
     judge.expect("a user", root.get("r", None).await?.count(), 1);
+    // The server must be started with a lifetime of tokens that is shorter than this.
     sleep(Duration::from_secs(5)).await;
     let text = "etcdserver: invalid auth token";
-    let expired = said(root.get("r", None).await);
-    judge.expect("a token that has expired", expired, error("Unauthenticated", text));
+    let expired = status_of(root.get("r", None).await);
+    judge.expect("a token that has expired", expired, status("Unauthenticated", text));
     root.refresh_token().await?;
     judge.expect("a new login", root.get("r", None).await?.count(), 1);
     Ok(())

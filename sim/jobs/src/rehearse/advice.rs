@@ -378,7 +378,9 @@ impl Subject<'_> {
         let mut edits = self.deployment.set("initial-cluster-state", "existing");
         for member in members {
             let is_listed = member.listed().len() == if has_units { self.size() } else { 1 };
-            edits.extend((!is_listed).then(|| member.edit("initial-cluster", &listed)));
+            if !is_listed {
+                edits.push(member.edit("initial-cluster", &listed));
+            }
             if has_units && !member.is_guarded() && !member.is_derived {
                 edits.extend(member.guard());
             }
@@ -525,7 +527,9 @@ impl Subject<'_> {
         let no_access = "The backup has authentication enabled, and the members accept no client \
              certificates. detsim could therefore not log in, count its keys or send any \
              request.";
-        risks.extend((!self.can_log_in()).then(|| no_access.to_owned()));
+        if !self.can_log_in() {
+            risks.push(no_access.to_owned());
+        }
         risks
     }
 }

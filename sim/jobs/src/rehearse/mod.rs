@@ -301,10 +301,12 @@ fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
             .iter()
             .map(|guess| Unseen { what: guess.what.to_string(), check: guess.settled_by.clone() }),
     );
-    all.extend((!options.only.is_empty()).then(|| Unseen {
-        what: "--only has left out the other steps.".to_owned(),
-        check: "Rehearse without --only.".to_owned(),
-    }));
+    if !options.only.is_empty() {
+        all.push(Unseen {
+            what: "--only has left out the other steps.".to_owned(),
+            check: "Rehearse without --only.".to_owned(),
+        });
+    }
     all
 }
 

@@ -201,10 +201,9 @@ fn replacements(deployment: &Deployment, all: &[Ineffective]) -> Vec<Edit> {
                 None => {}
             }
         }
-        edits.extend(
-            (!gates.is_empty())
-                .then(|| member.edit(GATES, &[gates, member.list(GATES)].concat().join(","))),
-        );
+        if !gates.is_empty() {
+            edits.push(member.edit(GATES, &[gates, member.list(GATES)].concat().join(",")));
+        }
     }
     edits
 }

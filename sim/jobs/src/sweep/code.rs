@@ -161,7 +161,9 @@ fn changed_by(
         let own = lines_where(code, |it| lines.contains(&it.number) && Some(&&*it.file) == file);
         let is_built =
             path.ends_with("go.mod") || path.ends_with(".go") && !path.ends_with("_test.go");
-        unmatched.extend((own.is_empty() && is_built).then(|| path.to_owned()));
+        if own.is_empty() && is_built {
+            unmatched.insert(path.to_owned());
+        }
         changed.extend(own);
     }
     Ok(changed.into_iter().collect())

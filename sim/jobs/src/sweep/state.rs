@@ -230,9 +230,9 @@ impl StateFile {
             parts.push(done.head.shard);
             // A nightly run has more to do after its sweep, so its marker file must be gone too.
             let is_finished = done.is_finished && !directory.join(Campaign::UNFINISHED).exists();
-            gaps.extend(
-                (!is_finished).then(|| format!("the shard in {} did not finish", shown(directory))),
-            );
+            if !is_finished {
+                gaps.push(format!("the shard in {} did not finish", shown(directory)));
+            }
             let first = head.get_or_insert_with(|| done.head.clone());
             if let Some(difference) = done.head.difference(first) {
                 let path = shown(&path);

@@ -85,7 +85,9 @@ impl Writer<'_> {
         }
         self.lines.extend(self.deployment.configuration());
         let server = self.subject.versions(self.step)[0].server;
-        self.lines.extend((server > 0).then(|| format!("flags all server={}", server + 1)));
+        if server > 0 {
+            self.lines.push(format!("flags all server={}", server + 1));
+        }
         self.lines.extend(self.subject.conditions.statements(&self.names));
     }
 

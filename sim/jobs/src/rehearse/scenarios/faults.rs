@@ -108,7 +108,9 @@ impl Writer<'_> {
         let others = if self.names.len() > 1 { self.names[1..].join(" ") } else { first.clone() };
         let [majority, lagging] = self.halves();
         let [informed, lagging] = [&majority[1..], &lagging].map(|names| names.join(" "));
-        self.lines.extend((self.names.len() > 1).then(|| format!("move-leader {first}")));
+        if self.names.len() > 1 {
+            self.lines.push(format!("move-leader {first}"));
+        }
         if lagging.is_empty() {
             lines!(self: "kill {first}");
             self.wait_for_elections();
@@ -149,7 +151,9 @@ impl Writer<'_> {
         }
         self.wait_for_elections();
         lines!(self: "get {MARKER} via={first}; expect any");
-        self.lines.extend((!rest.is_empty()).then(|| format!("start {}", rest.join(" "))));
+        if !rest.is_empty() {
+            self.lines.push(format!("start {}", rest.join(" ")));
+        }
         let (_, member) = &emptied[0];
         self.wait(member.launcher.next_restart().min(self.subject.conditions.max_outage));
         self.read_after_join(member);

@@ -112,7 +112,9 @@ impl<'a> Writer<'a> {
     }
 
     fn wait(&mut self, time: Duration) {
-        self.lines.extend((!time.is_zero()).then(|| format!("wait {}", show_duration(time))));
+        if !time.is_zero() {
+            self.lines.push(format!("wait {}", show_duration(time)));
+        }
     }
 
     /// Waits long enough for an election. Raft draws each timeout from one to two times the setting.

@@ -75,7 +75,7 @@ fn missing(tree: &Tree, name: &str, heading: Option<&str>, next: &[&str]) -> Vec
         numbers.any(|found| found.trim_end_matches('.') == number)
     };
     let sections = sections(next).into_iter().filter(|number| !has_section(number));
-    let heading = heading.filter(|heading| !headings().any(|it| anchor(it) == *heading));
+    let heading = heading.filter(|heading| !headings().any(|line| anchor(line) == *heading));
     let lacking = sections.chain(heading);
     lacking.map(|it| format!("`{name}` has no section `{it}`: correct the citation")).collect()
 }

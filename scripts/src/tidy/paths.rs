@@ -47,8 +47,9 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
         let is_source = [".rs", ".sh"].iter().any(|end| word.ends_with(end) && word != *end);
         is_source || word.split_once('/').is_some_and(|(first, _)| first_parts.contains(first))
     };
-    let is_foreign =
-        |word: &str| FOREIGN.iter().any(|it| format!("{word}/").starts_with(&format!("{it}/")));
+    let is_foreign = |word: &str| {
+        FOREIGN.iter().any(|foreign| format!("{word}/").starts_with(&format!("{foreign}/")))
+    };
     for (path, source) in &tree.texts {
         if path.starts_with(SELF) || path.starts_with(FINDINGS) {
             continue;
@@ -86,7 +87,8 @@ fn commentary<'a>(path: &str, source: &'a Source) -> Vec<(usize, &'a str)> {
     if path.ends_with(".md") {
         return prose(&source.text).collect();
     }
-    let is_comment = |line: &str| ["//", "# "].iter().any(|it| line.trim_start().starts_with(it));
+    let is_comment =
+        |line: &str| ["//", "# "].iter().any(|mark| line.trim_start().starts_with(mark));
     (1..).zip(source.text.lines()).filter(|(_, line)| is_comment(line)).collect()
 }
 

@@ -60,7 +60,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 fn digest_of(mut program: File) -> std::io::Result<String> {
     let mut head = Vec::with_capacity(HEAD);
     program.by_ref().take(HEAD as u64).read_to_end(&mut head)?;
-    let note = head.windows(BUILD_ID.len()).position(|it| it == BUILD_ID);
+    let note = head.windows(BUILD_ID.len()).position(|bytes| bytes == BUILD_ID);
     if let Some(id) = note.and_then(|at| head[at + BUILD_ID.len()..].first_chunk()) {
         return Ok(format!("{:016x}", u64::from_be_bytes(*id)));
     }

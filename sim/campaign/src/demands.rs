@@ -51,7 +51,8 @@ impl Demands {
         names: impl IntoIterator<Item = &'a String>,
     ) -> Result<Demands, Usage> {
         let names: BTreeSet<_> = names.into_iter().map(|name| tidy_path(name)).collect();
-        if let Some(name) = criteria.given(UNTESTED).find(|it| !names.contains(&tidy_path(it))) {
+        if let Some(name) = criteria.given(UNTESTED).find(|name| !names.contains(&tidy_path(name)))
+        {
             let meant = did_you_mean(name, names.iter().map(String::as_str));
             return Err(Usage(format!(
                 "--accept untested=: `{name}` is not among the selected scenarios{meant}"
@@ -144,7 +145,8 @@ impl Demands {
 
 /// Says why a run that has not failed is still not a plain pass. `None` if it is one.
 fn shortfall(run: &RunSummary) -> Option<String> {
-    let defects = || Vec::from_iter(run.defects.iter().map(|it| it.name.as_str())).join(", ");
+    let defects =
+        || Vec::from_iter(run.defects.iter().map(|defect| defect.name.as_str())).join(", ");
     Some(match run.verdict {
         Verdict::Skipped => format!("The run was skipped: {}", run.explanation),
         Verdict::Accepted => format!("The run hit an accepted known bug of etcd: {}", defects()),

@@ -25,7 +25,8 @@ const FORMAT_WITH_END: u32 = 2;
 
 /// Whether a comment is one of the header lines that this module writes.
 pub(crate) fn is_header_line(comment: &str) -> bool {
-    [WORLD, SERVER, FILES].iter().any(|it| comment.starts_with(it)) || build_in(comment).is_some()
+    [WORLD, SERVER, FILES].iter().any(|prefix| comment.starts_with(prefix))
+        || build_in(comment).is_some()
 }
 
 /// The build of detsim that a comment names. A user's own comment may also begin with "Recorded

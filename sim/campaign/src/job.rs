@@ -213,7 +213,7 @@ fn execute<T: Default>(
         }
         let record =
             run_and_check(job.scenario.registry, &setup, choice, world.as_mut(), supervisor);
-        let seen = world.simulation().map(|it| look(it, world.members().len()));
+        let seen = world.simulation().map(|simulation| look(simulation, world.members().len()));
         Ok::<_, WorldError>((record, seen.unwrap_or_default()))
     }));
     let (mut record, seen) = match ran {
@@ -246,7 +246,7 @@ fn execute<T: Default>(
 fn add_provenance(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
     record.remarks.extend(remarks_on_setup(scenario, choice, record));
     let lacks_end_marker =
-        scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
+        scenario.recorded_by.as_ref().is_some_and(|build| !header::marks_its_end(build));
     if lacks_end_marker && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
         record.verdict = Verdict::Undecided;
         record.reason =

@@ -28,9 +28,9 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
         ]
     });
     // A group without a limit has no such file, or has the word `max` in it.
-    let limits = files.filter_map(|it| read(&it).trim().parse::<u64>().ok());
+    let limits = files.filter_map(|file| read(&file).trim().parse::<u64>().ok());
     let available = field(&read("/proc/meminfo"), "MemAvailable:");
-    let free = limits.map(|it| it.saturating_sub(used)).chain(available).min()?;
+    let free = limits.map(|limit| limit.saturating_sub(used)).chain(available).min()?;
     let used_mb = used >> 20;
     let free_mb = free >> 20;
     // The checkers need up to half of the history's size in addition.

@@ -18,7 +18,7 @@ pub fn shown(path: &Path) -> String {
 /// same.
 pub fn tidy_path(name: &str) -> String {
     let parts = Path::new(name).components();
-    shown(&parts.filter(|it| *it != Component::CurDir).collect::<PathBuf>())
+    shown(&parts.filter(|part| *part != Component::CurDir).collect::<PathBuf>())
 }
 
 /// The file that a path will name once its missing directories are created. A path that enters

@@ -68,7 +68,7 @@ pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     let often = often.map_or(String::new(), |often| {
         format!(" {often} of {SAMPLE} other seeds fail the same way.")
     });
-    let found = Diagnosis::of(record).map(|it| it.sentence).unwrap_or_default();
+    let found = Diagnosis::of(record).map(|diagnosis| diagnosis.sentence).unwrap_or_default();
     let mut comments = vec![format!("{}, from {}.", record.signature, loaded.name), found];
     let verb = if *is_minimal { "Needs" } else { "Shrunk to" };
     comments.push(format!("{verb} {ingredients}.{often}"));
@@ -108,7 +108,11 @@ impl Failure {
             verdict: record.verdict,
             signature: run_summary::signature(record),
             primary: record.primary().cloned(),
-            rules: record.findings.iter().map(|it| (it.signature(), it.severity)).collect(),
+            rules: record
+                .findings
+                .iter()
+                .map(|finding| (finding.signature(), finding.severity))
+                .collect(),
             defects: labels.map(|label| label.defect.clone()).collect(),
             is_undecided: !record.reason.is_empty(),
         }
@@ -121,7 +125,10 @@ impl Failure {
         let other = Failure::of(record);
         other.verdict == self.verdict
             && (self.is_undecided || !other.is_undecided)
-            && other.rules.difference(&self.rules).all(|(_, it)| *it == Severity::Safety)
+            && other
+                .rules
+                .difference(&self.rules)
+                .all(|(_, severity)| *severity == Severity::Safety)
             && (other.signature == self.signature || self.has_same_cause(&other))
     }
 

@@ -73,7 +73,7 @@ pub fn parse(
 ) -> Result<ArgMatches, clap::Error> {
     let at = if words.get(1).is_some_and(|word| word == "help") { 2 } else { 1 };
     if let Some((old, new)) =
-        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|it| it == old))
+        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|word| word == old))
     {
         // `detsim help` accepts only a command's name, without its options.
         let count = if at == 1 { usize::MAX } else { 1 };
@@ -124,7 +124,7 @@ fn has_options(cli: &Command, words: &[OsString], new: &[String]) -> bool {
 fn replacement(words: &[OsString], option: &str) -> Option<(std::ops::Range<usize>, Vec<String>)> {
     let text = |at: usize| words.get(at)?.to_str();
     let at = (1..words.len())
-        .find(|at| text(*at).and_then(|it| it.split('=').next()) == Some(option))?;
+        .find(|at| text(*at).and_then(|word| word.split('=').next()) == Some(option))?;
     let attached = text(at)?.split_once('=').map(|(_, value)| value);
     OPTIONS.iter().find_map(|(old, new)| {
         let old = old

@@ -82,7 +82,7 @@ struct Build {
 impl Build {
     fn add(&mut self, record: &RunRecord) {
         self.runs += 1;
-        let found = record.findings.iter().chain(record.labels.iter().map(|it| &it.finding));
+        let found = record.findings.iter().chain(record.labels.iter().map(|label| &label.finding));
         for signature in found.map(Finding::signature) {
             self.findings.entry(signature).or_default().insert(record.seed);
         }
@@ -106,11 +106,12 @@ impl Build {
 
     /// The seeds whose runs had this finding. With `None`, the seeds whose runs had any failure.
     fn failed(&self, finding: Option<&str>) -> BTreeSet<u64> {
-        let is_meant = |name: &String| finding.map_or(self.primary.contains(name), |it| it == name);
+        let is_meant =
+            |name: &String| finding.map_or(self.primary.contains(name), |meant| meant == name);
         self.findings
             .iter()
             .filter(|(name, _)| is_meant(name))
-            .flat_map(|(_, it)| it)
+            .flat_map(|(_, seeds)| seeds)
             .copied()
             .collect()
     }
@@ -148,7 +149,7 @@ impl<'a> Tester<'a> {
         let others = own.servers.iter().skip(1);
         let context = Context {
             world: Some(detsim_sandbox::NAME.to_owned()),
-            server: others.map(|it| format!("{}={}", it.name, it.version)).collect(),
+            server: others.map(|server| format!("{}={}", server.name, server.version)).collect(),
             tls: own.has_tls,
             ..context.clone()
         };
@@ -160,7 +161,7 @@ impl<'a> Tester<'a> {
         let mut context = self.context.clone();
         context.server.insert(0, format!("etcd={name}"));
         let choice = Choice::new(&context);
-        let obstacle = choice.as_ref().err().map(|it| it.0.replacen("--server: ", "", 1));
+        let obstacle = choice.as_ref().err().map(|error| error.0.replacen("--server: ", "", 1));
         Build { name: name.to_owned(), choice: choice.ok(), obstacle, ..Build::default() }
     }
 
@@ -200,7 +201,7 @@ impl<'a> Tester<'a> {
                 (Some(true), format!("fails    {} of {runs}, first with seed {seed}", failed.len()))
             }
             (_, why) if build.passed >= needed => {
-                let why = String::from_iter(why.iter().map(|it| format!("; {it}")));
+                let why = String::from_iter(why.iter().map(|obstacle| format!("; {obstacle}")));
                 (Some(false), format!("passes   {} of {runs}{why}", build.passed))
             }
             (_, Some(why)) => (None, format!("unknown  {why}")),
@@ -222,7 +223,7 @@ impl<'a> Tester<'a> {
             let has_more = self.run_more(&mut ends[0]) & self.run_more(&mut ends[1]);
             let candidates: Vec<&String> = match &self.options.finding {
                 Some(finding) => vec![finding],
-                None => ends.iter().flat_map(|it| &it.primary).collect(),
+                None => ends.iter().flat_map(|end| &end.primary).collect(),
             };
             // A finding that only one of the builds has is best, and then the most frequent one.
             let rank = |finding: &String| {
@@ -295,7 +296,8 @@ pub fn bisect(
         (Some(old), Some(new)) if old != new => new,
         _ => return Ok(None),
     };
-    let is_new = |at: usize| Ok(fails(&mut tester.obtain(&names[at]))?.map(|it| it == new));
+    let is_new =
+        |at: usize| Ok(fails(&mut tester.obtain(&names[at]))?.map(|has_failed| has_failed == new));
     let (before, after) = search(names.len(), is_new)?;
     let [passing, failing] =
         if new { [before, after] } else { [after, before] }.map(|at| &names[at]);
@@ -383,7 +385,7 @@ fn search(
             Some(false) => old = middle,
             None => {}
         }
-        untested.retain(|it| (old..new).contains(it));
+        untested.retain(|at| (old..new).contains(at));
     }
     Ok((old, new))
 }

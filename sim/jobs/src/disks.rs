@@ -61,7 +61,10 @@ impl Disk {
             sync,
             bandwidth: limits.number("bandwidth"),
             iops: limits.number("iops"),
-            throttle: limits.words("throttle").first().and_then(|it| meant(&Throttling::WORDS, it)),
+            throttle: limits
+                .words("throttle")
+                .first()
+                .and_then(|word| meant(&Throttling::WORDS, word)),
             requests_per_sync: limits.number("requests-per-sync"),
         };
         let model = given.over(&measured.unwrap_or_default());

@@ -66,7 +66,8 @@ pub fn serve(
 /// Makes a scenario wait at its end, and adds `check all` unless it has a `check` line.
 fn endless(mut scenario: Loaded) -> Loaded {
     let script = &mut scenario.script;
-    let has_check = script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
+    let has_check =
+        script.statements().any(|(_, statement)| matches!(statement, Statement::Check { .. }));
     if !has_check {
         script.lines.push(Statement::Check { checkers: vec!["all".to_owned()] }.into());
     }

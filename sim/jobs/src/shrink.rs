@@ -60,7 +60,7 @@ pub(crate) fn shrink_failures(
     if budget.is_zero() {
         return;
     }
-    let failed: Vec<RunSummary> = runs.iter().filter(|it| it.has_failed()).cloned().collect();
+    let failed: Vec<RunSummary> = runs.iter().filter(|run| run.has_failed()).cloned().collect();
     let is_selected = |run: &&RunSummary| {
         run.verdict >= Verdict::Unmet && choice.of(&run.scenario).is_deterministic()
     };
@@ -80,7 +80,7 @@ pub(crate) fn shrink_failures(
                 continue;
             }
         };
-        if let Some(run) = runs.iter_mut().find(|it| **it == *run) {
+        if let Some(run) = runs.iter_mut().find(|own| **own == *run) {
             run.small = Some(small);
         }
     }

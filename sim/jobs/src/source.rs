@@ -43,14 +43,16 @@ pub(crate) fn find(
     // has the same statements, because an edited plan is a different run. A file that is missing or
     // is no record belongs to something else.
     let beside = read_record(&path.with_extension("json")).ok();
-    let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
-    let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
+    let statements =
+        |plan: &str| String::from_iter(plan.lines().filter(|line| !line.starts_with('#')));
+    let beside =
+        beside.filter(|record| statements(&record.plan) == statements(&named.loaded.text()));
     Ok((named, beside))
 }
 
 /// Whether a path names a run's record, which is a JSON file.
 pub(crate) fn is_record(path: &Path) -> bool {
-    path.extension().is_some_and(|it| it == "json") && path.is_file()
+    path.extension().is_some_and(|extension| extension == "json") && path.is_file()
 }
 
 pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {

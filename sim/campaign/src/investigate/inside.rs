@@ -43,7 +43,7 @@ impl Host {
     pub fn save(&self, directory: &OutputDirectory) -> Result<(), Usage> {
         for DiskFile { path, bytes, length } in &self.files {
             let is_inside =
-                Path::new(path).components().all(|it| matches!(it, Component::Normal(_)));
+                Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
             assert!(is_inside, "a simulated disk resolves `..` before it creates {path}");
             let file = directory.put(&format!("{}/{path}", self.stem), bytes)?;
             let opened = std::fs::File::options().write(true).open(&file);
@@ -150,8 +150,8 @@ pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(),
          time"
     )));
     stop_at(job, choice, at, |world| {
-        let index = world.members().iter().position(|it| it.0 == host).map(MemberIndex);
-        if let Some(process) = index.and_then(|it| world.simulation()?.process(it)) {
+        let index = world.members().iter().position(|name| name.0 == host).map(MemberIndex);
+        if let Some(process) = index.and_then(|index| world.simulation()?.process(index)) {
             gdb = attach(&process);
         }
         gdb.is_ok()

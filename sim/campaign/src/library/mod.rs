@@ -154,13 +154,15 @@ impl Loaded {
     /// Whether one of the words in `sought` is this scenario's name or path, and not just its
     /// group.
     pub(crate) fn is_named_in(&self, sought: &[String]) -> bool {
-        sought.iter().any(|it| *it == self.name || name_of(it) == self.name)
+        sought.iter().any(|word| *word == self.name || name_of(word) == self.name)
     }
 
     /// Whether the scenario has an `expect finding` line, and so passes only if a checker finds a
     /// violation.
     pub fn expects_finding(&self) -> bool {
-        self.script.statements().any(|(_, it)| matches!(it, Statement::Expect(Expect::Finding(_))))
+        self.script
+            .statements()
+            .any(|(_, statement)| matches!(statement, Statement::Expect(Expect::Finding(_))))
     }
 }
 
@@ -224,7 +226,7 @@ impl Library {
     /// Finds the `scenarios` directory, falling back to the embedded copies.
     pub fn find(registry: Registry) -> Library {
         let here = std::env::current_dir().unwrap_or_default();
-        let root = here.ancestors().map(|above| above.join("scenarios")).find(|it| it.is_dir());
+        let root = here.ancestors().map(|above| above.join("scenarios")).find(|root| root.is_dir());
         match root {
             Some(root) => Library::in_directory(&root, registry),
             None => Library::embedded(registry),
@@ -285,7 +287,7 @@ impl Library {
     pub fn select(&self, sought: &[String]) -> Result<Vec<Loaded>, Usage> {
         if sought.is_empty() {
             let all = self.entries.iter().map(|entry| entry.load(self.registry));
-            return all.filter(|it| !it.as_ref().is_ok_and(Loaded::is_profile)).collect();
+            return all.filter(|loaded| !loaded.as_ref().is_ok_and(Loaded::is_profile)).collect();
         }
         let (files, mut names): (Vec<_>, Vec<_>) =
             sought.iter().cloned().partition(|name| cluster::is_deployment(name));
@@ -377,7 +379,10 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
         }
         if path.is_dir() {
             collect(root, &path, entries);
-        } else if path.extension().is_some_and(|it| it == "scenario" || it == "plan") {
+        } else if path
+            .extension()
+            .is_some_and(|extension| extension == "scenario" || extension == "plan")
+        {
             let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
             let name = name.strip_suffix(".scenario").unwrap_or(&name).to_owned();
             entries.push((name, Text::File(path)));

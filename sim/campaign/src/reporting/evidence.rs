@@ -21,8 +21,9 @@ use crate::{About, Usage};
 /// If a file cannot be written.
 pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> Result<(), Usage> {
     // No directory can be created beside a pipe or a terminal.
-    let is_device = ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| file.starts_with(it));
-    let is_stream = is_device || file.metadata().is_ok_and(|it| !it.is_file());
+    let is_device =
+        ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|device| file.starts_with(device));
+    let is_stream = is_device || file.metadata().is_ok_and(|found| !found.is_file());
     if is_stream || record.evidence.logs.is_empty() {
         return write(file, run_report::html(record, command, None));
     }
@@ -48,7 +49,7 @@ pub fn write_logs(target: &Path, record: &RunRecord) -> Result<(), Usage> {
     let members = record.history.members.iter().zip(&record.evidence.logs);
     for (member, (name, log)) in MemberIndex::enumerate(members) {
         let name = format!("{}.log", file_stem(name, member));
-        let own = record.evidence.directory.as_ref().map(|it| it.path().join(&name));
+        let own = record.evidence.directory.as_ref().map(|directory| directory.path().join(&name));
         // A member that never started has no log file.
         let text = own.and_then(|own| std::fs::read(own).ok());
         write(&target.join(name), text.unwrap_or_else(|| log.to_json_lines().into_bytes()))?;

@@ -265,8 +265,8 @@ impl Drop for OutputDirectory {
 /// and otherwise below `detsim-out` in the current directory.
 fn default_parent(command: &str) -> PathBuf {
     let here = std::env::current_dir().unwrap_or_default();
-    let root =
-        repository_root(&here).map_or_else(|| here.join("detsim-out"), |it| it.join("reports/out"));
+    let root = repository_root(&here)
+        .map_or_else(|| here.join("detsim-out"), |root| root.join("reports/out"));
     root.join(command)
 }
 
@@ -306,7 +306,7 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
         let entry = entry?;
         let name = entry.file_name();
         let kind = entry.file_type()?;
-        if left_out.iter().any(|it| name == *it) {
+        if left_out.iter().any(|other| name == *other) {
             continue;
         }
         if kind.is_dir() {
@@ -331,7 +331,7 @@ fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     // Write through a symlink instead of replacing it.
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let before = fs::metadata(path).ok();
-    if before.as_ref().is_some_and(|it| !it.is_file()) {
+    if before.as_ref().is_some_and(|found| !found.is_file()) {
         // A pipe or a terminal cannot be replaced by a rename.
         return fs::write(path, contents);
     }
@@ -368,7 +368,8 @@ fn file_name(record: &RunRecord) -> String {
         name.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
     let name = parts.join("/");
     let seed = format!("-{}", record.seed);
-    let is_output = path.extension().is_some_and(|it| it != "scenario") && name.ends_with(&seed);
+    let is_output =
+        path.extension().is_some_and(|extension| extension != "scenario") && name.ends_with(&seed);
     if is_output { name } else { name + &seed }
 }
 

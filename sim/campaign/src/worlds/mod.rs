@@ -102,7 +102,8 @@ pub static WORLDS: [WorldKind; 5] = [
         capabilities: detsim_process::CAPABILITIES,
         probe: || Ok(None),
         make: |choice, scenario, needs, seed| {
-            let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
+            let programs: Vec<&Path> =
+                choice.servers.iter().map(|server| &*server.program).collect();
             let options = detsim::run::Options::of(&scenario.script, seed);
             // A benchmark scrapes metrics if the world supports HTTP, and also runs if it does not.
             let mut needs = needs.to_vec();
@@ -130,8 +131,10 @@ static EXTERNAL: WorldKind = WorldKind {
         if let Some(why) = external::refusal(&scenario.script) {
             return Err(WorldError::Harness(why));
         }
-        let checks =
-            scenario.script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
+        let checks = scenario
+            .script
+            .statements()
+            .any(|(_, statement)| matches!(statement, Statement::Check { .. }));
         let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
         let mut world = ExternalWorld::connect(cluster, checks)?;
         world.use_options(&detsim::run::Options::of(&scenario.script, seed));
@@ -141,7 +144,7 @@ static EXTERNAL: WorldKind = WorldKind {
 
 /// Wraps a simulated world so that it has hosts for applications, if the scenario has any.
 fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
-    if !of.needs().iter().any(|it| matches!(it, Capability::Apps | Capability::Sidecars)) {
+    if !of.needs().iter().any(|need| matches!(need, Capability::Apps | Capability::Sidecars)) {
         return Box::new(world);
     }
     let mut world = WithApps::new(world, choice.tls(of), choice.inputs.clone());
@@ -197,7 +200,7 @@ impl WorldKind {
 
 /// The names of some worlds: `loop, sandbox or process`.
 fn names(is_meant: fn(&WorldKind) -> bool) -> String {
-    let names = WORLDS.iter().filter(|it| is_meant(it)).map(|it| it.name.to_owned());
+    let names = WORLDS.iter().filter(|kind| is_meant(kind)).map(|kind| kind.name.to_owned());
     detsim_record::words::and(names.collect()).replace(" and ", " or ")
 }
 
@@ -283,12 +286,14 @@ impl Choice {
             require_one_program(scenarios)?;
         }
         let mut own = BTreeMap::new();
-        for scenario in scenarios.iter().filter(|it| header::read(&it.story) != Ok(None)) {
+        for scenario in
+            scenarios.iter().filter(|scenario| header::read(&scenario.story) != Ok(None))
+        {
             own.insert(scenario.name.clone(), Choice::of_plan(scenario, context)?);
         }
         // If deployment files are among the scenarios, the other scenarios run with the same
         // release of etcd.
-        let cluster = scenarios.iter().find(|it| matches!(it.form, Form::Cluster(_)));
+        let cluster = scenarios.iter().find(|scenario| matches!(scenario.form, Form::Cluster(_)));
         let of_cluster = cluster.and_then(|cluster| own.get(&cluster.name));
         // If every scenario names its own world, the default world is not needed, and might
         // conflict with the options.
@@ -345,7 +350,8 @@ impl Choice {
     /// change.
     pub fn label(&self) -> String {
         let Some(environment) = self.environment() else { return LOOP.to_owned() };
-        let names: Vec<&str> = environment.servers.iter().map(|it| it.name.as_str()).collect();
+        let names: Vec<&str> =
+            environment.servers.iter().map(|server| server.name.as_str()).collect();
         match self.is_deterministic() {
             true if names.is_empty() => environment.world.clone(),
             true => format!("{} in the {} world", names.join(" and "), environment.world),
@@ -385,12 +391,13 @@ impl Choice {
             }
         };
         if !then.servers.is_empty()
-            && WorldKind::named(&then.world).is_ok_and(|it| !it.has_servers())
+            && WorldKind::named(&then.world).is_ok_and(|kind| !kind.has_servers())
         {
             let worlds = names(WorldKind::has_servers);
             return Err(wrong(format!("`# Server:` needs the world {worlds}, not {}", then.world)));
         }
-        let is_confined = WorldKind::named(world).is_ok_and(|it| it.has(Capability::VirtualTime));
+        let is_confined =
+            WorldKind::named(world).is_ok_and(|kind| kind.has(Capability::VirtualTime));
         if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
             // A plan may come from a stranger, so its commands must not run outside the sandbox
             // unasked.
@@ -420,10 +427,10 @@ impl Choice {
     /// Returns a remark if this is not the world or the release that a file names.
     fn replacement_of(&self, named: &Environment) -> Option<String> {
         let meant: Vec<String> = named.servers.iter().map(ServerBinary::release).collect();
-        let used: Vec<String> = self.servers.iter().map(|it| it.version.clone()).collect();
+        let used: Vec<String> = self.servers.iter().map(|server| server.version.clone()).collect();
         // `etcd 3.6` stands for any of its patches.
         let is_met = meant.iter().enumerate().all(|(index, meant)| {
-            used.get(index).is_some_and(|it| format!("{it}.").starts_with(&format!("{meant}.")))
+            used.get(index).is_some_and(|used| format!("{used}.").starts_with(&format!("{meant}.")))
         });
         let describe = |world: &str, servers: &[String]| match servers {
             [] => format!("the {world} world"),
@@ -483,7 +490,9 @@ impl Choice {
 
     fn tls(&self, scenario: &Loaded) -> Option<&'static Tls> {
         let is_asked = || detsim::run::Options::of(&scenario.script, 0).tls();
-        self.environment().filter(|it| it.has_tls || is_asked()).map(|_| Tls::get())
+        self.environment()
+            .filter(|environment| environment.has_tls || is_asked())
+            .map(|_| Tls::get())
     }
 
     /// The description of this world for records and plans. `None` for the loop world.
@@ -516,7 +525,7 @@ impl Choice {
     #[must_use]
     pub fn hashing_memory(&self) -> Choice {
         let hashes_memory = self.kind.simulates_servers();
-        let environment = self.environment.clone().map(|it| Environment { hashes_memory, ..it });
+        let environment = self.environment.clone().map(|own| Environment { hashes_memory, ..own });
         let own = self.own.iter().map(|(name, own)| (name.clone(), own.hashing_memory())).collect();
         // A recorded answer would agree with itself, whether the program is deterministic or not.
         Choice { environment, own, checkpoints: None, ..self.clone() }
@@ -601,14 +610,15 @@ impl Choice {
         let accept = self.criteria.of_generated().filter(|_| has_etcd);
         let can_lower = |name: &&str| {
             capabilities.has(Capability::GoVariables)
-                && self.servers.iter().any(|it| has_variable(&it.program, name))
+                && self.servers.iter().any(|server| has_variable(&server.program, name))
         };
         let limits = LIMITS.iter().map(|limit| limit.0).filter(can_lower).collect();
-        let programs = Vec::from_iter(self.servers.iter().map(|it| it.program.clone()));
+        let programs = Vec::from_iter(self.servers.iter().map(|server| server.program.clone()));
         let can_stall = capabilities.has(Capability::Stalls);
         let has_code = Arc::new(move |name: &str| {
-            let has = |code: Arc<Code>| code.functions.iter().any(|it| it.is_within(name));
-            can_stall && programs.iter().all(|it| has(Code::of(it)))
+            let has =
+                |code: Arc<Code>| code.functions.iter().any(|function| function.is_within(name));
+            can_stall && programs.iter().all(|program| has(Code::of(program)))
         });
         Ok(Swarm {
             takes,
@@ -627,14 +637,14 @@ impl Choice {
     /// If the world cannot run these servers, or the machine lacks ports or files for it.
     pub fn make(&self, scenario: &Loaded, seed: u64) -> Result<Box<dyn World>, WorldError> {
         let options = detsim::run::Options::of(&scenario.script, seed);
-        let known = || DEFECTS.iter().map(|it| it.name).chain([detsim::run::Options::ALL]);
-        if let Some(name) = options.reproduced().find(|name| known().all(|it| it != *name)) {
+        let known = || DEFECTS.iter().map(|defect| defect.name).chain([detsim::run::Options::ALL]);
+        if let Some(name) = options.reproduced().find(|name| known().all(|known| known != *name)) {
             let meant = detsim::language::did_you_mean(name, known());
             let what = format!("`option reproduce=`: no known bug is named `{name}`{meant}");
             return Err(WorldError::Harness(what));
         }
         let mut world = (self.kind.make)(self, scenario, &scenario.needs(), seed)?;
-        let hashes_memory = self.environment().is_some_and(|it| it.hashes_memory);
+        let hashes_memory = self.environment().is_some_and(|environment| environment.hashes_memory);
         if hashes_memory && let Some(simulation) = world.simulation_mut() {
             simulation.hash_memory();
         }
@@ -658,9 +668,9 @@ fn has_shared_start(scenario: &Loaded) -> bool {
 /// Fails if scenarios need both turmoil and madsim. Each of those worlds has its own program, and
 /// the two programs would hand the command back and forth forever.
 fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
-    let named = scenarios.iter().filter_map(|it| header::read(&it.story).ok()?);
-    let kinds = named.filter_map(|it| WorldKind::named(&it.world).ok());
-    let hosted = kinds.filter(|it| it.is_hosted()).map(|it| it.name);
+    let named = scenarios.iter().filter_map(|scenario| header::read(&scenario.story).ok()?);
+    let kinds = named.filter_map(|environment| WorldKind::named(&environment.world).ok());
+    let hosted = kinds.filter(|kind| kind.is_hosted()).map(|kind| kind.name);
     match Vec::from_iter(BTreeSet::from_iter(hosted))[..] {
         [one, other, ..] => Err(Usage(format!(
             "scenarios for the {one} and {other} worlds cannot run together: use one command for \

@@ -327,7 +327,7 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let mut take = |name: &str| {
         load.extract_if(.., |word| word.starts_with(name))
             .last()
-            .map(|it| it[name.len()..].to_owned())
+            .map(|word| word[name.len()..].to_owned())
     };
     let warm_up = take("warm-up=").map(|text| time_or_zero(&text)).transpose()?;
     let client_zone = take("zone=");

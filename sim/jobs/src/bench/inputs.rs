@@ -109,12 +109,16 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
 /// The inputs of a simulation. Whether one matters is estimated from the parts of the median write
 /// and from how busy the hardware was, because further runs would multiply the cost.
 fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
-    let has = |is_meant: fn(&Statement) -> bool| script.statements().any(|(_, it)| is_meant(it));
+    let has = |is_meant: fn(&Statement) -> bool| {
+        script.statements().any(|(_, statement)| is_meant(statement))
+    };
     let has_option = |name: &str| {
         let mut statements = script.statements();
-        statements.any(|(_, it)| matches!(it, Statement::Option(options) if options.has(name)))
+        statements.any(
+            |(_, statement)| matches!(statement, Statement::Option(options) if options.has(name)),
+        )
     };
-    let has_links = has(|it| matches!(it, Statement::Do(Action::Link(..))));
+    let has_links = has(|statement| matches!(statement, Statement::Do(Action::Link(..))));
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
     let is_cpu_busy = subject.busy("CPU") > BUSY;
@@ -132,7 +136,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
         },
         Input {
             name: "the size of the database",
-            is_given: has(|it| matches!(it, Statement::Preload(_))),
+            is_given: has(|statement| matches!(statement, Statement::Preload(_))),
             default: "an empty database".to_owned(),
             ..Input::default()
         },
@@ -143,7 +147,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     if choice.kind().has(Capability::Cores) {
         inputs.push(Input {
             name: "the cores",
-            is_given: has(|it| matches!(it, Statement::Do(Action::Cores(..)))),
+            is_given: has(|statement| matches!(statement, Statement::Do(Action::Cores(..)))),
             default: "2 cores".to_owned(),
             range: "1 to 8 cores",
             matters: is_cpu_busy,
@@ -215,10 +219,13 @@ fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<Stri
         flags.filter(|flag| flag.name == name).last()?.choices.first()
     };
     // etcd 3.6 lowered the default of `--snapshot-count`.
-    let is_old = choice.servers().iter().any(|it| it.release.is_some_and(|it| it.minor < 6));
+    let is_old = choice
+        .servers()
+        .iter()
+        .any(|server| server.release.is_some_and(|release| release.minor < 6));
     let usual = if is_old { 100_000.0 } else { 10_000.0 };
     let entries = flag("snapshot-count").and_then(|count| count.parse().ok()).unwrap_or(usual);
-    let interval = flag("backend-batch-interval").and_then(|it| ValueType::Duration.read(it));
+    let interval = flag("backend-batch-interval").and_then(|text| ValueType::Duration.read(text));
     let commit_s = match interval {
         Some(Value::Duration(interval)) => interval.as_secs_f64(),
         _ => COMMIT_INTERVAL_S,

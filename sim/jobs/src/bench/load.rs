@@ -148,7 +148,8 @@ impl Load {
         if endpoints > 0 {
             options.zones.push(("a".to_owned(), endpoints));
         }
-        options.preload = options.preload.or(self.megabytes.map(|it| Preload::Bytes(it << 20)));
+        options.preload =
+            options.preload.or(self.megabytes.map(|megabytes| Preload::Bytes(megabytes << 20)));
         let cluster = Cluster::of(&options)?;
         let via = self.settings.text("via").unwrap_or("all");
         if !cluster.has(via) && !["all", "leader", "follower"].contains(&via) {

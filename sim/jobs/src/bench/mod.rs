@@ -109,7 +109,7 @@ fn open<'a>(
 /// Creates a subject, which is one measured combination of scenario, variant and server. It has no
 /// runs yet, but has notes on the limits of its world.
 fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
-    let servers = choice.environment().map_or(&[][..], |it| &it.servers);
+    let servers = choice.environment().map_or(&[][..], |environment| &environment.servers);
     let name = |server: &detsim_record::ServerBinary| {
         if server.version.starts_with(&server.name) {
             server.version.clone()

@@ -124,7 +124,7 @@ impl<'a> Plan<'a> {
             let usual = [(election / 10).max(Duration::from_millis(1))];
             let heartbeats =
                 if heartbeat_intervals.is_empty() { &usual[..] } else { heartbeat_intervals };
-            let legal = heartbeats.iter().copied().filter(|it| election >= *it * 5);
+            let legal = heartbeats.iter().copied().filter(|heartbeat| election >= *heartbeat * 5);
             settings.extend(legal.map(|heartbeat| Setting { election, heartbeat }));
         }
         if settings.is_empty() {
@@ -140,7 +140,7 @@ impl<'a> Plan<'a> {
     /// decides at which moment within a heartbeat interval the fault happens.
     fn scenario(&self, setting: Setting, fault: &str, seed: u64) -> Result<Loaded, Usage> {
         let Setting { election, heartbeat } = setting;
-        let [timeout, interval] = [election, heartbeat].map(|it| it.as_millis());
+        let [timeout, interval] = [election, heartbeat].map(|time| time.as_millis());
         let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
         // 37 and 100 have no common divisor, so neighbouring seeds get distant percentages, and 100
         // seeds in a row get all of them.
@@ -193,10 +193,11 @@ impl Experiment<'_> {
             // With one seed for all faults, their runs would be identical up to the fault.
             let seed = seed
                 .wrapping_mul(scripts.len() as u64 + 1)
-                .wrapping_add(fault.map_or(0, |it| it as u64 + 1));
+                .wrapping_add(fault.map_or(0, |index| index as u64 + 1));
             let scenario =
                 plan.scenario(settings[setting], fault.map_or("", |fault| &scripts[fault]), seed);
-            let scenario = scenario.and_then(|it| variant::with_usual_disk(&it, choice));
+            let scenario =
+                scenario.and_then(|scenario| variant::with_usual_disk(&scenario, choice));
             let scenario = scenario.expect("a seed changes only a duration");
             let record = run_in(choice, &scenario, seed);
             let measured = match fault {
@@ -274,8 +275,9 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     };
     let cases = Vec::from_iter((0..settings.len()).flat_map(of_setting));
     let tolerated = options.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
-    let subjects =
-        Vec::from_iter(settings.iter().map(|it| subject("size", &it.describe(), &choice)));
+    let subjects = Vec::from_iter(
+        settings.iter().map(|setting| subject("size", &setting.describe(), &choice)),
+    );
     let given = plan.scenario(settings[0], "", 0)?.script;
     let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
     let mut experiment =

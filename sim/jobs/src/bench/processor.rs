@@ -169,7 +169,7 @@ fn read(file: &Path) -> Result<Vec<f64>, String> {
     let figure = |Figure { label, factor, .. }: &Figure| {
         let values = text.lines().filter_map(|line| line.trim_start().strip_prefix(label));
         let value = match Vec::from_iter(values)[..] {
-            [only] => only.split_whitespace().next().and_then(|it| it.parse::<f64>().ok()),
+            [only] => only.split_whitespace().next().and_then(|number| number.parse::<f64>().ok()),
             _ => None,
         };
         let why =

@@ -12,7 +12,9 @@ use detsim_process::Scratch;
 /// evaluates the alerts itself, and the report says who evaluated them.
 pub(super) fn fired(series: &Series) -> Option<Vec<Fired>> {
     let paths = env::var_os("PATH")?;
-    let program = env::split_paths(&paths).map(|it| it.join("promtool")).find(|it| it.is_file())?;
+    let program = env::split_paths(&paths)
+        .map(|directory| directory.join("promtool"))
+        .find(|path| path.is_file())?;
     let directory = Scratch::create().ok()?;
     fs::write(directory.join(alerts::RULES_FILE), alerts::promtool_rules()).ok()?;
     fs::write(directory.join("test.yml"), alerts::promtool_test(series)).ok()?;

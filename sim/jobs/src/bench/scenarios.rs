@@ -125,7 +125,7 @@ impl Options {
                     let mut subject = subject(&scenario.name, text, &choice);
                     subject.is_closed_loop = inputs::is_closed_loop(&scenario.script);
                     subject.notes.extend(Load::read(&self.setup.load)?.note());
-                    if subjects.iter().any(|it| it.title() == subject.title()) {
+                    if subjects.iter().any(|other| other.title() == subject.title()) {
                         subject.server += &format!(" ({number})");
                     }
                     subjects.push(subject);
@@ -182,11 +182,12 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
     }
     let stored = report::read_baseline(&text).map_err(wrong)?;
     let counterpart = |now: &Subject| {
-        let alike =
-            stored.iter().filter(|it| it.scenario == now.scenario && it.variant == now.variant);
+        let alike = stored
+            .iter()
+            .filter(|then| then.scenario == now.scenario && then.variant == now.variant);
         // Prefer the same server. Any other also matches, so that a new release can be compared
         // with the old one.
-        let found = alike.min_by_key(|it| it.server != now.server).cloned();
+        let found = alike.min_by_key(|then| then.server != now.server).cloned();
         found.ok_or_else(|| {
             wrong(format!(
                 "the baseline has no figures of {}; save a new one with `--json`",
@@ -221,7 +222,7 @@ fn run_case(case: &Case, seed: u64) -> Done {
         is_by_promtool: by_promtool.is_some(),
         usual_error: usual_error(history).map(str::to_owned),
         alerts: by_promtool.or_else(|| series.as_ref().map(alerts::evaluate)),
-        marks: events.map(|it| Mark { at: it.at.0, what: it.what.clone() }).collect(),
+        marks: events.map(|event| Mark { at: event.at.0, what: event.what.clone() }).collect(),
         ..Run::of(seed, &measured)
     };
     let unconfirmed = history.load.ramp.and_then(|_| {

@@ -29,7 +29,7 @@ pub(crate) fn with_usual_disk(scenario: &Loaded, choice: &Choice) -> Result<Load
 fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let mut lines: Vec<String> = scenario.text().lines().map(str::to_owned).collect();
     let find = |lines: &[String], word: &str| {
-        let found = lines.iter().position(|it| it.split_whitespace().next() == Some(word));
+        let found = lines.iter().position(|line| line.split_whitespace().next() == Some(word));
         found.ok_or_else(|| Usage(format!("{}: a benchmark needs a `{word}` line", scenario.name)))
     };
     let cluster = find(&lines, "cluster")?;
@@ -50,9 +50,9 @@ fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
             // Insert it after the last statement of the same kind that precedes the load, which
             // would otherwise override it.
             let setup = &lines[..find(&lines, "workload").unwrap_or(0)];
-            let last = setup.iter().rposition(|it| it.starts_with(&format!("{word} ")));
+            let last = setup.iter().rposition(|line| line.starts_with(&format!("{word} ")));
             lines.insert(
-                find(&lines, "start")?.max(last.map_or(0, |it| it + 1)),
+                find(&lines, "start")?.max(last.map_or(0, |index| index + 1)),
                 variant.to_owned(),
             );
         }

@@ -235,7 +235,7 @@ fn check_part(
         };
         checks.iter().flat_map(named).collect()
     };
-    let name = path.file_name().map_or_else(|| shown(path), |it| it.to_string_lossy().into());
+    let name = path.file_name().map_or_else(|| shown(path), |name| name.to_string_lossy().into());
     let name = if of.is_empty() { name } else { format!("{name} key {of}") };
     let mut record = RunRecord {
         world: format.to_owned(),

@@ -350,12 +350,12 @@ fn operations(
         return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
     }
     let counted = names.into_iter().zip(counts);
-    let is_named = |name: &str| options.members.iter().any(|it| it == name);
+    let is_named = |name: &str| options.members.iter().any(|member| member == name);
     // `--at N` means one operation of one process, so it does not select a member's applications.
     let is_on_named_member = |app: &String| {
         matches!(options.at, Operations::Every(_))
-            && scenario.script.statements().any(|(_, it)| {
-                matches!(it, Statement::App { name, settings }
+            && scenario.script.statements().any(|(_, statement)| {
+                matches!(statement, Statement::App { name, settings }
                 if name == app && settings.text("on").is_some_and(is_named))
             })
     };
@@ -379,7 +379,7 @@ fn points<'a>(
         let is_app = statements.any(
             |(_, statement)| matches!(statement, Statement::App { name, .. } if name == member),
         );
-        let endings = options.ending.iter().filter(|it| is_app || **it != CrashKind::Names);
+        let endings = options.ending.iter().filter(|ending| is_app || **ending != CrashKind::Names);
         let is_selected = |at: &u32| match options.at {
             Operations::Every(step) => (at - 1) % step == 0,
             Operations::Only(only) => *at == only,

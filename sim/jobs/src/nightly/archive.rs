@@ -241,8 +241,8 @@ fn lock(directory: &Path, monitor: &dyn Monitor) -> io::Result<File> {
 fn require_archive(directory: &Path) -> io::Result<()> {
     // A user's directory may also contain `db` or `nights`. Only sled's settings file identifies an
     // archive reliably.
-    let is_archive =
-        fs::read(directory.join("conf")).is_ok_and(|it| it.starts_with(b"segment_size:"));
+    let is_archive = fs::read(directory.join("conf"))
+        .is_ok_and(|settings| settings.starts_with(b"segment_size:"));
     let is_harmless = |name: &str| {
         [".gitignore", ".gitkeep", "lost+found", NIGHTS].contains(&name)
             || name.starts_with("damaged-")
@@ -272,7 +272,9 @@ fn file_of(directory: &Path, number: u64) -> PathBuf {
 fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries?.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect(),
+        entries => {
+            entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        }
     }
 }
 

@@ -161,7 +161,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
         options: &options.archive,
         campaign: &campaign,
         archive,
-        shard: shard.map(|it| it.to_string()),
+        shard: shard.map(|shard| shard.to_string()),
     };
     Ok(end.conclude(earlier, night, recorder))
 }
@@ -305,14 +305,16 @@ fn save_bundles(
 ) {
     let directory = &recorder.directory;
     for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
-        let Some(stem) = failure.html_report.as_ref().and_then(|it| it.strip_suffix(".html"))
+        let Some(stem) =
+            failure.html_report.as_ref().and_then(|report| report.strip_suffix(".html"))
         else {
             continue;
         };
         // Only a run that was saved and is deterministic can be bundled.
-        let record =
-            directory.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
-        let Some(record) = record.filter(|it| it.trace_hash.is_some()) else { continue };
+        let record = directory
+            .read(&format!("{stem}.json"))
+            .and_then(|json| RunRecord::from_json(&json).ok());
+        let Some(record) = record.filter(|record| record.trace_hash.is_some()) else { continue };
         let file = format!("{stem}.bundle");
         let path = directory.path().join(&file);
         let has_files = with_files || record.environment.iter().any(Environment::has_custom_build);
@@ -359,7 +361,7 @@ impl FinalPhase<'_> {
                 failure.command = self.context.command(&["replay", &bundle], &[]);
             }
         }
-        night.remarks.extend(self.archive.as_ref().and_then(|it| it.repair.clone()));
+        night.remarks.extend(self.archive.as_ref().and_then(|archive| archive.repair.clone()));
         nights.push(night);
         let exit_code = nights::verdict(&nights).exit_code();
         if interrupt::is_requested() {
@@ -367,7 +369,8 @@ impl FinalPhase<'_> {
             tonight.gaps.push(nights::INTERRUPTED.to_owned());
         }
         if let Some(archive) = &self.archive {
-            let oldest = self.options.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
+            let oldest =
+                self.options.keep_runs.and_then(|count| nights.iter().nth_back(count.get() - 1));
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
             recorder.directory.note(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
@@ -393,7 +396,9 @@ impl FinalPhase<'_> {
         let known = &self.context.criteria.known;
         let mut warnings = known.warnings(nights);
         let file = shown(&known.file);
-        if git(&["ls-files", "--", &file]).is_some_and(|it| it.is_empty()) && known.file.exists() {
+        if git(&["ls-files", "--", &file]).is_some_and(|listed| listed.is_empty())
+            && known.file.exists()
+        {
             warnings.push(format!("{file} is not under version control: `git add` it"));
         }
         warnings

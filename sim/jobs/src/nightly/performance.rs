@@ -126,7 +126,7 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             }
             _ => Vec::new(),
         };
-        let worse = Vec::from_iter(changes.iter().filter(|it| it.is_regression(TOLERANCE)));
+        let worse = Vec::from_iter(changes.iter().filter(|change| change.is_regression(TOLERANCE)));
         let is_gain = |change: &Change| {
             change.is_worse() == Some(false) && (change.ratio() - 1.0).abs() > TOLERANCE
         };
@@ -177,7 +177,8 @@ fn since_baseline<'a>(earlier: &'a [Night], night: &Night, test: &str) -> Vec<Sa
     let mut baseline = last.measured.baseline;
     if last.night.failures.contains_key(&name) {
         let nights = [earlier, std::slice::from_ref(night)].concat();
-        baseline = baseline.max(muted_night(&nights, &name).map_or(0, |it| nights[it].number));
+        baseline =
+            baseline.max(muted_night(&nights, &name).map_or(0, |index| nights[index].number));
     }
     all.retain(|sample| sample.night.number >= baseline);
     all

@@ -59,8 +59,9 @@ pub fn retry(
         } else {
             REAL_TIME_SEEDS
         };
-        let own =
-            scripts.iter().map(|it| (it, planned_seed(&it.script).unwrap_or(known.failure.seed)));
+        let own = scripts
+            .iter()
+            .map(|script| (script, planned_seed(&script.script).unwrap_or(known.failure.seed)));
         let others = (1..=count).map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(own.chain(others));
         let mut has_recurred = false;
@@ -107,7 +108,8 @@ fn scripts(
     let is_same_test = |name: &str| suite.choice.test(name) == failure.test;
     let plan = Loaded::read(&failure.test, &failure.plan, context.registry).ok();
     let plan = plan.filter(|_| !failure.plan.is_empty()).map(|plan| plan.script);
-    let Some(scenario) = suite.scenarios.iter().find(|it| is_same_test(&it.name)) else {
+    let Some(scenario) = suite.scenarios.iter().find(|scenario| is_same_test(&scenario.name))
+    else {
         let has_plan = suite.generates && is_same_test(sweep::NAME) && !failure.plan.is_empty();
         let generated = plan.map(|script| Loaded::generated(script, context.registry));
         return has_plan.then(|| Vec::from_iter(generated));
@@ -139,9 +141,9 @@ fn failing<'a>(
     let work = |&(scenario, seed): &(&'a Loaded, u64)| {
         let record = run_in(&suite.choice, scenario, seed);
         let failures = sweep::summary(scenario, &record).by_failure();
-        let is_known = failures
-            .iter()
-            .any(|it| is_same(name, known, &failure_name(it.failure(), &known.test), it.verdict));
+        let is_known = failures.iter().any(|run| {
+            is_same(name, known, &failure_name(run.failure(), &known.test), run.verdict)
+        });
         has_recurred.fetch_or(is_known, Ordering::Relaxed);
         (is_known || is_server_bug(record.verdict)).then_some((scenario, record))
     };

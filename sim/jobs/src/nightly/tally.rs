@@ -53,7 +53,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     night.limits.extend(limits(&recorder.results, &all));
     for (profile, line) in weak_profiles(&recorder.results) {
         let mut stems =
-            recorder.results.runs.iter().filter_map(|it| Path::new(&it.scenario).file_stem());
+            recorder.results.runs.iter().filter_map(|run| Path::new(&run.scenario).file_stem());
         let is_named = stems.any(|stem| stem == profile);
         let list = if is_named { &mut night.remarks } else { &mut night.limits };
         list.push(line);
@@ -156,7 +156,7 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     };
     let mut expectations = BTreeMap::new();
     for unmet in
-        group.runs.iter().flat_map(|run| &run.unmet).filter(|it| it.signature == group.name)
+        group.runs.iter().flat_map(|run| &run.unmet).filter(|unmet| unmet.signature == group.name)
     {
         let worst = expectations.entry(unmet.statement.clone()).or_insert(unmet.badness);
         *worst = unmet.badness.max(*worst);
@@ -164,9 +164,14 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     Failure {
         runs: group.runs.len() as u64,
         seed: run.seed,
-        needs: run.small.iter().filter(|small| !small.has_untested).map(|it| &*it.needs).collect(),
+        needs: run
+            .small
+            .iter()
+            .filter(|small| !small.has_untested)
+            .map(|small| &*small.needs)
+            .collect(),
         html_report: run.html_report.clone(),
-        bundle: beside("bundle").filter(|it| directory.path().join(it).is_file()),
+        bundle: beside("bundle").filter(|file| directory.path().join(file).is_file()),
         plan: script.and_then(|file| directory.read(&file)).unwrap_or_default(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
         source: recorder.head.digest(&run.scenario),

@@ -167,7 +167,8 @@ pub fn signatures(
     for scenario in &scenarios {
         defect_of(scenario)?;
         let began = Instant::now();
-        let runs = (1..).take_while(|_| began.elapsed() < budget).map(|it| simulate(scenario, it));
+        let runs =
+            (1..).take_while(|_| began.elapsed() < budget).map(|seed| simulate(scenario, seed));
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for record in runs.filter(|record| record.verdict >= Verdict::Unmet).take(seeds) {
             *counts.entry(run_summary::signature(&record)).or_default() += 1;
@@ -256,12 +257,12 @@ fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
 /// Harness errors and undecided runs do not count.
 fn is_found(record: &RunRecord, claim: &Claim) -> bool {
     let is_seen = |finding: &Finding, by: &Vec<String>| {
-        by.iter().any(|it| *it == finding.checker || *it == finding.signature())
+        by.iter().any(|name| *name == finding.checker || *name == finding.signature())
     };
     let first = record.primary();
     record.verdict >= Verdict::Unmet
         && first.is_some_and(|first| claim.seen_by.iter().any(|by| is_seen(first, by)))
-        && claim.seen_by.iter().all(|by| record.findings.iter().any(|it| is_seen(it, by)))
+        && claim.seen_by.iter().all(|by| record.findings.iter().any(|finding| is_seen(finding, by)))
 }
 
 /// The first run that does not pass, among the seeds from 1 to `seeds`.

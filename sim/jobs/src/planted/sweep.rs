@@ -120,7 +120,7 @@ fn with_bug(defect: &str, scenario: &Loaded) -> Loaded {
 
 fn summary(defects: &[String], searches: &[Search]) -> String {
     let mut text = String::new();
-    for (defect, search) in defects.iter().zip(searches).filter(|(_, it)| !it.is_found) {
+    for (defect, search) in defects.iter().zip(searches).filter(|(_, search)| !search.is_found) {
         text += &format!("{defect:28} not found {}\n", search.effort());
     }
     let found = searches.iter().filter(|search| search.is_found).count();

@@ -248,9 +248,9 @@ impl Subject<'_> {
             "With a full database, a start can take {} s. systemd then kills etcd each time.",
             takes.as_secs()
         ));
-        let unset = affected.iter().filter(|it| it.launcher.start_timeout.is_none());
-        let starts = unset.filter_map(|it| it.launcher.exec_start.as_ref());
-        let edits = starts.map(|it| it.insert("ExecStart", "TimeoutStartSec=infinity"));
+        let unset = affected.iter().filter(|member| member.launcher.start_timeout.is_none());
+        let starts = unset.filter_map(|member| member.launcher.exec_start.as_ref());
+        let edits = starts.map(|line| line.insert("ExecStart", "TimeoutStartSec=infinity"));
         Some(Concern::warning(why, Remedy::new("Set TimeoutStartSec to infinity.", edits)))
     }
 
@@ -271,7 +271,7 @@ impl Subject<'_> {
                 let servers = &self.releases()[..if step == Step::Upgrade { 2 } else { 1 }];
                 return settings::concerns(self.deployment, servers)
                     .into_iter()
-                    .filter(|it| it.is_fatal)
+                    .filter(|concern| concern.is_fatal)
                     .collect();
             }
             _ if members.iter().any(|member| member.is_on("force-new-cluster")) => Remedy::new(
@@ -349,9 +349,10 @@ impl Subject<'_> {
     /// The concern about members whose data does not outlast the way in which a step stops them.
     fn lost_data(&self, step: Step) -> Option<Concern> {
         let loss = step.loss()?;
-        let losers = Vec::from_iter(self.understood().iter().filter(|it| loss.of(it).is_some()));
+        let losers =
+            Vec::from_iter(self.understood().iter().filter(|member| loss.of(member).is_some()));
         let first = losers.first()?;
-        let names = and(losers.iter().map(|it| it.name()).collect());
+        let names = and(losers.iter().map(|member| member.name()).collect());
         Some(Concern {
             why: first
                 .place_of(first.volatile_flag)
@@ -373,7 +374,7 @@ impl Subject<'_> {
     /// ask.
     fn guard(&self) -> Option<Remedy> {
         let members = self.understood();
-        let has_units = members.iter().all(|it| it.guard().is_some());
+        let has_units = members.iter().all(|member| member.guard().is_some());
         let listed = if has_units { initial_cluster(members) } else { String::new() };
         let mut edits = self.deployment.set("initial-cluster-state", "existing");
         for member in members {
@@ -507,9 +508,10 @@ impl Subject<'_> {
     /// trigger those bugs.
     fn newer_patch(&self) -> Option<Concern> {
         let release = self.server().release?;
-        let fixes =
-            defects::of_releases(&[release]).into_iter().filter_map(|it| it.fixed_after(release));
-        let fixes: Vec<Release> = fixes.filter(|it| it.minor == release.minor).collect();
+        let fixes = defects::of_releases(&[release])
+            .into_iter()
+            .filter_map(|defect| defect.fixed_after(release));
+        let fixes: Vec<Release> = fixes.filter(|fix| fix.minor == release.minor).collect();
         let why = format!(
             "That release fixes {} of {release}. A rehearsal with one seed seldom triggers them.",
             counted(fixes.len(), "known bugs")

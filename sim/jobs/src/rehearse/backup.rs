@@ -41,7 +41,7 @@ impl Backup {
         if named.is_dir() {
             // A directory that cannot be read is an error, and not a directory without a database.
             std::fs::read_dir(named)?;
-            let found = DATABASE.iter().map(|it| named.join(it)).find(|it| it.is_file());
+            let found = DATABASE.iter().map(|place| named.join(place)).find(|path| path.is_file());
             let Some(database) = found else {
                 return Ok(Err(file::foreign(format!("a directory without {}", DATABASE[0]))));
             };

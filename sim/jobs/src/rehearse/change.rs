@@ -103,13 +103,13 @@ impl Change {
             main.push(Move { host, from: Some(old.setup(member)), to });
         }
         for (host, member) in added {
-            let is_taken = main.iter().any(|it| it.host == host);
+            let is_taken = main.iter().any(|planned| planned.host == host);
             let host = if is_taken { format!("new-{host}") } else { host };
             main.push(Move { host, from: None, to: Some(new.setup(member)) });
         }
         // Add members before removing any, so that the cluster never has fewer copies of the data
         // than it will have at the end.
-        main.sort_by_key(|it| it.kind().min(Kind::Replace));
+        main.sort_by_key(|planned| planned.kind().min(Kind::Replace));
         Change { before: Vec::new(), main, after: Vec::new(), size: old.deployment.members.len() }
     }
 
@@ -143,13 +143,14 @@ impl Change {
 
     /// Whether the change needs more than one restart of each member.
     pub fn has_further_steps(&self) -> bool {
-        self.moves().count() > self.main.len() || self.moves().any(|it| it.kind() != Kind::Restart)
+        self.moves().count() > self.main.len()
+            || self.moves().any(|planned| planned.kind() != Kind::Restart)
     }
 
     /// The instructions for an operator, in order.
     pub fn steps(&self) -> Vec<String> {
         let mut steps = Vec::new();
-        let mut old = self.main.iter().filter_map(|it| it.from.as_ref());
+        let mut old = self.main.iter().filter_map(|planned| planned.from.as_ref());
         if self.has_further_steps()
             && old.any(|setup| setup.member.launcher.kind == LauncherKind::Pod)
         {
@@ -171,7 +172,8 @@ impl Change {
             );
         }
         for group in self.main.chunk_by(|one, next| one.kind() == next.kind()) {
-            let names = group.iter().filter_map(|it| it.from.as_ref().or(it.to.as_ref()));
+            let names =
+                group.iter().filter_map(|planned| planned.from.as_ref().or(planned.to.as_ref()));
             let names = and(names.map(|setup| setup.member.name()).collect());
             let action = match group[0].kind() {
                 Kind::Add => JOIN.to_owned(),
@@ -199,7 +201,7 @@ impl Change {
                 .push("Remove the old authority or `peer-` flags, and restart each member.".into());
         }
         let urls = |setup: &Option<Setup>| setup.as_ref()?.member.get("advertise-client-urls");
-        if self.main.iter().any(|it| urls(&it.from) != urls(&it.to)) {
+        if self.main.iter().any(|planned| urls(&planned.from) != urls(&planned.to)) {
             steps.push("Meanwhile, keep the endpoints of your clients up to date.".to_owned());
         }
         steps

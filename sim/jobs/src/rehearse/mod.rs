@@ -256,9 +256,12 @@ fn rounds<'a>(
     let is_worse = |step: &&Judged| {
         old.is_some() && !step.step.is_change() && step.row.outcome == Outcome::Failed
     };
-    let worse = Vec::from_iter(before.iter().filter(is_worse).map(|it| it.step));
+    let worse = Vec::from_iter(before.iter().filter(is_worse).map(|judged| judged.step));
     let rollout = change.map(|step| rollout(&subject, step, &before, &worse));
-    let first_start = before.iter().find(|it| it.step == Step::FirstStart).map(|it| it.row.outcome);
+    let first_start = before
+        .iter()
+        .find(|judged| judged.step == Step::FirstStart)
+        .map(|judged| judged.row.outcome);
     leave_out_guard(&mut before, first_start, subject.deployment);
     let advice = advise(stage, &mut first, old.as_mut(), &before)?;
     let verdict = |step: &Judged| match step.row.outcome {
@@ -266,8 +269,9 @@ fn rounds<'a>(
         _ => step.verdict,
     };
     let worst = before.iter().map(verdict).fold(Verdict::Passed, Verdict::max);
-    let has_room =
-        before.iter().any(|it| (it.step, it.row.outcome) == (Step::Quota, Outcome::Passed));
+    let has_room = before
+        .iter()
+        .any(|judged| (judged.step, judged.row.outcome) == (Step::Quota, Outcome::Passed));
     let question = if has_room { Growth::of(&subject).question() } else { None };
     let forecast = (has_room && question.is_none()).then(|| Growth::of(&subject).forecast());
     let versions = subject.servers.iter().map(|server| server.version.clone());
@@ -320,12 +324,12 @@ fn advise<'a>(
 ) -> Result<Report, Usage> {
     let subject = first.subject;
     let running = subject.running.or(first.has_started().then_some(&subject));
-    let earlier = |step: Step| Some(before.iter().find(|it| it.step == step)?.row.outcome);
+    let earlier = |step: Step| Some(before.iter().find(|judged| judged.step == step)?.row.outcome);
     let mut steps = Step::ALL.to_vec();
     // Rollbacks and downgrades of detsim's patch are rehearsed only if the user's own change had
     // them.
     steps.retain(|step| {
-        let is_asked = earlier(*step).is_some_and(|it| it != Outcome::Skipped);
+        let is_asked = earlier(*step).is_some_and(|outcome| outcome != Outcome::Skipped);
         !step.is_change() || *step == Step::Change || is_asked
     });
     let mut decisions = Decisions::default();
@@ -342,11 +346,12 @@ fn advise<'a>(
         let next = Subject { deployment: &patched, running, is_aged: true, ..subject };
         after = Round::begin(stage, next, &format!("-patch{number}"), &steps)?.judge_all(&steps)?;
         // A step that the user did not select matters only if the patch makes it worse.
-        let mut unasked = Vec::from_iter(after.iter_mut().filter(|it| earlier(it.step).is_none()));
+        let mut unasked =
+            Vec::from_iter(after.iter_mut().filter(|judged| earlier(judged.step).is_none()));
         if !first.has_aged() {
             unasked
                 .drain(..)
-                .filter(|it| it.row.outcome >= Outcome::Warning && !it.step.is_change())
+                .filter(|judged| judged.row.outcome >= Outcome::Warning && !judged.step.is_change())
                 .for_each(Judged::allow);
         }
         first.excuse(unasked)?;
@@ -357,18 +362,20 @@ fn advise<'a>(
         edits = decisions.add(&after, &patched);
     }
     let is_worse = |step: &&Judged| {
-        let was_better =
-            earlier(step.step).is_none_or(|it| (Outcome::Passed..Outcome::Undecided).contains(&it));
+        let was_better = earlier(step.step)
+            .is_none_or(|outcome| (Outcome::Passed..Outcome::Undecided).contains(&outcome));
         step.row.outcome == Outcome::Failed && !step.step.is_change() && was_better
     };
-    let worse = Vec::from_iter(after.iter().filter(is_worse).map(|it| it.step));
+    let worse = Vec::from_iter(after.iter().filter(is_worse).map(|judged| judged.step));
     let last = Subject { deployment: &patched, running, ..subject };
     let rollout =
         running.filter(|_| made > 0).map(|_| rollout(&last, Step::Change, &after, &worse));
     let mut decisions = decisions.ranked(&patched, made);
     // `restarts-only` fails without the extra steps of a change. The step `change` takes them, so
     // its success shows that the advice works.
-    for decision in decisions.iter_mut().filter(|it| it.steps == [Step::RestartsOnly.name()]) {
+    for decision in
+        decisions.iter_mut().filter(|decision| decision.steps == [Step::RestartsOnly.name()])
+    {
         decision.is_fixed = earlier(Step::Change) == Some(Outcome::Passed);
     }
     // Recommend the patch only if it has fixed something, or may have.
@@ -376,8 +383,8 @@ fn advise<'a>(
         step.row.outcome == Outcome::Undecided
             || earlier(step.step) > Some(step.row.outcome.max(Outcome::Passed))
     };
-    let is_advised =
-        made > 0 && (decisions.iter().any(|it| it.is_fixed) || after.iter().any(may_help));
+    let is_advised = made > 0
+        && (decisions.iter().any(|decision| decision.is_fixed) || after.iter().any(may_help));
     if !is_advised {
         decisions.iter_mut().for_each(withdraw_patch);
     }
@@ -459,7 +466,7 @@ fn enumeration(
 /// Reads the user's files. Returns the current deployment if `--to` replaces it, and the deployment
 /// that is rehearsed.
 fn deployments(options: &Options) -> Result<(Option<Deployment>, Deployment), Usage> {
-    if let Some(root) = options.root.as_ref().filter(|it| !it.is_dir()) {
+    if let Some(root) = options.root.as_ref().filter(|root| !root.is_dir()) {
         return Err(Usage(format!("--root: there is no directory {}", shown(root))));
     }
     let files = options.files.clone();
@@ -500,7 +507,7 @@ fn choice(
         let tool = server.utility();
         let release = name.trim_start_matches("etcd=");
         if !tool.is_file() && is_release(release) {
-            obtain_tools(release).map_err(|it| Usage(it.to_string()))?;
+            obtain_tools(release).map_err(|error| Usage(error.to_string()))?;
         }
         if !tool.is_file() {
             let tool = shown(&tool);
@@ -539,7 +546,7 @@ fn conclude(
     exit_code: u8,
 ) -> Rehearsed {
     let named = Vec::from_iter(
-        options.files.iter().chain(&options.to).chain(&options.backup).map(|it| shown(it)),
+        options.files.iter().chain(&options.to).chain(&options.backup).map(|path| shown(path)),
     );
     report.subject = if named.is_empty() { "etcd's defaults".to_owned() } else { and(named) };
     campaign.directory.save("index.html", report.html());

@@ -67,9 +67,11 @@ impl Observed {
             seen.extend(errors(run));
         }
         let began = began(run);
-        let measured = run.history.operations.iter().filter(|it| it.invoked >= began);
+        let measured = run.history.operations.iter().filter(|operation| operation.invoked >= began);
         let terms = BTreeSet::from_iter(
-            measured.filter_map(|it| Some(it.reply()?.header.raft_term)).filter(|term| *term > 0),
+            measured
+                .filter_map(|operation| Some(operation.reply()?.header.raft_term))
+                .filter(|term| *term > 0),
         );
         let mut observed = Observed {
             scripts,
@@ -99,7 +101,7 @@ impl Observed {
 
 fn has_marker(run: &RunRecord) -> Option<bool> {
     let reads_it = |call: &Call| matches!(call, Call::Range(it) if it.key == Blob::text(MARKER));
-    let last = run.history.operations.iter().rfind(|it| reads_it(&it.call))?;
+    let last = run.history.operations.iter().rfind(|operation| reads_it(&operation.call))?;
     let Body::Range(found) = last.body()? else { return None };
     Some(found.count > 0)
 }
@@ -138,32 +140,33 @@ fn failure(run: &RunRecord) -> Option<String> {
 fn failed_members(run: &RunRecord) -> String {
     let history = &run.history;
     let processes = &history.facts().processes;
-    let running = processes.running(run.primary().map_or(history.ended, |it| it.at));
+    let running = processes.running(run.primary().map_or(history.ended, |finding| finding.at));
     let is_idle = |member: &MemberIndex| {
-        let ready = run.internals.ready.iter().rfind(|it| it.member == *member).map(|it| it.at);
+        let ready =
+            run.internals.ready.iter().rfind(|ready| ready.member == *member).map(|ready| ready.at);
         let started = processes.starts(*member).last();
         let serves = running.contains(member) && ready >= started;
         started.is_some() && !serves && history.app_on(*member).is_none()
     };
     let idle = MemberIndex::below(history.members.len()).filter(is_idle);
-    let names = Vec::from_iter(idle.map(|it| history.members[it.0].0.clone()));
+    let names = Vec::from_iter(idle.map(|member| history.members[member.0].0.clone()));
     if names.is_empty() { "A member".to_owned() } else { and(names) }
 }
 
 /// The `error` fields of the warnings and errors among some lines.
 fn logged_errors<'a>(lines: impl Iterator<Item = &'a LogEvent>) -> impl Iterator<Item = &'a str> {
-    let fields = lines.filter(|it| it.level >= LogLevel::Warn).flat_map(|line| &line.fields);
+    let fields = lines.filter(|line| line.level >= LogLevel::Warn).flat_map(|line| &line.fields);
     fields.filter(|(name, _)| name == "error").map(|(_, error)| error.as_str())
 }
 
 /// A sentence on the first member that exited by itself or script that failed, with the reason.
 fn exits(run: &RunRecord) -> Option<String> {
     let is_done = |exit: &ProcessExit| exit.code == 0 && run.history.app_on(exit.member).is_some();
-    let exit = run.history.exits.iter().find(|it| !it.requested && !is_done(it))?;
+    let exit = run.history.exits.iter().find(|exit| !exit.requested && !is_done(exit))?;
     // If its peers have rejected a member, its last log line only says that it is stopping. The
     // cause is in an earlier "server error" line.
     let lines = run.evidence.logs.get(exit.member.0).into_iter().flat_map(|log| &log.lines);
-    let refusals = lines.filter(|it| it.message == "server error" && it.at <= exit.at);
+    let refusals = lines.filter(|line| line.message == "server error" && line.at <= exit.at);
     let reason = cut(logged_errors(refusals).last().unwrap_or(&exit.reason), QUOTED_MAX);
     let name = &run.history.members[exit.member.0].0;
     Some(format!("{name} exited with code {}: \"{reason}\".", exit.code))
@@ -176,7 +179,7 @@ fn connection_error(run: &RunRecord) -> Option<String> {
     }
     let with = |text: &str| {
         let errors = logged_errors(run.evidence.logs.iter().flat_map(|log| &log.lines));
-        most_frequent(errors.filter(|it| it.contains(text)))
+        most_frequent(errors.filter(|error| error.contains(text)))
     };
     // The kinds are in the order of causes: a certificate error also causes TLS and dial errors.
     let (_, error) = ["x509: ", "tls: ", "mismatch", "dial tcp"].into_iter().find_map(with)?;
@@ -195,8 +198,8 @@ fn errors(run: &RunRecord) -> Option<String> {
     let history = &run.history;
     let period = measure::period(history, history.ended);
     let mut samples = measure::samples(history, &[], history.ended);
-    samples.retain(|it| it.due >= period.start);
-    let errors = samples.iter().filter_map(|it| match it.operation.outcome.as_ref()? {
+    samples.retain(|sample| sample.due >= period.start);
+    let errors = samples.iter().filter_map(|sample| match sample.operation.outcome.as_ref()? {
         Outcome::Ok(_) => None,
         Outcome::Fail(error) | Outcome::Unknown(error) => Some(error.as_str()),
     });
@@ -240,8 +243,8 @@ fn recovery(run: &RunRecord) -> Option<Duration> {
         run.internals
             .ready
             .iter()
-            .find(|it| it.member == member && it.at >= entered)
-            .map(|it| it.at)
+            .find(|ready| ready.member == member && ready.at >= entered)
+            .map(|ready| ready.at)
     };
     let served: Vec<Time> =
         history.restored.last()?.entered.iter().map(ready).collect::<Option<_>>()?;
@@ -267,7 +270,7 @@ fn lost(run: &RunRecord) -> Option<Lost> {
         (restore_began(run, began(run)), run.history.restored.last())
     {
         let saved = run.history.operations[restored.saved.0 as usize].invoked;
-        let later = writes().filter(|it| (saved..began).contains(&it.completed)).count();
+        let later = writes().filter(|write| (saved..began).contains(&write.completed)).count();
         return Some(Lost::SinceBackup(later));
     }
     writes().next().map(|_| Lost::Nothing)

@@ -117,7 +117,8 @@ impl<'a> Round<'a> {
         };
         // The last steps take longest, so they start first.
         let due = steps.iter().rev().copied().filter(can_run);
-        let (heavy, light): (Vec<Step>, Vec<Step>) = due.partition(|it| self.subject.is_heavy(*it));
+        let (heavy, light): (Vec<Step>, Vec<Step>) =
+            due.partition(|step| self.subject.is_heavy(*step));
         self.run_steps(&light, self.stage.shared)?;
         heavy.iter().try_for_each(|step| self.run_steps(&[*step], self.stage.choice))?;
         Ok(steps.iter().map(|step| self.judge(*step)).collect())
@@ -129,7 +130,7 @@ impl<'a> Round<'a> {
         let is_due =
             |other: &&mut Judged| other.row.outcome >= Outcome::Warning && !other.step.is_change();
         let others = Vec::from_iter(others.into_iter().filter(is_due));
-        let steps = Vec::from_iter(others.iter().map(|it| it.step));
+        let steps = Vec::from_iter(others.iter().map(|other| other.step));
         for (own, other) in self.judge_all(&steps)?.into_iter().zip(others) {
             let is_old = |(outcome, concern): &(Outcome, Concern)| {
                 own.concerns
@@ -271,7 +272,8 @@ impl<'a> Round<'a> {
         if guesses.iter().all(|guess| guess.topic != Topic::Everything) {
             for concern in self.subject.concerns(step) {
                 let mut problems = self.subject.deployment.problems.iter();
-                let explains = is_unexplained && problems.any(|it| it.remedy == concern.remedy);
+                let explains =
+                    is_unexplained && problems.any(|problem| problem.remedy == concern.remedy);
                 judged.add(
                     if concern.is_fatal || explains { Outcome::Failed } else { Outcome::Warning },
                     concern,

@@ -123,7 +123,10 @@ fn variables(deployment: &Deployment, index: usize) -> String {
     let member = &deployment.members[index];
     let all = [
         ("NAME", Some(member.name())),
-        ("DATA_DIR", member.get("data-dir").map(|it| format!("/{}", it.trim_start_matches('/')))),
+        (
+            "DATA_DIR",
+            member.get("data-dir").map(|path| format!("/{}", path.trim_start_matches('/'))),
+        ),
         ("INITIAL_ADVERTISE_PEER_URLS", member.get("initial-advertise-peer-urls")),
         ("ADVERTISE_CLIENT_URLS", member.get("advertise-client-urls")),
         ("INITIAL_CLUSTER", Some(initial_cluster(&deployment.members))),

@@ -88,19 +88,19 @@ impl Scripts {
                 && command.line.contains(" snapshot ")
                 && command.line.contains(" restore")
         });
-        let last = failed_app
-            .and_then(|app| app.commands.iter().rfind(|it| it.has_failed && !it.error.is_empty()));
+        let last = failed_app.and_then(|app| {
+            app.commands.iter().rfind(|command| command.has_failed && !command.error.is_empty())
+        });
         let began = history
             .apps
             .iter()
             .filter_map(|app| history.facts().processes.starts(app.host?).next())
             .min();
-        let restored = history
-            .restored
-            .iter()
-            .rfind(|it| it.entered.iter().any(|(_, at)| began.is_some_and(|began| began < *at)));
+        let restored = history.restored.iter().rfind(|restored| {
+            restored.entered.iter().any(|(_, at)| began.is_some_and(|began| began < *at))
+        });
         Scripts {
-            failed: restore.filter(|it| it.has_failed).or(last).cloned(),
+            failed: restore.filter(|restore| restore.has_failed).or(last).cloned(),
             restore: restore.cloned(),
             has_failed: failed_app.is_some(),
             lack: lack(run, failed_app.is_some()),
@@ -120,7 +120,7 @@ impl Scripts {
     pub fn excuse(&self, subject: &Subject<'_>) -> Option<Concern> {
         let runbook = subject.runbook;
         let lacks_snapshot = runbook.backup_script.is_none()
-            && self.restore.as_ref().is_none_or(|it| it.error.contains("no such file"));
+            && self.restore.as_ref().is_none_or(|restore| restore.error.contains("no such file"));
         // Tools differ in whether they begin the message with a capital letter.
         let has_stopped_itself = self.has_failed
             && self.failed.as_ref().is_none_or(|command| {

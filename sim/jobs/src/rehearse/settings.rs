@@ -42,7 +42,11 @@ fn ineffective(deployment: &Deployment, server: &Server) -> Vec<Ineffective> {
             successor: (setting.flag() == GATES).then(|| (GATES.to_owned(), setting.value.clone())),
         });
         all.extend(
-            member.written().into_iter().filter_map(|it| judge(member, it, server)).chain(repeated),
+            member
+                .written()
+                .into_iter()
+                .filter_map(|setting| judge(member, setting, server))
+                .chain(repeated),
         );
     }
     all.sort();
@@ -83,7 +87,7 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
     };
     let is_lost = member.file_path().is_some()
         && setting.source != Source::Key
-        && member.setting(&flag).is_some_and(|it| it.source != Source::Key);
+        && member.setting(&flag).is_some_and(|own| own.source != Source::Key);
     let successor = if is_known {
         (is_lost && !flag.ends_with("-file")).then(|| (flag.clone(), setting.value.clone()))
     } else {
@@ -101,15 +105,15 @@ fn has(server: &Server, flag: &str, value: &str) -> bool {
 
 /// Whether a server acts on a key of its configuration file.
 fn knows_key(server: &Server, setting: &Setting) -> bool {
-    let keys = file_keys(match server.release.map(|it| it.minor) {
+    let keys = file_keys(match server.release.map(|release| release.minor) {
         Some(..=5) => CompatVersion::V3_5,
         Some(6) => CompatVersion::V3_6,
         _ => CompatVersion::V3_7,
     });
-    let is_ours = |flag: &str| TABLE.iter().any(|it| it.name == flag);
+    let is_ours = |flag: &str| TABLE.iter().any(|known| known.name == flag);
     // Go matches keys without regard to case, but prefers an exact match.
     let alike = keys.iter().filter(|key| key.path.eq_ignore_ascii_case(&setting.name));
-    match alike.min_by_key(|key| key.path != setting.name).map(|it| it.effect) {
+    match alike.min_by_key(|key| key.path != setting.name).map(|key| key.effect) {
         // An older patch release may lack the flag, so ask the binary.
         Some(Effect::Sets(flag)) => !is_ours(flag) || has(server, flag, &setting.value),
         Some(effect) => effect != Effect::Unused,
@@ -128,8 +132,9 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
     let has_https = |flag: &str| member.list(flag).iter().any(|url| url.starts_with("https:"));
     let serves_https = ["client", "client-http", "metrics"]
         .iter()
-        .any(|it| has_https(&format!("listen-{it}-urls")));
-    let is_off = |flag: &str| member.get(flag).is_none_or(|it| ["0", "false"].contains(&&*it));
+        .any(|kind| has_https(&format!("listen-{kind}-urls")));
+    let is_off =
+        |flag: &str| member.get(flag).is_none_or(|value| ["0", "false"].contains(&&*value));
     if is_off(flag) {
         return None;
     }
@@ -222,7 +227,7 @@ pub fn upgradable(deployment: &Deployment, servers: &[Server]) -> Deployment {
 pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     let lost = lost_in_upgrade(deployment, servers)
         .into_iter()
-        .map(|it| Ineffective { is_fatal: true, ..it });
+        .map(|lost| Ineffective { is_fatal: true, ..lost });
     let mut all = Vec::from_iter(lost.chain(ineffective(deployment, &servers[0])));
     let mut concerns = Vec::new();
     let mut add = |group: &[Ineffective], remedy: &Remedy| {
@@ -258,12 +263,15 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     // Only settings that are fatal or have a successor are patched. Removing any other would only
     // hide that it does not do what the user meant.
     let (replaced, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|it| it.is_fatal || it.successor.is_some());
+        all.into_iter().partition(|setting| setting.is_fatal || setting.successor.is_some());
     let mut remedy = Remedy::new(
         "Replace the settings that etcd does not accept.",
         replacements(deployment, &replaced),
     );
-    let ended = replaced.iter().filter(|it| it.successor.is_none()).map(|it| it.setting.spelled());
+    let ended = replaced
+        .iter()
+        .filter(|setting| setting.successor.is_none())
+        .map(|ended| ended.setting.spelled());
     remedy.procedure.extend(ended.map(|name| {
         format!("Nothing replaces {name}. First make sure that no client or data needs it.").into()
     }));

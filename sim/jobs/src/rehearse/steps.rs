@@ -408,7 +408,7 @@ impl<'a> Subject<'a> {
     pub fn can_log_in(&self) -> bool {
         let by_certificate =
             |member: &Member| member.has_tls("client") && member.is_on("client-cert-auth");
-        self.backup.is_none_or(|it| !it.held.is_guarded)
+        self.backup.is_none_or(|backup| !backup.held.is_guarded)
             || self.deployment.members.iter().all(by_certificate)
     }
 
@@ -418,7 +418,7 @@ impl<'a> Subject<'a> {
             Restore { flags: vec![("bump-revision".into(), "1".into())], ..Restore::default() };
         self.servers
             .get(self.server)
-            .is_none_or(|it| tool::restore_arguments(it, "".as_ref(), &restore).is_ok())
+            .is_none_or(|server| tool::restore_arguments(server, "".as_ref(), &restore).is_ok())
     }
 
     /// A sentence on how a step's simulated cluster differs from the user's, if it does.

@@ -68,10 +68,12 @@ pub(super) fn find(
 
 /// The sources of randomness that a script uses. A plan's faults are explicit, not random.
 fn kinds(script: &Script) -> Vec<RandomSource> {
-    let has = |predicate: fn(&Statement) -> bool| script.statements().any(|(_, it)| predicate(it));
+    let has = |predicate: fn(&Statement) -> bool| {
+        script.statements().any(|(_, statement)| predicate(statement))
+    };
     let is_drawn = |kind: &RandomSource| match kind {
-        RandomSource::Faults => has(|it| matches!(it, Statement::Nemesis(_))),
-        RandomSource::Workload => has(|it| matches!(it, Statement::Workload(_))),
+        RandomSource::Faults => has(|statement| matches!(statement, Statement::Nemesis(_))),
+        RandomSource::Workload => has(|statement| matches!(statement, Statement::Workload(_))),
         RandomSource::Network | RandomSource::Disk | RandomSource::Clocks => true,
     };
     RandomSource::ALL.map(|(_, kind)| kind).into_iter().filter(is_drawn).collect()

@@ -68,7 +68,8 @@ impl Selection {
         let mut scenarios = context.library().select(named)?;
         // These are meant to fail; `detsim planted` runs them.
         let is_planted = |scenario: &mut Loaded| scenario.name.starts_with("planted/");
-        let planted = scenarios.extract_if(.., |it| named.is_empty() && is_planted(it)).count();
+        let planted =
+            scenarios.extract_if(.., |scenario| named.is_empty() && is_planted(scenario)).count();
         if scenarios.is_empty() {
             return Err(Usage(
                 "the directory `scenarios` has nothing to run: name a scenario".into(),

@@ -60,10 +60,11 @@ impl Apps {
                 files.push(path.display().to_string());
                 continue;
             };
-            let paths =
-                BTreeSet::from_iter(entries.flatten().map(|it| it.path().display().to_string()));
+            let paths = BTreeSet::from_iter(
+                entries.flatten().map(|entry| entry.path().display().to_string()),
+            );
             files.extend(paths.into_iter().filter(|path| {
-                [".yaml", ".yml", ".json"].iter().any(|it| path.ends_with(it))
+                [".yaml", ".yml", ".json"].iter().any(|end| path.ends_with(end))
                     && !path.contains("/kustomization.")
             }));
         }
@@ -93,19 +94,21 @@ impl Apps {
         // A command that cannot be split is refused by the parser below.
         let mut words =
             self.commands.iter().filter_map(|command| split(command)).flat_map(|(_, words)| words);
-        if let Some(word) = words.find(|it| ["&&", "||", "|", ">"].contains(&it.as_str())) {
+        if let Some(word) = words.find(|word| ["&&", "||", "|", ">"].contains(&word.as_str())) {
             return Err(Usage(format!("--app: `{word}` needs a shell: use `bash -c \"...\"`")));
         }
         let mut text = format!("profile{}", if self.restore { " restore" } else { "" });
-        text.extend(self.without.iter().map(|it| format!(" without={it}")));
+        text.extend(self.without.iter().map(|nemesis| format!(" without={nemesis}")));
         text += &match &self.kubernetes {
             Some(directory) => self.kubernetes_lines(directory)?,
             None => "\ncluster n1 n2 n3\n".to_owned(),
         };
         // A controller exits when it loses its Lease, and the kubelet then restarts it.
         let restart = self.restart.or(self.kubernetes.as_ref().map(|_| Duration::from_secs(1)));
-        let commands =
-            self.commands.iter().flat_map(|it| std::iter::repeat_n(it, self.copies.max(1).into()));
+        let commands = self
+            .commands
+            .iter()
+            .flat_map(|command| std::iter::repeat_n(command, self.copies.max(1).into()));
         for (command, number) in commands.zip(1..) {
             let all = [
                 ("cmd", Some(Value::Text(command.clone()))),

@@ -26,7 +26,7 @@ impl Base {
     /// `server` is the value of `--base`.
     pub fn new(context: &Context, server: &str, patched: &Choice) -> Result<Base, Usage> {
         let choice = patched.with_server("--base", server)?;
-        let [own, other] = [&choice, patched].map(|it| it.servers().first()?.sha256().ok());
+        let [own, other] = [&choice, patched].map(|world| world.servers().first()?.sha256().ok());
         if own == other {
             context.monitor.note("--base and --server are the same binary, so no patch is tested");
         }

@@ -49,8 +49,10 @@ impl Meter {
         entered: &[&str],
     ) -> Result<Option<Meter>, Usage> {
         let is_wanted = choice.kind().has(Capability::Stalls) && !options.no_coverage;
-        let program = choice.servers().first().map(|it| &it.program);
-        let Some(program) = program.filter(|it| is_wanted && !Code::of(it).lines.is_empty()) else {
+        let program = choice.servers().first().map(|server| &server.program);
+        let Some(program) =
+            program.filter(|program| is_wanted && !Code::of(program).lines.is_empty())
+        else {
             let what = "--diff and --base need --world sandbox, and an etcd that was built with Go \
                  1.16 or later";
             let has_patch = options.diff.is_some() || options.base.is_some();
@@ -89,7 +91,8 @@ impl Meter {
     /// Whether a run that executed these `lines` entered a function whose name ends with `end`.
     /// `None` if the server has no such function.
     pub(super) fn has_entered(&self, lines: &[usize], end: &str) -> Option<bool> {
-        let exists = self.coverage.code.functions.iter().any(|it| it.name.ends_with(end));
+        let exists =
+            self.coverage.code.functions.iter().any(|function| function.name.ends_with(end));
         exists.then(|| lines.iter().any(|line| self.function(*line).ends_with(end)))
     }
 
@@ -111,7 +114,7 @@ impl Meter {
         }
         if let Some(changed) = &self.changed {
             let files = all.changed.insert(BTreeMap::new());
-            for Line { file, number, .. } in changed.iter().map(|it| &lines[*it]) {
+            for Line { file, number, .. } in changed.iter().map(|index| &lines[*index]) {
                 files.entry(file.to_string()).or_default().insert(*number);
             }
         }
@@ -126,7 +129,7 @@ pub(super) fn saved(directory: &Path) -> Option<CodeCoverage> {
 }
 
 fn lines_where(code: &Code, is_changed: impl Fn(&Line) -> bool) -> Vec<usize> {
-    (0..code.lines.len()).filter(|it| is_changed(&code.lines[*it])).collect()
+    (0..code.lines.len()).filter(|index| is_changed(&code.lines[*index])).collect()
 }
 
 /// The indices of all lines in the functions that the `base` binary lacks, or has with different
@@ -137,8 +140,13 @@ fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
     if old.lines.is_empty() {
         return Err(Usage(format!("--base: {} is not an etcd binary", shown(&program))));
     }
-    let old = BTreeSet::from_iter(old.functions.iter().map(|it| (&it.name, it.fingerprint)));
-    let is_new = code.functions.iter().map(|it| !old.contains(&(&it.name, it.fingerprint)));
+    let old = BTreeSet::from_iter(
+        old.functions.iter().map(|function| (&function.name, function.fingerprint)),
+    );
+    let is_new = code
+        .functions
+        .iter()
+        .map(|function| !old.contains(&(&function.name, function.fingerprint)));
     let is_new = Vec::from_iter(is_new);
     Ok(lines_where(code, |line| is_new[line.function]))
 }
@@ -151,14 +159,15 @@ fn changed_by(
     unmatched: &mut BTreeSet<String>,
 ) -> Result<Vec<usize>, Usage> {
     let bytes = std::fs::read(diff).in_file(diff)?;
-    let files = BTreeSet::from_iter(code.lines.iter().map(|it| &*it.file));
+    let files = BTreeSet::from_iter(code.lines.iter().map(|line| &*line.file));
     let mut changed = BTreeSet::new();
     for (path, lines) in read_diff(&String::from_utf8_lossy(&bytes)).in_file(diff)? {
         // Go's import paths contain `/v3/`, which most paths in etcd's repository do not.
         let end = format!("/{path}").replace("/v3/", "/");
-        let meant = files.iter().filter(|it| it.replace("/v3/", "/").ends_with(&end));
-        let file = meant.min_by_key(|it| it.len());
-        let own = lines_where(code, |it| lines.contains(&it.number) && Some(&&*it.file) == file);
+        let meant = files.iter().filter(|file| file.replace("/v3/", "/").ends_with(&end));
+        let file = meant.min_by_key(|file| file.len());
+        let own =
+            lines_where(code, |line| lines.contains(&line.number) && Some(&&*line.file) == file);
         let is_built =
             path.ends_with("go.mod") || path.ends_with(".go") && !path.ends_with("_test.go");
         if own.is_empty() && is_built {
@@ -225,7 +234,9 @@ fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
             }
         }
     }
-    if files.is_empty() && !text.is_empty() && !text.lines().any(|it| it.starts_with("diff --git "))
+    if files.is_empty()
+        && !text.is_empty()
+        && !text.lines().any(|line| line.starts_with("diff --git "))
     {
         Err("expected a unified diff, as `git diff --no-color` prints it".to_owned())
     } else {

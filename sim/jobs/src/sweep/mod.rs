@@ -151,10 +151,11 @@ fn save_warnings(
     let mut seen = BTreeSet::new();
     let mut saved = Vec::new();
     for run in runs.iter().take_while(|_| !interrupt::is_requested()) {
-        let Some(scenario) = suite.scenarios.iter().find(|it| it.name == run.scenario) else {
+        let Some(scenario) = suite.scenarios.iter().find(|scenario| scenario.name == run.scenario)
+        else {
             continue;
         };
-        for warning in run.warnings.iter().filter(|it| seen.insert(*it)) {
+        for warning in run.warnings.iter().filter(|warning| seen.insert(*warning)) {
             let rule = warning.trim_start_matches("app/");
             let strict = scenario.drawn(failing_on(&suite.draw(scenario, run.seed).script, rule));
             let task = Task::Given(Job { scenario: &strict, seed: run.seed });
@@ -264,8 +265,9 @@ fn run(
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
     let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
     let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
-    let all =
-        shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
+    let all = shard
+        .count(seeds)
+        .map(|count| count.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
     let runs = all.map(|all| all.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
     let goal = Goal { runs, time: options.budget(), least: per_seed + fixed.len() as u64 };
@@ -348,18 +350,18 @@ fn sweep_one(
         && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
     let choice = if repeated { &choice.hashing_memory() } else { choice };
     let covered = suite.meter.as_ref().map(code::Meter::begin_run);
-    let covering = covered.clone().map(|it| choice.covering(it));
+    let covering = covered.clone().map(|coverage| choice.covering(coverage));
     let measured = covering.as_ref().unwrap_or(choice);
     let mut record = run_in(measured, job.scenario, job.seed);
     let regression =
-        suite.base.as_ref().and_then(|it| it.regression(choice, job.scenario, &record));
+        suite.base.as_ref().and_then(|base| base.regression(choice, job.scenario, &record));
     if let Some((why, strict)) = &regression {
         record = run_in(choice, strict, job.seed);
         script = strict.text();
         record.remarks.push(why.clone());
     }
     apps::note_unconnected(&mut record);
-    let lines = covered.map(|it| it.lines()).unwrap_or_default();
+    let lines = covered.map(|coverage| coverage.lines()).unwrap_or_default();
     let repeated = repeated && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {
         compare(context, &mut record, &job, choice);
@@ -418,7 +420,7 @@ fn has_reached(
         let mut all = goals::GOALS.iter().map(|goal| (goal.name, goal.needs)).chain(states);
         let (name, needs) = all.find(|(name, _)| Some(*name) == subject.goal)?;
         let is_visible = needs.iter().all(|need| suite.swarm.capabilities.has(*need));
-        is_visible.then(|| goals.iter().any(|it| it == name))
+        is_visible.then(|| goals.iter().any(|goal| goal == name))
     };
     by_function().or_else(by_goal)
 }

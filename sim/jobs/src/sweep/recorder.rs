@@ -99,7 +99,11 @@ impl SweepRecorder {
 
     /// The coverage goals that the runs could reach in their world.
     pub fn coverage(&self) -> CoverageGoals<'static> {
-        let named = self.head.environment.as_ref().and_then(|it| WorldKind::named(&it.world).ok());
+        let named = self
+            .head
+            .environment
+            .as_ref()
+            .and_then(|environment| WorldKind::named(&environment.world).ok());
         let left_out = self.head.left_out.clone();
         let caveats = self.head.caveats.clone();
         CoverageGoals { left_out, caveats, ..coverage(named.unwrap_or(Choice::default().kind())) }
@@ -169,7 +173,7 @@ impl SweepRecorder {
             return;
         }
         let read = self.state.read(|run| {
-            if let Some(index) = shrunk.iter().position(|it| it.key() == run.summary.key()) {
+            if let Some(index) = shrunk.iter().position(|other| other.key() == run.summary.key()) {
                 again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
             }
         });

@@ -98,9 +98,11 @@ impl Head {
         if suite.generates && !suite.choice.servers().is_empty() {
             self.left_out = suite.swarm.left_out();
         }
-        for Loaded { name, story, .. } in suite.scenarios.iter().filter(|it| it.is_generator()) {
+        for Loaded { name, story, .. } in
+            suite.scenarios.iter().filter(|scenario| scenario.is_generator())
+        {
             let caveats = story.iter().filter_map(|line| line.strip_prefix(CAVEAT));
-            let caveats = caveats.map(|it| it.trim_start_matches(&format!("{name}: ")));
+            let caveats = caveats.map(|caveat| caveat.trim_start_matches(&format!("{name}: ")));
             self.caveats.extend(caveats.map(|caveat| format!("{name}: {caveat}")));
         }
         self.reproduce.clone_from(&suite.swarm.reproduce);
@@ -142,7 +144,8 @@ impl Head {
             return Some("it was started by another build of this program".to_owned());
         }
         let mut names = self.scenarios.keys().chain(now.scenarios.keys());
-        if let Some(name) = names.find(|it| self.scenarios.get(*it) != now.scenarios.get(*it)) {
+        if let Some(name) = names.find(|name| self.scenarios.get(*name) != now.scenarios.get(*name))
+        {
             return Some(format!("the scenario {name} was added, removed or changed"));
         }
         let reproduced = |head: &Head| head.reproduce.clone().unwrap_or_else(|| "none".to_owned());

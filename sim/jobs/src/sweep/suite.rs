@@ -60,7 +60,7 @@ impl Suite {
     /// If a scenario cannot be read, or the options do not fit the world.
     pub fn new(context: &Context, options: &Options) -> Result<Suite, Usage> {
         let named: Vec<String> =
-            options.scenarios.iter().filter(|it| *it != NAME).cloned().collect();
+            options.scenarios.iter().filter(|name| *name != NAME).cloned().collect();
         let of_apps = options.apps.profile(context.registry)?;
         let names_swarm = named.len() < options.scenarios.len();
         let generates = names_swarm || named.is_empty() && of_apps.is_none();
@@ -68,7 +68,7 @@ impl Suite {
             if named.is_empty() { Vec::new() } else { context.library().select(&named)? };
         scenarios.extend(of_apps);
         // A failure's name must not depend on how its file's path was typed.
-        scenarios.iter_mut().for_each(|it| it.name = tidy_path(&it.name));
+        scenarios.iter_mut().for_each(|scenario| scenario.name = tidy_path(&scenario.name));
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
         let demands = Demands::on(&context.criteria, &scenarios, &named)?;
@@ -84,7 +84,7 @@ impl Suite {
         };
         let swarm = swarm_of(&choice)?;
         let mut swarms = BTreeMap::new();
-        for profile in scenarios.iter().filter(|it| it.is_generator()) {
+        for profile in scenarios.iter().filter(|scenario| scenario.is_generator()) {
             swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
         }
         for scenario in &mut scenarios {
@@ -101,10 +101,11 @@ impl Suite {
             _ => None,
         });
         let profiles = own.chain(generates.then(|| swarm.scale.profiles()).into_iter().flatten());
-        let entered = Vec::from_iter(profiles.filter_map(|it| it.subject.enters.as_deref()));
+        let entered =
+            Vec::from_iter(profiles.filter_map(|profile| profile.subject.enters.as_deref()));
         let meter = Meter::new(&options.code, &choice, &entered)?;
         let base =
-            options.code.base.as_ref().map(|it| Base::new(context, it, &choice)).transpose()?;
+            options.code.base.as_ref().map(|base| Base::new(context, base, &choice)).transpose()?;
         let ignored = cluster::ignored(&named);
         ignored.iter().for_each(|warning| context.monitor.note(warning));
         let skips = Mutex::default();
@@ -181,7 +182,7 @@ fn try_without_faults(
 
 /// Fails unless `--reproduce` can have an effect with each of its names.
 fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Usage> {
-    let releases: Vec<_> = choice.servers().iter().filter_map(|it| it.release).collect();
+    let releases: Vec<_> = choice.servers().iter().filter_map(|server| server.release).collect();
     let defects = detsim::defects::of_releases(&releases).into_iter();
     let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
     let refuse = |what: &str| Err(Usage(format!("--reproduce: {what}")));

@@ -118,7 +118,7 @@ impl Archive {
             }
             files.insert(sum, bytes);
         }
-        let inputs = manifest.inputs.iter().flat_map(|it| &it.input.sha256);
+        let inputs = manifest.inputs.iter().flat_map(|entry| &entry.input.sha256);
         let mut needed = manifest.servers.iter().chain(&manifest.utility).chain(inputs);
         if manifest.carries_files
             && let Some(sum) = needed.find(|sum| !files.contains_key(*sum))

@@ -220,7 +220,8 @@ fn with_carried_files(
     }
     let mut context = context.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
-    if context.server.is_empty() && context.world.iter().all(|it| it == detsim_sandbox::NAME) {
+    if context.server.is_empty() && context.world.iter().all(|world| world == detsim_sandbox::NAME)
+    {
         // The name is safe in a path, because a header can name only `etcd` or `detcd`.
         for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
             let path = put(&home(index).join(name), &manifest.servers[index])?;
@@ -231,10 +232,11 @@ fn with_carried_files(
     if let Some((path, sum)) = utility(&choice).zip(manifest.utility.as_ref()) {
         put(&home(0).join(path.file_name().unwrap_or_default()), sum)?;
     }
-    for sum in manifest.inputs.iter().flat_map(|it| &it.input.sha256) {
+    for sum in manifest.inputs.iter().flat_map(|entry| &entry.input.sha256) {
         put(&Path::new("files").join(sum), sum)?;
     }
-    let inputs = manifest.inputs.iter().map(|it| (it.name.clone(), it.input.clone())).collect();
+    let inputs =
+        manifest.inputs.iter().map(|entry| (entry.name.clone(), entry.input.clone())).collect();
     choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join("files")));
     for name in imports(plan) {
         let path = choice.inputs.open(name).map(|(path, _)| path);

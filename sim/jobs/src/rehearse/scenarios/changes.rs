@@ -11,7 +11,8 @@ impl Writer<'_> {
     /// Moves the cluster from the step's first version to its second, and back if the step says so.
     pub(super) fn change(&mut self) {
         let [old, new] = self.subject.versions(self.step);
-        let [from, to] = [old, new].map(|it| self.subject.reduced(self.step, it.deployment));
+        let [from, to] =
+            [old, new].map(|version| self.subject.reduced(self.step, version.deployment));
         let old = old.with(&from);
         let new = new.with(&to);
         self.lines.extend(to.authorities().into_iter().skip(from.authorities().len()));
@@ -22,26 +23,26 @@ impl Writer<'_> {
         }
         let is_plain = matches!(self.step, Step::RollingRestart | Step::RestartsOnly);
         let change = if is_plain { Change::plain(old, new) } else { Change::planned(old, new) };
-        for added in change.main.iter().filter(|it| it.from.is_none()) {
+        for added in change.main.iter().filter(|planned| planned.from.is_none()) {
             self.lines.push(format!("member {}", added.host));
         }
         match self.step {
-            _ if is_plain => change.moves().for_each(|it| self.replace_files(it)),
+            _ if is_plain => change.moves().for_each(|planned| self.replace_files(planned)),
             Step::Rollback => {
                 self.announce_downgrade(old.server, new.server);
-                change.first_half().for_each(|it| self.make(it));
-                change.first_half().rev().for_each(|it| self.make(&it.undone()));
+                change.first_half().for_each(|planned| self.make(planned));
+                change.first_half().rev().for_each(|planned| self.make(&planned.undone()));
             }
             Step::Downgrade => {
-                change.moves().for_each(|it| self.make(it));
+                change.moves().for_each(|planned| self.make(planned));
                 self.await_version();
                 self.start_clients();
                 self.announce_downgrade(new.server, old.server);
-                Change::planned(new, old).moves().for_each(|it| self.make(it));
+                Change::planned(new, old).moves().for_each(|planned| self.make(planned));
             }
             _ => {
                 self.announce_downgrade(old.server, new.server);
-                change.moves().for_each(|it| self.make(it));
+                change.moves().for_each(|planned| self.make(planned));
             }
         }
         if old.server != new.server {

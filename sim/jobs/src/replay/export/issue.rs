@@ -96,10 +96,13 @@ fn scenario(Report { record, script, .. }: &Report<'_>) -> String {
     let mut text = String::new();
     if let Some(environment) = &record.environment {
         text += &format!("# World: {}\n", environment.world);
-        text.extend(environment.servers.iter().map(|it| format!("# Server: {}\n", it.release())));
+        text.extend(
+            environment.servers.iter().map(|server| format!("# Server: {}\n", server.release())),
+        );
     }
     text += &format!("seed {}\n", record.seed);
-    let statements = script.statements().filter(|(_, it)| !matches!(it, Statement::Seed(_)));
+    let statements =
+        script.statements().filter(|(_, statement)| !matches!(statement, Statement::Seed(_)));
     text.extend(statements.map(|(_, statement)| format!("{statement}\n")));
     text
 }
@@ -129,8 +132,10 @@ fn steps(report: &Report<'_>) -> String {
     let Report { record, diagnosis, names, operations, end, .. } = report;
     let story = Story::of(record);
     let events = if story.events.len() > STEPS_MAX { &story.lines } else { &story.events };
-    let listed = events.iter().filter(|it| ![Topic::Finding, Topic::Service].contains(&it.topic));
-    let listed = listed.filter(|it| it.topic != Topic::Maintenance || operations.len() > STEPS_MAX);
+    let listed =
+        events.iter().filter(|event| ![Topic::Finding, Topic::Service].contains(&event.topic));
+    let listed =
+        listed.filter(|event| event.topic != Topic::Maintenance || operations.len() > STEPS_MAX);
     let mut steps = Vec::from_iter(listed.map(|event| (event.from, event.describe())));
     for operation in operations {
         let is_cited = diagnosis.finding.operations.contains(&operation.id);
@@ -147,11 +152,11 @@ fn steps(report: &Report<'_>) -> String {
     }
     for (member, log) in record.history.members.iter().zip(&record.evidence.logs) {
         let stalls = log.lines.iter().rev().filter(|line| line.at <= diagnosis.finding.at);
-        let stalls = stalls.filter_map(|it| Some((it.at, it.message.strip_prefix(STALL)?)));
+        let stalls = stalls.filter_map(|line| Some((line.at, line.message.strip_prefix(STALL)?)));
         // Only the last stall at each place in the code is listed.
         let mut places = BTreeSet::new();
-        let last =
-            stalls.filter(|(_, what)| places.insert(what.split_once(" near ").map(|it| it.1)));
+        let last = stalls
+            .filter(|(_, what)| places.insert(what.split_once(" near ").map(|place| place.1)));
         steps.extend(
             last.take(LOG_LINES).map(|(at, what)| (at.0, format!("in {}, thread{what}", member.0))),
         );
@@ -182,12 +187,15 @@ fn logs(report: &Report<'_>) -> String {
         if !concerned.is_empty() && !concerned.contains(&member) {
             continue;
         }
-        let earlier =
-            log.lines.iter().rev().filter(|it| it.at <= *end && !it.message.starts_with(STALL));
+        let earlier = log
+            .lines
+            .iter()
+            .rev()
+            .filter(|line| line.at <= *end && !line.message.starts_with(STALL));
         let warnings = earlier
             .clone()
             .skip(LOG_LINES)
-            .filter(|it| it.level >= LogLevel::Warn && it.at > began);
+            .filter(|line| line.level >= LogLevel::Warn && line.at > began);
         let mut lines: Vec<LogEvent> =
             earlier.take(LOG_LINES).chain(warnings.take(LOG_LINES)).cloned().collect();
         lines.reverse();

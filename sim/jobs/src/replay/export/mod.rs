@@ -99,7 +99,9 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
         record,
         script: &named.loaded.script,
         names: Names::of(record),
-        end: cited.map(|it| it.completed.min(record.history.ended)).fold(last, Time::max),
+        end: cited
+            .map(|operation| operation.completed.min(record.history.ended))
+            .fold(last, Time::max),
         operations: history.iter().filter(is_step).collect(),
         servers: named.choice.servers(),
         translates_flags: Options::of(&named.loaded.script, record.seed).translates_flags(),

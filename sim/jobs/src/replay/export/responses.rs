@@ -18,7 +18,7 @@ pub fn summary(history: &History, operation: &Operation) -> Option<Vec<String>> 
         if watch.request_progress_ms > 0 || watch.progress_notify {
             return None;
         }
-        for watched in history.watched.iter().filter(|it| it.op == operation.id) {
+        for watched in history.watched.iter().filter(|watched| watched.op == operation.id) {
             words.field("compact_revision", watched.message.compact_revision);
             words.field("cancel_reason", &watched.message.cancel_reason);
             for event in &watched.message.events {

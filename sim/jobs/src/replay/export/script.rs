@@ -76,7 +76,7 @@ struct Event {
 /// bug.
 pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     let Report { record, diagnosis: Diagnosis { finding, sentence, .. }, .. } = report;
-    let cannot = steps.iter().filter(|step| step.at <= report.end).find(|it| !is_possible(it));
+    let cannot = steps.iter().filter(|step| step.at <= report.end).find(|step| !is_possible(step));
     if let Some(Step { statement, .. }) = cannot {
         return Err(format!("`{statement}` has no equivalent on real processes"));
     }
@@ -155,14 +155,16 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
     };
     // Events at the same instant stay in this order.
     let pauses = || facts.faults.of_kind(FaultKind::Pause);
-    let paused =
-        || pauses().flat_map(|it| it.fault.members.iter().map(move |member| (it, *member)));
+    let paused = || {
+        pauses().flat_map(|pause| pause.fault.members.iter().map(move |member| (pause, *member)))
+    };
     paused().for_each(|(pause, member)| add(pause.to, member, "signal CONT {}", "is resumed"));
     for shutdown in &facts.processes.shutdowns {
         add(shutdown.from, shutdown.host, "signal TERM {}", "is asked to stop");
     }
     for down in &facts.processes.downtimes {
-        if record.history.exits.iter().any(|it| it.member == down.host && it.at == down.from) {
+        if record.history.exits.iter().any(|exit| exit.member == down.host && exit.at == down.from)
+        {
             add(down.from, down.host, "exited {}", "exits")
         } else {
             add(down.from, down.host, "crash {}", "is killed")
@@ -231,7 +233,8 @@ fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obsta
     let flag = &format!("--{name}={own}");
     let word = with_urls(record, flag, |variable| format!("${{{variable}}}"));
     let rest = with_urls(record, flag, |_| String::new());
-    let is_plain = rest.chars().all(|it| it.is_ascii_alphanumeric() || "-_=,.".contains(it));
+    let is_plain =
+        rest.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_=,.".contains(letter));
     if is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
         Ok(format!(" \\\n    {word}"))
     } else {
@@ -258,7 +261,7 @@ fn with_urls(record: &RunRecord, text: &str, with: impl Fn(&str) -> String) -> S
 fn overlaps(report: &Report<'_>, events: &[Event], operation: &Operation) -> bool {
     let mut others = report.operations.iter().filter(|other| other.id != operation.id);
     others.any(|other| !other.precedes(operation) && !operation.precedes(other))
-        || events.iter().any(|it| operation.invoked < it.at && it.at < operation.completed)
+        || events.iter().any(|event| operation.invoked < event.at && event.at < operation.completed)
 }
 
 /// The commands that send an operation's request, and the commands that receive and check its
@@ -283,7 +286,9 @@ fn requests(
     if needs_response && summary.is_none() || operation.login.is_some() {
         return Err(format!("curl cannot show the response to `{what}`"));
     }
-    let quoted = |text: &str| with_urls(record, &format!("'{text}'"), |it| format!("'\"${it}\"'"));
+    let quoted = |text: &str| {
+        with_urls(record, &format!("'{text}'"), |variable| format!("'\"${variable}\"'"))
+    };
     let expect = summary
         .map(|words| format!("expect {}\n", quoted(&words.join(" ").replace('\'', "'\\''"))));
     let sent = |commands: String| Event {

@@ -1,9 +1,8 @@
 //! Selects the world (the simulated or real environment) and the server binaries for a run.
-//!
-//! Long because it has the table of all worlds, beside the choice among them.
 
 mod apps;
 mod binaries;
+mod kinds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,198 +10,27 @@ use std::sync::Arc;
 
 use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
-use detsim::hosts::OnKernel;
 use detsim::language::Script;
 use detsim::language::ast::{Flag, Statement};
 use detsim::language::flags::{SERVER, long};
-use detsim::loop_world;
 use detsim::run::Registry;
-use detsim::swarm::{LIMITS, LONG, SHORT, Scale, Swarm};
+use detsim::swarm::{LIMITS, Swarm};
 use detsim::world::{Launch, World, WorldError};
 pub use detsim_process::Audience;
-use detsim_process::ProcessWorld;
 use detsim_process::external::{self, ExternalWorld};
 use detsim_record::{Environment, ServerBinary};
-use detsim_sandbox::{
-    Checkpoints, Code, Inputs, RunCoverage, SandboxWorld, WithApps, has_variable,
-};
+use detsim_sandbox::{Checkpoints, Code, Inputs, RunCoverage, has_variable};
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
 
 pub use self::binaries::named;
 use self::binaries::{binary, detcd_beside_us, find_again};
+use self::kinds::{EXTERNAL, names};
+pub use self::kinds::{LOOP, WORLDS, WorldKind};
 use crate::criteria::Criteria;
 use crate::library::{Form, Loaded};
 use crate::paths::tidy_path;
 use crate::{About, Context, MakeHosted, Usage, header};
-
-/// The `Choice::label` of the loop world.
-pub const LOOP: &str = "loop";
-
-/// A kind of world, such as the sandbox. What detsim does with a world depends only on its
-/// capabilities.
-#[derive(Debug)]
-pub struct WorldKind {
-    /// The name that `--world` accepts.
-    pub name: &'static str,
-    /// The capabilities that the world has with the best servers, on the best machine.
-    pub capabilities: &'static [Capability],
-    /// Checks that the world works on this machine. Returns the CPU features that it shows to
-    /// servers, if it controls them.
-    probe: fn() -> Result<Option<String>, Usage>,
-    make: Make,
-}
-
-/// A world that runs the loop world's members on the network of another simulator.
-const fn hosted(name: &'static str) -> WorldKind {
-    WorldKind {
-        name,
-        capabilities: loop_world::CARRIED_CAPABILITIES,
-        probe: || Ok(None),
-        make: |choice, scenario, _, seed| {
-            let make = choice.hosted.expect("it was found when the world was chosen");
-            Ok(make(&scenario.script, seed))
-        },
-    }
-}
-
-/// Creates a world for a scenario, the capabilities that the scenario needs, and a seed.
-type Make = fn(&Choice, &Loaded, &[Capability], u64) -> Result<Box<dyn World>, WorldError>;
-
-/// All worlds. The first is the default.
-pub static WORLDS: [WorldKind; 5] = [
-    WorldKind {
-        name: LOOP,
-        capabilities: loop_world::CAPABILITIES,
-        probe: || Ok(None),
-        make: |choice, scenario, _, seed| {
-            Ok(with_apps(loop_world(&scenario.script, seed), scenario, choice))
-        },
-    },
-    WorldKind {
-        name: detsim_sandbox::NAME,
-        capabilities: detsim_sandbox::CAPABILITIES,
-        probe: || match detsim_sandbox::probe() {
-            Ok(cpu) => Ok(Some(cpu.to_string())),
-            Err(unavailable) => Err(Usage(unavailable.to_string())),
-        },
-        make: |choice, scenario, _, seed| {
-            let mut world = SandboxWorld::new(&choice.servers, &scenario.script, seed)?;
-            if let Some(tls) = choice.tls(scenario) {
-                world.use_tls(tls);
-            }
-            world.inputs = choice.inputs.clone();
-            world.checkpoints = choice.checkpoints.clone();
-            world.coverage = choice.coverage.clone();
-            Ok(with_apps(world, scenario, choice))
-        },
-    },
-    WorldKind {
-        name: "process",
-        capabilities: detsim_process::CAPABILITIES,
-        probe: || Ok(None),
-        make: |choice, scenario, needs, seed| {
-            let programs: Vec<&Path> =
-                choice.servers.iter().map(|server| &*server.program).collect();
-            let options = detsim::run::Options::of(&scenario.script, seed);
-            // A benchmark scrapes metrics if the world supports HTTP, and also runs if it does not.
-            let mut needs = needs.to_vec();
-            if options.is_benchmark() {
-                needs.push(Capability::Http);
-            }
-            let mut world = ProcessWorld::before(choice.audience.clone(), &programs, &needs)?;
-            if let Some(tls) = choice.tls(scenario) {
-                world.use_tls(tls)?;
-            }
-            world.use_options(&options, seed);
-            Ok(Box::new(world))
-        },
-    },
-    hosted("turmoil"),
-    hosted("madsim"),
-];
-
-/// A cluster that already runs. Only `--endpoints` selects it.
-static EXTERNAL: WorldKind = WorldKind {
-    name: external::NAME,
-    capabilities: external::CAPABILITIES,
-    probe: || Ok(None),
-    make: |choice, scenario, _, seed| {
-        if let Some(why) = external::refusal(&scenario.script) {
-            return Err(WorldError::Harness(why));
-        }
-        let checks = scenario
-            .script
-            .statements()
-            .any(|(_, statement)| matches!(statement, Statement::Check { .. }));
-        let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
-        let mut world = ExternalWorld::connect(cluster, checks)?;
-        world.use_options(&detsim::run::Options::of(&scenario.script, seed));
-        Ok(Box::new(world))
-    },
-};
-
-/// Wraps a simulated world so that it has hosts for applications, if the scenario has any.
-fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
-    if !of.needs().iter().any(|need| matches!(need, Capability::Apps | Capability::Sidecars)) {
-        return Box::new(world);
-    }
-    let mut world = WithApps::new(world, choice.tls(of), choice.inputs.clone());
-    world.checkpoints = choice.checkpoints.clone();
-    Box::new(world)
-}
-
-impl WorldKind {
-    /// The world with this name.
-    ///
-    /// # Errors
-    ///
-    /// If there is no such world. The message lists the valid names.
-    pub fn named(name: &str) -> Result<&'static WorldKind, Usage> {
-        WORLDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
-            let meant = detsim::language::did_you_mean(name, WORLDS.iter().map(|kind| kind.name));
-            Usage(format!("expected {}, found `{name}`{meant}", names(|_| true)))
-        })
-    }
-
-    /// Whether this world can have a capability. Some servers or machines may still lack it.
-    pub fn has(&self, capability: Capability) -> bool {
-        self.capabilities.contains(&capability)
-    }
-
-    fn has_servers(&self) -> bool {
-        self.has(Capability::RealProcesses)
-    }
-
-    /// Whether this world runs on another simulator, which only the calling program can provide.
-    fn is_hosted(&self) -> bool {
-        self.name != LOOP && !self.has_servers()
-    }
-
-    fn simulates_servers(&self) -> bool {
-        self.has_servers() && self.has(Capability::VirtualTime)
-    }
-
-    /// The size of the scenarios that are generated for this world. They are shorter with real
-    /// servers, which are expensive to simulate.
-    fn scale(&self) -> &'static Scale {
-        if self.simulates_servers() { &SHORT } else { &LONG }
-    }
-
-    /// Fails if `option` is given, but this world does not satisfy `fits`.
-    fn admit(&self, option: &str, is_given: bool, fits: fn(&Self) -> bool) -> Result<(), Usage> {
-        if is_given && !fits(self) {
-            return Err(Usage(format!("{option} requires --world {}", names(fits))));
-        }
-        Ok(())
-    }
-}
-
-/// The names of some worlds: `loop, sandbox or process`.
-fn names(is_meant: fn(&WorldKind) -> bool) -> String {
-    let names = WORLDS.iter().filter(|kind| is_meant(kind)).map(|kind| kind.name.to_owned());
-    detsim_record::words::and(names.collect()).replace(" and ", " or ")
-}
 
 impl Context {
     /// The name of the world to use: that of `--world`, or else `usual`. If `--server` is given and

@@ -24,8 +24,8 @@ use detsim::run::Registry;
 use detsim_campaign::{Context, Provider, USAGE, Usage, binary, interrupt};
 
 use commands::{
-    bench, bisect, check, completions, enumerate, list, planted, rehearse, replay, run, serve,
-    shrink, sweep,
+    bench, bisect, check, completions, enumerate, format, list, planted, rehearse, replay, run,
+    serve, shrink, sweep,
 };
 use console::Console;
 pub use hosted::hand_over;
@@ -159,7 +159,7 @@ enum Command {
     /// List scenarios, statements, workloads, nemeses or checkers.
     List(list::List),
     /// Rewrite scenarios and plans in the standard format.
-    Fmt(list::Fmt),
+    Fmt(format::Fmt),
 }
 
 /// Parses and executes the process's command line. Scenarios can use the workloads, nemeses and
@@ -238,7 +238,7 @@ fn execute(context: &Context, cli: Cli) -> Result<u8, Usage> {
         Some(Command::Bench(command)) => bench::bench(context, *command),
         Some(Command::Show { scenario }) => list::show(context, &scenario),
         Some(Command::List(command)) => list::list(context, &command),
-        Some(Command::Fmt(command)) => list::format(context, &command),
+        Some(Command::Fmt(command)) => format::format(context, &command),
         Some(Command::Completions { shell }) => {
             print!("{}", completions::script(Cli::command(), &context.library(), shell));
             Ok(0)

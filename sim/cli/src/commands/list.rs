@@ -1,7 +1,4 @@
-//! Three commands that run nothing: `detsim list` lists scenarios and the words of the language,
-//! `detsim show` prints a scenario, and `detsim fmt` formats scenario files.
-
-use std::path::PathBuf;
+//! `detsim list` lists scenarios and the words of the language, and `detsim show` prints a scenario.
 
 use clap::{Args, ValueEnum};
 use detsim::check::{Checker, Exemption};
@@ -10,10 +7,9 @@ use detsim::language::promises::check_of;
 use detsim::language::statements::examples;
 use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
-use detsim_campaign::library::{Library, canonical};
-use detsim_campaign::output_directory::write;
+use detsim_campaign::library::Library;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
-use detsim_campaign::{About, Context, Loaded, USAGE, Usage, shown};
+use detsim_campaign::{About, Context, Loaded, Usage};
 use detsim_record::{Definition, Rule, Verdict};
 use serde_json::json;
 
@@ -48,16 +44,6 @@ pub struct List {
     /// Also list the scenarios and options that only test detsim and detcd themselves.
     #[arg(long)]
     all: bool,
-}
-
-#[derive(Args, Debug)]
-pub struct Fmt {
-    /// Files, directories, or `-` to format standard input to standard output. Default: all
-    /// scenarios.
-    files: Vec<PathBuf>,
-    /// Report what would change, without changing it.
-    #[arg(long)]
-    check: bool,
 }
 
 /// What can be listed.
@@ -244,51 +230,4 @@ fn parameter_json(parameter: &Parameter) -> serde_json::Value {
         "takes": parameter.kind.describe(),
         "meaning": parameter.meaning,
     })
-}
-
-/// Formats scenario files, and prints the names of those that change. With `--check`, no file is
-/// written.
-pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
-    let files = &command.files[..];
-    if files == [PathBuf::from("-")] {
-        let text = std::io::read_to_string(std::io::stdin()).about("standard input")?;
-        let formatted = canonical("-", &text, context.registry)?;
-        if command.check {
-            return Ok(if formatted == text { 0 } else { USAGE });
-        }
-        print!("{formatted}");
-        return Ok(0);
-    }
-    let expand = |path: &PathBuf| {
-        if path.is_dir() {
-            Library::in_directory(path, context.registry).files()
-        } else {
-            vec![path.clone()]
-        }
-    };
-    let files = match files {
-        [] => context.library().files(),
-        some => some.iter().flat_map(expand).collect(),
-    };
-    let mut has_changes = false;
-    let mut errors = Vec::new();
-    for file in &files {
-        let name = shown(file);
-        let text = std::fs::read_to_string(file).in_file(file)?;
-        match canonical(&name, &text, context.registry) {
-            Err(Usage(what)) => errors.push(what),
-            Ok(formatted) if formatted == text => {}
-            Ok(formatted) => {
-                has_changes = true;
-                println!("{name}");
-                if !command.check {
-                    write(file, formatted)?;
-                }
-            }
-        }
-    }
-    if !errors.is_empty() {
-        return Err(Usage(errors.join("\n")));
-    }
-    Ok(if command.check && has_changes { USAGE } else { 0 })
 }

@@ -6,6 +6,7 @@ pub mod bisect;
 pub mod check;
 pub mod completions;
 pub mod enumerate;
+pub mod format;
 pub mod list;
 pub mod planted;
 pub mod rehearse;

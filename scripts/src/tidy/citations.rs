@@ -77,7 +77,9 @@ fn missing(tree: &Tree, name: &str, heading: Option<&str>, next: &[&str]) -> Vec
     let sections = sections(next).into_iter().filter(|number| !has_section(number));
     let heading = heading.filter(|heading| !headings().any(|line| anchor(line) == *heading));
     let lacking = sections.chain(heading);
-    lacking.map(|it| format!("`{name}` has no section `{it}`: correct the citation")).collect()
+    lacking
+        .map(|section| format!("`{name}` has no section `{section}`: correct the citation"))
+        .collect()
 }
 
 /// The numbers in words such as `sections 1, 2.4 to 2.6 and 7).`

@@ -64,7 +64,7 @@ fn exists(tree: &Tree, from: &str, target: &str) -> bool {
     let Some(path) = path else { return false };
     if heading.is_empty() {
         let directory = format!("{path}/");
-        return tree.sizes.keys().any(|it| *it == path || it.starts_with(&directory));
+        return tree.sizes.keys().any(|known| *known == path || known.starts_with(&directory));
     }
     let text = tree.text(&path);
     headings(text).any(|line| anchor(line) == heading)

@@ -99,9 +99,11 @@ impl Meter {
     /// What all runs have executed.
     pub(super) fn totals(&self) -> CodeCoverage {
         let lines = &self.coverage.code.lines;
-        let mut all = CodeCoverage::default();
-        all.runs = self.runs.load(Relaxed);
-        all.unmatched.clone_from(&self.unmatched);
+        let mut all = CodeCoverage {
+            runs: self.runs.load(Relaxed),
+            unmatched: self.unmatched.clone(),
+            ..CodeCoverage::default()
+        };
         for (index, Line { file, number, .. }) in lines.iter().enumerate() {
             let own = all.functions.entry(self.function(index).to_owned()).or_default();
             let runs = self.coverage.runs(index);

@@ -18,27 +18,51 @@ const PAGE: usize = 4_096;
 /// How a bbolt file begins: the header of meta page 0, the magic number, the format's version.
 const BBOLT: &[u8] = b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xed\xda\x0c\xed\x02\0\0\0";
 
-/// The compressed, archived and encrypted formats that may contain a backup. Each has the offset
-/// and the bytes of its magic number, the kind of flaw, the name of the format, and the command
-/// that extracts the backup.
-const WRAPPERS: &[(usize, &[u8], &str, &str, &str)] = &[
-    (0, b"\x1f\x8b", "compressed", "a gzip file", "gzip -d"),
-    (0, b"\x1f\x9d", "compressed", "a file compressed with `compress`", "gzip -d"),
-    (0, b"\x28\xb5\x2f\xfd", "compressed", "a zstd file", "zstd -d"),
-    (0, b"\x50\x2a\x4d\x18", "compressed", "a zstd file", "zstd -d"),
-    (0, b"\xfd7zXZ\0", "compressed", "an xz file", "xz -d"),
-    (0, b"\x5d\0\0", "compressed", "an lzma file", "xz -d"),
-    (0, b"BZh", "compressed", "a bzip2 file", "bzip2 -d"),
-    (0, b"\x04\x22\x4d\x18", "compressed", "an lz4 file", "lz4 -d"),
-    (0, b"\x89LZO", "compressed", "an lzop file", "lzop -d"),
-    (0, b"LZIP", "compressed", "an lzip file", "lzip -d"),
-    (0, b"PK\x03\x04", "compressed", "a zip archive", "unzip"),
-    (0, b"7z\xbc\xaf\x27\x1c", "compressed", "a 7z archive", "7z x"),
-    (257, b"ustar", "packed", "a tar archive", "tar -xf"),
-    (0, b"age-encryption.org/", "encrypted", "a file encrypted with age", "age -d"),
-    (0, b"-----BEGIN AGE ", "encrypted", "a file encrypted with age", "age -d"),
-    (0, b"-----BEGIN PGP MESSAGE", "encrypted", "an OpenPGP message", "gpg -d"),
-    (0, b"Salted__", "encrypted", "a file encrypted with `openssl enc`", "openssl enc -d"),
+/// A compressed, archived or encrypted format that may contain a backup.
+struct Wrapper {
+    /// The bytes that identify the format, and where they are in the file.
+    magic: &'static [u8],
+    offset: usize,
+    /// The kind of flaw.
+    kind: &'static str,
+    /// The name of the format, for messages.
+    name: &'static str,
+    /// The command that extracts the backup.
+    tool: &'static str,
+}
+
+const fn compressed(magic: &'static [u8], name: &'static str, tool: &'static str) -> Wrapper {
+    Wrapper { magic, offset: 0, kind: "compressed", name, tool }
+}
+
+const fn encrypted(magic: &'static [u8], name: &'static str, tool: &'static str) -> Wrapper {
+    Wrapper { kind: "encrypted", ..compressed(magic, name, tool) }
+}
+
+const WRAPPERS: &[Wrapper] = &[
+    compressed(b"\x1f\x8b", "a gzip file", "gzip -d"),
+    compressed(b"\x1f\x9d", "a file compressed with `compress`", "gzip -d"),
+    compressed(b"\x28\xb5\x2f\xfd", "a zstd file", "zstd -d"),
+    compressed(b"\x50\x2a\x4d\x18", "a zstd file", "zstd -d"),
+    compressed(b"\xfd7zXZ\0", "an xz file", "xz -d"),
+    compressed(b"\x5d\0\0", "an lzma file", "xz -d"),
+    compressed(b"BZh", "a bzip2 file", "bzip2 -d"),
+    compressed(b"\x04\x22\x4d\x18", "an lz4 file", "lz4 -d"),
+    compressed(b"\x89LZO", "an lzop file", "lzop -d"),
+    compressed(b"LZIP", "an lzip file", "lzip -d"),
+    compressed(b"PK\x03\x04", "a zip archive", "unzip"),
+    compressed(b"7z\xbc\xaf\x27\x1c", "a 7z archive", "7z x"),
+    Wrapper {
+        magic: b"ustar",
+        offset: 257,
+        kind: "packed",
+        name: "a tar archive",
+        tool: "tar -xf",
+    },
+    encrypted(b"age-encryption.org/", "a file encrypted with age", "age -d"),
+    encrypted(b"-----BEGIN AGE ", "a file encrypted with age", "age -d"),
+    encrypted(b"-----BEGIN PGP MESSAGE", "an OpenPGP message", "gpg -d"),
+    encrypted(b"Salted__", "a file encrypted with `openssl enc`", "openssl enc -d"),
 ];
 
 const SAVE: &str = "A backup is what `etcdctl snapshot save` writes, or a member's member/snap/db.";
@@ -107,12 +131,13 @@ fn integrity(file: &[u8], metas: MetaPages) -> Result<Integrity, Flaw> {
 
 /// The flaw of a file that is in one of the formats of [`WRAPPERS`].
 fn wrapper(file: &[u8]) -> Option<Flaw> {
-    let has = |at: usize, magic| file.get(at..).is_some_and(|rest| rest.starts_with(magic));
-    let (_, _, kind, format, tool) = WRAPPERS.iter().find(|(at, magic, ..)| has(*at, magic))?;
+    let Wrapper { kind, name, tool, .. } = WRAPPERS.iter().find(|format| {
+        file.get(format.offset..).is_some_and(|rest| rest.starts_with(format.magic))
+    })?;
     let advice = format!(
         "etcdutl cannot read it either. Run `{tool}` on it, and pass the result to --backup."
     );
-    Some(Flaw { kind, what: (*format).to_owned(), advice })
+    Some(Flaw { kind, what: (*name).to_owned(), advice })
 }
 
 /// Says what is wrong with a file that does not begin with valid bbolt meta pages.

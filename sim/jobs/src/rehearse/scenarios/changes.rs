@@ -79,8 +79,10 @@ impl Writer<'_> {
         }
         let Some(to) = to else { return };
         self.install(host, to);
-        let is_empty = from.as_ref().is_none_or(|from| !from.member.passes_data_to(&to.member));
-        self.start(host, &to.member, is_empty);
+        match from {
+            Some(from) if from.member.passes_data_to(&to.member) => lines!(self: "start {host}"),
+            _ => self.start_empty(host, &to.member),
+        }
         self.expect_soon(&format!("{host} ready"));
         lines!(self: "wait 1s");
     }

@@ -23,7 +23,7 @@ impl Writer<'_> {
             launcher.restart_delay.unwrap_or_default().min(self.subject.conditions.max_outage);
         self.wait((delay + Duration::from_secs(1)).max(self.election * 3));
         if is_emptied {
-            self.start(&first, &member, true);
+            self.start_empty(&first, &member);
             self.wait_for_elections();
         }
         lines!(self: "expect {first} running for=100ms");
@@ -40,7 +40,7 @@ impl Writer<'_> {
         for (host, member) in hosts {
             self.wait(member.launcher.start_delay - waited);
             waited = member.launcher.start_delay;
-            self.start(&host, &member, loss.of(&member).is_some());
+            self.start_after(loss, &host, &member);
         }
         let has_probes = !self.deployment.members[0].launcher.probes.is_empty();
         if self.step == Step::FullRestart && has_probes && self.names.len() > 1 {
@@ -54,7 +54,7 @@ impl Writer<'_> {
         let (first, member) = self.members[0].clone();
         lines!(self: "move-leader {first}", "power-loss {first}");
         self.wait_for_elections();
-        self.start(&first, &member, Loss::Power.of(&member).is_some());
+        self.start_after(Loss::Power, &first, &member);
         self.expect_soon(&format!("{first} ready"));
         self.end();
     }
@@ -114,7 +114,7 @@ impl Writer<'_> {
         if lagging.is_empty() {
             lines!(self: "kill {first}");
             self.wait_for_elections();
-            self.start(&first, &member, true);
+            self.start_empty(&first, &member);
         } else {
             lines!(self:
                 "settle",
@@ -124,7 +124,7 @@ impl Writer<'_> {
                 "start {lagging}",
                 "wait 1s",
             );
-            self.start(&first, &member, true);
+            self.start_empty(&first, &member);
             self.read_after_join(&member);
             lines!(self: "start {informed}");
         }
@@ -144,7 +144,7 @@ impl Writer<'_> {
         let emptied = self.members[..majority.len()].to_vec();
         lines!(self: "put {MARKER} v", "converge", "settle", "kill all");
         for (host, member) in emptied.iter().filter(|(_, member)| !member.is_guarded()) {
-            self.start(host, member, true);
+            self.start_empty(host, member);
             // A probe would be right to restart such a member, so only the restart policy is
             // simulated.
             self.lines.extend(member.launcher.statements(host, &[]).into_iter().take(1));
@@ -191,7 +191,7 @@ impl Writer<'_> {
     pub(super) fn expiry(&mut self) {
         let (name, first) = self.members[0].clone();
         lines!(self: "expire all", "wait 1s", "put {KEYS}/expired v", "kill {name}");
-        self.start(&name, &first, Loss::Crash.of(&first).is_some());
+        self.start_after(Loss::Crash, &name, &first);
         self.wait_for_elections();
         if self.names.len() > 1 && first.has_tls("peer") && !first.is_on("peer-auto-tls") {
             lines!(self: "expect no-leader in {name} within=0s");

@@ -126,13 +126,21 @@ impl<'a> Writer<'a> {
         self.lines.extend(self.names.iter().map(line));
     }
 
-    /// Starts a member as it is configured. A unit may refuse to start it on an empty disk.
-    fn start(&mut self, host: &str, member: &Member, is_empty: bool) {
-        self.lines.push(match (is_empty, member.is_guarded()) {
-            (true, true) => format!("# The unit of {host} refuses to start it without its data."),
-            (true, false) => format!("start {host} wipe"),
-            (false, _) => format!("start {host}"),
-        });
+    /// Starts a member on an empty disk as it is configured, unless its unit refuses that.
+    fn start_empty(&mut self, host: &str, member: &Member) {
+        if member.is_guarded() {
+            lines!(self: "# The unit of {host} refuses to start it without its data.");
+        } else {
+            lines!(self: "start {host} wipe");
+        }
+    }
+
+    /// Starts a member that was stopped in this way, with its data if that has survived.
+    fn start_after(&mut self, loss: Loss, host: &str, member: &Member) {
+        match loss.of(member) {
+            Some(_) => self.start_empty(host, member),
+            None => lines!(self: "start {host}"),
+        }
     }
 
     /// Runs a `start` statement with other values of some flags, until the member is ready.

@@ -15,7 +15,7 @@ use detsim_reports::sweep::swarm as report;
 use detsim_reports::sweep::swarm::CoverageGoals;
 use detsim_results::code::CodeCoverage;
 
-use super::state::{Head, StateFile};
+use super::state::{Head, Merged, StateFile};
 use super::{NAME, Swept, code, coverage};
 use crate::cases::own_case;
 
@@ -66,7 +66,7 @@ impl SweepRecorder {
         directories: &[PathBuf],
         directory: OutputDirectory,
     ) -> Result<SweepRecorder, Usage> {
-        let (state, head, results, gaps) = StateFile::merge(directories, &directory)?;
+        let Merged { state, head, results, gaps } = StateFile::merge(directories, &directory)?;
         let mut merged =
             SweepRecorder { gaps, ..SweepRecorder::new(state, head, directory, results) };
         directories.iter().for_each(|directory| merged.add_code(code::saved(directory)));

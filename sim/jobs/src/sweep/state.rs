@@ -179,6 +179,15 @@ pub struct StateFile {
     path: PathBuf,
 }
 
+/// Several sweeps as one.
+pub struct Merged {
+    pub state: StateFile,
+    pub head: Head,
+    pub results: Results,
+    /// A description of each shard that is missing or unfinished.
+    pub gaps: Vec<String>,
+}
+
 impl StateFile {
     /// Creates a new state file.
     pub(crate) fn begin(directory: &OutputDirectory, head: &Head) -> Result<StateFile, Usage> {
@@ -210,12 +219,8 @@ impl StateFile {
         Ok((state, done.sorted()))
     }
 
-    /// Creates a state file from several compatible sweeps. Also returns their results, and
-    /// descriptions of missing or unfinished shards.
-    pub(crate) fn merge(
-        directories: &[PathBuf],
-        into: &OutputDirectory,
-    ) -> Result<(StateFile, Head, Results, Vec<String>), Usage> {
+    /// Creates a state file from several compatible sweeps.
+    pub(crate) fn merge(directories: &[PathBuf], into: &OutputDirectory) -> Result<Merged, Usage> {
         let mut parts = Vec::new();
         let mut gaps = Vec::new();
         let mut head: Option<Head> = None;
@@ -256,7 +261,7 @@ impl StateFile {
         if gaps.is_empty() {
             state.finish()?;
         }
-        Ok((state, head, runs.sorted(), gaps))
+        Ok(Merged { state, head, results: runs.sorted(), gaps })
     }
 
     /// Appends these bytes of another state file.
@@ -405,14 +410,14 @@ mod tests {
             state.finish().unwrap();
         }
         let into = OutputDirectory::open(Some(&all), "sweep").unwrap();
-        let (_, _, merged, missing) =
+        let Merged { results: merged, gaps: missing, .. } =
             StateFile::merge(&[one.clone(), other.clone()], &into).unwrap();
         assert_eq!((&merged, missing), (&Results::from_iter(done), Vec::new()));
         assert_eq!(StateFile::resume(&all, &head()).unwrap().1, merged);
         let strange = directory("strange");
         let head = Head { faults: "1s".to_owned(), ..head() };
         StateFile::begin(&OutputDirectory::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
-        let refusal = StateFile::merge(&[one.clone(), strange.clone()], &into).unwrap_err().0;
+        let refusal = StateFile::merge(&[one.clone(), strange.clone()], &into).err().unwrap().0;
         assert!(refusal.ends_with("it was started with --faults 1s, not 60s"), "{refusal}");
         for directory in [one, other, all, strange] {
             std::fs::remove_dir_all(&directory).unwrap();

@@ -114,7 +114,8 @@ impl Campaign {
         (saved.key == key).then_some(Duration::from_secs(saved.spent_seconds))
     }
 
-    /// Saves the time that is spent, if the campaign is resumable. `seconds` is this process's part.
+    /// Saves the time that is spent, if the campaign is resumable. `seconds` is this process's
+    /// part.
     fn save_time(&self, seconds: u64) {
         if let Some(mut state) = self.unfinished.clone() {
             state.spent_seconds += seconds;

@@ -73,8 +73,8 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
     let mut cases = Vec::new();
     let change = bisect::bisect(context, options, &builds, |tested| {
         cases.push(print_build(tested, &format));
-        // The JUnit report is written after each build, so that an interrupt leaves one. It must not
-        // pass before the failure has been seen.
+        // The JUnit report is written after each build, so that an interrupt leaves one. It must
+        // not pass before the failure has been seen.
         let why = "No build has shown the failure so far.".to_owned();
         let is_open = !cases.iter().any(RunSummary::has_failed);
         let open = is_open.then(|| own_case("bisect", Verdict::Undecided, why));

@@ -1,4 +1,5 @@
-//! `detsim list` lists scenarios and the words of the language, and `detsim show` prints a scenario.
+//! `detsim list` lists scenarios and the words of the language, and `detsim show` prints a
+//! scenario.
 
 use clap::{Args, ValueEnum};
 use detsim::check::{Checker, Exemption};

@@ -122,7 +122,8 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
     let is_cpu_busy = subject.busy("CPU") > BUSY;
-    // A write needs one local round trip, or up to three if the links between members are local too.
+    // A write needs one local round trip, or up to three if the links between members are local
+    // too.
     let local_ns = LOCAL_ROUND_TRIP_NS * if has_links { 1.0 } else { 3.0 };
     let mut inputs = of_disk(subject, &disk(script));
     inputs.extend([

@@ -219,7 +219,7 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
     let mut joined: Option<Night> = None;
     let mut gaps = Vec::new();
     for directory in directories {
-        // A shard writes this file last, so it is missing if the shard was stopped.
+        // A shard writes this file after its runs, so it is missing if the shard was killed.
         let part = std::fs::read(directory.join(SHARD)).unwrap_or_default();
         let Ok(Shard { night: mut part, directory: named }) = serde_json::from_slice(&part) else {
             gaps.push(format!("the shard in {} did not finish", shown(directory)));

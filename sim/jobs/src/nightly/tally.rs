@@ -148,7 +148,8 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
     let beside =
         |ending| Some(format!("{}.{ending}", run.html_report.as_ref()?.strip_suffix(".html")?));
-    // Later nightly runs retry this script. A scenario of the user's needs none, because it has a file.
+    // Later nightly runs retry this script. A scenario of the user's needs none, because it has a
+    // file.
     let script = match &run.small {
         Some(small) => Some(small.scenario.clone()),
         None if run.scenario == sweep::NAME => beside("plan"),

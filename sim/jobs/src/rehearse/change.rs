@@ -160,7 +160,10 @@ impl Change {
                     .to_owned(),
             );
         }
-        let is_upgrade = self.main.iter().any(|planned| matches!(planned, Move { from: Some(from), to: Some(to), .. } if from.server != to.server));
+        let is_upgrade = self.main.iter().any(|planned| match (&planned.from, &planned.to) {
+            (Some(from), Some(to)) => from.server != to.server,
+            _ => false,
+        });
         let files = if is_upgrade { "the new files and release" } else { "the new files" };
         if !self.before.is_empty() {
             steps.push(

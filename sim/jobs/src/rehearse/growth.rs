@@ -61,8 +61,8 @@ fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
     let nanos = detcd::config::value::parse_duration(retention).ok();
     let amount = count.or(nanos).filter(|amount| *amount > 0)? as f64;
     let seconds = if count.is_some() { amount * HOUR_S } else { amount / 1e9 };
-    // The history also grows until the next compaction. In the mode `periodic`, that comes after the
-    // retention, or after an hour at most.
+    // The history also grows until the next compaction. In the mode `periodic`, that comes after
+    // the retention, or after an hour at most.
     Some(if mode == Some("revision") {
         amount + rate * INTERVAL_S
     } else {

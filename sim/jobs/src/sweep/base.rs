@@ -10,7 +10,8 @@ use detsim::run::Options;
 use detsim_campaign::{Choice, Context, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 
-/// A known bug must appear again on the patched build with [`REPEATS_MIN`] of this many other seeds.
+/// A known bug must appear again on the patched build with [`REPEATS_MIN`] of this many other
+/// seeds.
 const PATCHED_SEEDS: u64 = 5;
 const REPEATS_MIN: usize = 2;
 /// The number of seeds with which the base may show a failure. A known bug that is equally likely

@@ -153,8 +153,8 @@ fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
     Ok(lines_where(code, |line| is_new[line.function]))
 }
 
-/// The indices of the lines that a diff changes. Adds to `unmatched` the diff's files that the server
-/// may be built from, but that match none of its lines.
+/// The indices of the lines that a diff changes. Adds to `unmatched` the diff's files that the
+/// server may be built from, but that match none of its lines.
 fn changed_by(
     diff: &Path,
     code: &Code,
@@ -180,8 +180,8 @@ fn changed_by(
     Ok(changed.into_iter().collect())
 }
 
-/// The path in the text after `+++`, without its timestamp and git's prefix. That prefix is `b/`, or
-/// another letter with `diff.mnemonicPrefix`.
+/// The path in the text after `+++`, without its timestamp and git's prefix. That prefix is `b/`,
+/// or another letter with `diff.mnemonicPrefix`.
 fn changed_path(header: &str) -> &str {
     let path = header.split('\t').next().unwrap_or(header);
     match path.split_once('/') {

@@ -10,7 +10,8 @@ use super::super::steps::{SMALL_QUOTA, Step};
 use super::{KEYS, Writer};
 
 impl Writer<'_> {
-    /// Writes everything that comes before the step itself. The step `backup` creates its own cluster.
+    /// Writes everything that comes before the step itself. The step `backup` creates its own
+    /// cluster.
     pub(super) fn begin(&mut self) {
         self.declare();
         if self.step == Step::Backup {

@@ -30,7 +30,8 @@ impl Writer<'_> {
         self.end();
     }
 
-    /// Ends all members with the statement `fault`, and starts each after the delay of its launcher.
+    /// Ends all members with the statement `fault`, and starts each after the delay of its
+    /// launcher.
     pub(super) fn restart_together(&mut self, fault: &str, loss: Loss) {
         self.supervise();
         lines!(self: "{fault} all", "wait 2s");

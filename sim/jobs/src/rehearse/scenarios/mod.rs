@@ -117,7 +117,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Waits long enough for an election. Raft draws each timeout from one to two times the setting.
+    /// Waits long enough for an election. Raft draws each timeout from one to two times the
+    /// setting.
     fn wait_for_elections(&mut self) {
         self.wait(self.election * 3 + Duration::from_secs(1));
     }

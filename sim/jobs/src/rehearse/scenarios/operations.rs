@@ -124,7 +124,8 @@ impl Writer<'_> {
         self.end();
     }
 
-    /// Runs the user's backup script, deletes a key, and expects the restore script to bring it back.
+    /// Runs the user's backup script, deletes a key, and expects the restore script to bring it
+    /// back.
     pub(super) fn runbook(&mut self) {
         let runbook = self.subject.runbook;
         let first = self.names[0].clone();

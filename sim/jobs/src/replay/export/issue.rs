@@ -169,7 +169,8 @@ fn steps(report: &Report<'_>) -> String {
 /// The distinct command lines with which members were started.
 fn flags(report: &Report<'_>) -> String {
     let lines = report.record.history.processes.iter().map(|process| {
-        // If the flags cannot be translated for one release, they are shown as the scenario has them.
+        // If the flags cannot be translated for one release, they are shown as the scenario has
+        // them.
         let flags = report.flags(process).unwrap_or_else(|_| process.flags.clone());
         format!("etcd {}\n", detsim_servers::arguments(&flags).join(" "))
     });

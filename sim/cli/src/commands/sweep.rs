@@ -198,9 +198,12 @@ struct AppArgs {
     restore: bool,
     /// Leave out these nemeses: `lease-timeout,kill`.
     #[arg(long, value_name = "NEMESES", value_delimiter = ',', requires = "app")]
-    #[arg(value_parser = PossibleValuesParser::new(VOCABULARY.nemeses.iter().map(|nemesis| nemesis.name)))]
-    #[arg(hide_possible_values = true)]
+    #[arg(value_parser = nemeses(), hide_possible_values = true)]
     without: Vec<String>,
+}
+
+fn nemeses() -> PossibleValuesParser {
+    PossibleValuesParser::new(VOCABULARY.nemeses.iter().map(|nemesis| nemesis.name))
 }
 
 impl SuiteArgs {

@@ -98,7 +98,7 @@ pub struct Stall {
     pub one_in: u32,
     /// A stall lasts for a random time of up to this, which must be more than zero.
     pub longest: Duration,
-    /// A stall lasts at least this long.
+    /// A stall lasts at least this long, which must not be more than `longest`.
     pub shortest: Duration,
 }
 

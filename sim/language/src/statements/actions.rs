@@ -302,8 +302,14 @@ const JUMP: Word<i64> = Word(
     },
 );
 
+pub const STALL: Check<Table<Stall>> = Check(
+    ANY_STALL,
+    |stall| stall.shortest <= stall.longest,
+    "`shortest=` must not be more than `longest=`",
+);
+
 syntax! {
-    pub const STALL: Stall;
+    const ANY_STALL: Stall;
     Stall { sites, one_in, longest, shortest } = [{sites: SITES}
         {one_in: Or(Set("one-in", POSITIVE), 1)}
         {shortest: Or(Set("shortest", DURATION), Duration::ZERO)}

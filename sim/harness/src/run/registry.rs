@@ -1,7 +1,7 @@
 //! The workloads, nemeses and checkers that scripts can name: the built-in ones, and a program's
 //! own.
 
-use detsim_language::value::Entry;
+use detsim_language::value::{Entry, Settings};
 use detsim_language::{Script, SyntaxError, Vocabulary, parse};
 use detsim_record::{Check, CheckReport, Checker, History, Internals, nameable_rules};
 use thiserror::Error;
@@ -35,7 +35,8 @@ pub enum RegistryError {
     /// The name is already registered.
     #[error("the name `{0}` is already registered: choose another name")]
     Taken(&'static str),
-    /// The nemesis with this name lacks the parameter `every`, so it would never be scheduled.
+    /// The nemesis with this name lacks the parameter `every` with a valid default, so it could not
+    /// be scheduled.
     #[error("the nemesis `{0}` needs the parameter `nemesis::EVERY`")]
     Unscheduled(&'static str),
 }
@@ -91,21 +92,18 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// If a nemesis with that name exists, or if this one has no parameter `every` with a default.
+    /// If a nemesis with that name exists, or if this one has no parameter `every` with a valid
+    /// default.
     pub fn with_nemesis(
         mut self,
         entry: Entry,
         draw: DrawFault,
     ) -> Result<Registry, RegistryError> {
-        if self.vocabulary.nemeses.iter().any(|it| it.name == entry.name) {
+        if self.vocabulary.nemeses.iter().any(|known| known.name == entry.name) {
             return Err(RegistryError::Taken(entry.name));
         }
-        let is_schedule = |name, kind| (name, kind) == (nemesis::EVERY.name, nemesis::EVERY.kind);
-        if !entry
-            .parameters
-            .iter()
-            .any(|it| is_schedule(it.name, it.kind) && !it.default.is_empty())
-        {
+        let defaults = Settings::default().with_defaults(entry.parameters);
+        if defaults.span(nemesis::EVERY.name).is_none() {
             return Err(RegistryError::Unscheduled(entry.name));
         }
         self.vocabulary.nemeses = appended(self.vocabulary.nemeses, entry);

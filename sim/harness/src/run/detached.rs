@@ -3,7 +3,7 @@
 //! its view of the Raft configuration.
 
 use detsim_language::ast::{AlarmOf, Answer, Operation, Request, Target};
-use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome};
+use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome, Reply};
 
 use super::answers::{detail, member_id, require};
 use super::calls::{LookupResult, call_with_lookup, lookup};
@@ -99,41 +99,48 @@ fn alarm_entry(runner: &mut Runner<'_>, of: &AlarmOf) -> Option<AlarmEntry> {
     Some(AlarmEntry { member, alarm: of.alarm })
 }
 
-/// Handles the completion of a detached operation or its lookup.
-pub fn answered(runner: &mut Runner<'_>, requested: PendingRequest, op: OpId, outcome: Outcome) {
-    if let Request::Watch { .. } = requested.operation.request {
-        return check(runner, &requested.operation, &watches::result(&runner.history, op));
-    }
+/// Handles the completion of a detached operation or its lookup. Fails if the request names a
+/// member that this run does not have.
+pub fn answered(
+    runner: &mut Runner<'_>,
+    requested: PendingRequest,
+    op: OpId,
+    outcome: Outcome,
+) -> Result<(), Stop> {
+    let PendingRequest { operation, via, is_lookup } = &requested;
     let ended = Ended { op: Some(op), outcome };
-    let outcome = &ended.outcome;
-    if !requested.is_lookup {
-        check(runner, &requested.operation, &ended);
-        runner.cluster.note_configuration(requested.via, &requested.operation.request, outcome);
-        note_added(runner, requested.via, &requested.operation.request, outcome);
-        let (word, text) = match outcome {
-            Outcome::Ok(_) => ("succeeds", ""),
-            Outcome::Fail(text) => ("fails: ", text.as_str()),
-            Outcome::Unknown(text) => ("may have failed: ", text.as_str()),
-        };
-        let what = format!("{} {word}{text}", requested.operation);
-        return runner.control().nemesis_event(vec![requested.via], what);
-    }
-    let Outcome::Ok(reply) = outcome else { return check(runner, &requested.operation, &ended) };
-    if let Body::Alarms(active) = &reply.body {
-        if active.is_empty() {
-            check(runner, &requested.operation, &ended);
+    let follow_up = || PendingRequest { is_lookup: false, ..requested.clone() };
+    match &ended.outcome {
+        _ if matches!(operation.request, Request::Watch { .. }) => {
+            check(runner, operation, &watches::result(&runner.history, op));
         }
-        for entry in active {
-            let requested = PendingRequest { is_lookup: false, ..requested.clone() };
-            send(runner, requested, Call::AlarmDisarm(*entry));
+        outcome if !is_lookup => {
+            check(runner, operation, &ended);
+            runner.cluster.note_configuration(*via, &operation.request, outcome);
+            note_added(runner, *via, &operation.request, outcome);
+            let what = match outcome {
+                Outcome::Ok(_) => format!("{operation} succeeds"),
+                Outcome::Fail(text) => format!("{operation} fails: {text}"),
+                Outcome::Unknown(text) => format!("{operation} may have failed: {text}"),
+            };
+            runner.control().nemesis_event(vec![*via], what);
         }
-        return;
+        Outcome::Ok(Reply { body: Body::Alarms(active), .. }) => {
+            if active.is_empty() {
+                check(runner, operation, &ended);
+            }
+            for entry in active {
+                send(runner, follow_up(), Call::AlarmDisarm(*entry));
+            }
+        }
+        Outcome::Ok(reply) => {
+            let call = call_with_lookup(runner, &operation.request, &LookupResult::from(reply))?;
+            send(runner, follow_up(), call);
+        }
+        // The request cannot be sent, so it ends with the failure of its lookup.
+        _ => check(runner, operation, &ended),
     }
-    if let Ok(call) =
-        call_with_lookup(runner, &requested.operation.request, &LookupResult::from(reply))
-    {
-        send(runner, PendingRequest { is_lookup: false, ..requested }, call);
-    }
+    Ok(())
 }
 
 /// Updates the members after a successful addition or member list. An added member is marked so

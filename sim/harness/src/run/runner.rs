@@ -305,7 +305,7 @@ impl<'w> Runner<'w> {
                 let (traffic, mut context) = self.traffic();
                 traffic.completed(op, outcome, &mut context);
                 if let Some((requested, outcome)) = requested {
-                    answered(self, requested, op, outcome);
+                    answered(self, requested, op, outcome)?;
                 }
                 audit::answered(self, op);
             }

@@ -44,3 +44,16 @@ fn a_wrong_expectation_is_unmet_and_says_what_was_found_also_in_its_plan() {
         }
     }
 }
+
+#[test]
+fn a_scheduled_request_about_a_member_that_the_run_lacks_is_an_error() {
+    let text = "cluster n1 n2 size=1\nstart all\nexpect all ready\n\
+        at 1s alarm-raise nospace n2\nrun 2s\n";
+    let script = &super::script(text);
+    let setup = detsim::run::Setup { scenario: "test", script, seed: 1 };
+    let record = detsim::run::run(&setup, &mut detsim::loop_world(script, 1));
+    let detsim_record::Ending::HarnessError(what) = &record.execution.ending else {
+        panic!("{}", record.reason)
+    };
+    assert!(what.ends_with("no member or application named n2"), "{what}");
+}

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use detsim_kernel::seed::RandomSource;
-use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarget};
+use detsim_record::{Alarm, AuthCall, Compare, ConcurrencyCall, DowngradeAction, SortTarget};
 
 use super::performance::PerformanceExpectation;
 use super::value::{Settings, Value};
@@ -779,19 +779,6 @@ impl Request {
             _ => None,
         }
     }
-}
-
-/// One comparison of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Compare {
-    /// `value`, `version`, `create`, `mod` or `lease`.
-    pub field: String,
-    /// The key to compare.
-    pub key: String,
-    /// `=`, `!=`, `<` or `>`.
-    pub operator: String,
-    /// The given value; a number unless the field is `value`.
-    pub operand: String,
 }
 
 /// An assertion on a response.

@@ -15,19 +15,19 @@ use crate::value::{Settings, Value};
 
 impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut gap = false;
-        let mut begun = false;
+        let mut is_gap_due = false;
+        let mut has_printed = false;
         let mut depth: usize = 0;
         for line in &self.lines {
             if line.statement.is_none() && line.comment.is_none() && line.repeat.is_none() {
-                gap = begun;
+                is_gap_due = has_printed;
                 continue;
             }
-            if gap {
+            if is_gap_due {
                 writeln!(f)?;
             }
-            gap = false;
-            begun = true;
+            is_gap_due = false;
+            has_printed = true;
             depth = depth.saturating_sub(usize::from(line.repeat == Some(Repeat::End)));
             writeln!(f, "{}{line}", "  ".repeat(depth))?;
             depth += usize::from(matches!(line.repeat, Some(Repeat::Begin(_))));
@@ -101,6 +101,5 @@ display! {
     Operation: requests::OPERATION,
     Request: requests::REQUEST,
     AlarmOf: requests::ALARM,
-    Compare: requests::COMPARE,
     Answer: answers::ANSWER,
 }

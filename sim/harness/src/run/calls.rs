@@ -5,8 +5,8 @@ use detsim_language::ast;
 use detsim_language::ast::{Extent, Request, Revision, Target, WatchEnd};
 use detsim_language::value::{Settings, meant};
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, MemberEntry,
-    Operator, Outcome, Put, Range, Reply, SortOrder, Target as CompareTarget, Txn, TxnOp, Watch,
+    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Contender, DeleteRange, MemberEntry, Outcome,
+    Put, Range, Reply, SortOrder, Txn, TxnOp, Watch,
 };
 
 use super::runner::Runner;
@@ -219,7 +219,7 @@ fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
         Request::Txn { compare, success, failure } => {
             let branch = |all: &[Request]| all.iter().map(|it| key_operation(runner, it)).collect();
             TxnOp::Txn(Txn {
-                compare: compare.iter().map(comparison).collect(),
+                compare: compare.clone(),
                 success: branch(success),
                 failure: branch(failure),
             })
@@ -272,27 +272,5 @@ fn range_end(key: &str, extent: &Extent) -> Blob {
         Extent::Key => Blob::default(),
         Extent::To(end) => Blob::text(end),
         Extent::Prefix => Blob::text(key).prefix_end(),
-    }
-}
-
-fn comparison(compare: &ast::Compare) -> Compare {
-    let number =
-        || compare.operand.parse().expect("the parser has checked that the operand is a number");
-    Compare {
-        key: Blob::text(&compare.key),
-        range_end: Blob::default(),
-        operator: match compare.operator.as_str() {
-            "=" => Operator::Equal,
-            "!=" => Operator::NotEqual,
-            "<" => Operator::Less,
-            _ => Operator::Greater,
-        },
-        target: match compare.field.as_str() {
-            "value" => CompareTarget::Value(Blob::text(&compare.operand)),
-            "version" => CompareTarget::Version(number()),
-            "create" => CompareTarget::Create(number()),
-            "mod" => CompareTarget::Mod(number()),
-            _ => CompareTarget::Lease(number()),
-        },
     }
 }

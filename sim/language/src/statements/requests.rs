@@ -4,13 +4,15 @@
 use std::time::Duration;
 
 use detsim_record::ConcurrencyCall::{Campaign, Leader, Lock, Observe, Proclaim, Resign, Unlock};
-use detsim_record::{AuthCall, Blob, Contender, DowngradeAction, Right};
+use detsim_record::{
+    AuthCall, Blob, Compare, Contender, DowngradeAction, Operator, Right, Target as Field,
+};
 
 use super::answers::{ANSWERS, TTL, WHOSE};
 use super::names::{
     MEMBER, NEW_REVISION, NEW_SNAPSHOT, NEW_WATCH, ONE, REVISION, TARGET, WATCH, check_variables,
 };
-use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, Revision, SORTS, Target, WatchEnd};
+use crate::ast::{AlarmOf, Extent, Operation, Request, Revision, SORTS, Target, WatchEnd};
 use crate::capability::Capability::{Backups, Http, RangeStream};
 use crate::lexer::TokenKind;
 use crate::syntax::*;
@@ -83,11 +85,11 @@ syntax! {
 
     "campaign e v lease=7" or "elect": "waits until lease 7 wins the election `e`, with value `v`"
     Request::Concurrency(Campaign { contender: Contender { name, lease }, value }) =
-        ["campaign" {name: NAME} {value: blob("a value")} {lease: HOLDER}];
+        ["campaign" {name: NAME} {value: VALUE_BYTES} {lease: HOLDER}];
 
     "proclaim e w lease=7": "changes the value of an election's leader"
     Request::Concurrency(Proclaim { contender: Contender { name, lease }, create_revision, value })
-        = ["proclaim" {name: NAME} {value: blob("a value")} {lease: HOLDER}
+        = ["proclaim" {name: NAME} {value: VALUE_BYTES} {lease: HOLDER}
             {create_revision: unwritten::<i64>()}];
 
     "resign e lease=7": "gives up the leadership of an election"
@@ -172,12 +174,12 @@ syntax! {
 
     "role grant r write a to=b": "lets a role write a range of keys"
     Request::Auth(AuthCall::RoleGrant { role, right, key, range_end }) = ["role" "grant"
-        {role: ROLE} {right: OneOf("a permission", &Right::WORDS)} {key: blob("a key")}
+        {role: ROLE} {right: OneOf("a permission", &Right::WORDS)} {key: KEY_BYTES}
         {range_end: Or(RANGE_END, Blob::default())}];
 
     "role revoke r a to=b": "removes a role's permission for a range of keys"
     Request::Auth(AuthCall::RoleRevoke { role, key, range_end }) = ["role" "revoke"
-        {role: ROLE} {key: blob("a key")} {range_end: Or(RANGE_END, Blob::default())}];
+        {role: ROLE} {key: KEY_BYTES} {range_end: Or(RANGE_END, Blob::default())}];
 
     "login anna password=word": "makes all clients act as this user from now on"
     Request::Login { user, password } = ["login" {user: USER} {password: PASSWORD}];
@@ -201,6 +203,8 @@ syntax! {
 
 const KEY: Word<String> = free("a key");
 const VALUE: Word<String> = free("a value");
+const KEY_BYTES: Word<Blob> = blob("a key");
+const VALUE_BYTES: Word<Blob> = blob("a value");
 const USER: Word<String> = free("a user");
 const ROLE: Word<String> = free("a role");
 const NAME: Word<Blob> = blob("the name of a lock or an election");
@@ -295,8 +299,7 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     if matches!(request, Request::WatchCancel { .. }) && !expect.is_empty() {
         return invalid(
             column,
-            "`watch-cancel` has no response to check: put `watch-events` above \
-            it",
+            "`watch-cancel` has no response to check: put `watch-events` above it",
         );
     }
     Ok(Operation { request, via, timeout, name, expect })
@@ -305,9 +308,9 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
 /// Takes a setting from anywhere before the semicolon, even from inside a transaction.
 fn anywhere<S: Syntax>(parser: &mut Parser, setting: &Set<S>) -> Parsed<Option<S::Value>> {
     let len = parser.rest().take_while(|it| **it != TokenKind::Semicolon).count();
-    let is_it =
+    let is_wanted =
         |token: &TokenKind| matches!(token, TokenKind::Setting { name, .. } if name == setting.0);
-    if !parser.rest().take(len).any(is_it) {
+    if !parser.rest().take(len).any(is_wanted) {
         return Ok(None);
     }
     let token = parser.take_setting(setting.0, len)?;
@@ -393,19 +396,40 @@ impl<T> Syntax for Clause<T> {
 }
 
 const FIELDS: [&str; 5] = ["value", "version", "create", "mod", "lease"];
-pub const COMPARE: Custom<Compare> = Custom {
+const OPERATOR: OneOf<Operator> = OneOf(
+    "an operator",
+    &[
+        ("=", Operator::Equal),
+        ("!=", Operator::NotEqual),
+        ("<", Operator::Less),
+        (">", Operator::Greater),
+    ],
+);
+
+/// A comparison of one key, such as `version k > 0`. Scripts cannot compare a range of keys.
+const COMPARE: Custom<Compare> = Custom {
     parse: |parser| {
         let field = parser.word_of("a field", &FIELDS)?;
-        let key = KEY.parse(parser)?;
-        let operator = parser.word_of("an operator", &["=", "!=", "<", ">"])?;
-        let operand = match field.as_str() {
-            "value" => VALUE.parse(parser)?,
-            _ => INTEGER.parse(parser)?.to_string(),
+        let key = KEY_BYTES.parse(parser)?;
+        let operator = OPERATOR.parse(parser)?;
+        let target = match field.as_str() {
+            "value" => Field::Value(VALUE_BYTES.parse(parser)?),
+            "version" => Field::Version(INTEGER.parse(parser)?),
+            "create" => Field::Create(INTEGER.parse(parser)?),
+            "mod" => Field::Mod(INTEGER.parse(parser)?),
+            _ => Field::Lease(INTEGER.parse(parser)?),
         };
-        Ok(Compare { field, key, operator, operand })
+        Ok(Compare { operator, ..Compare::equal(key, target) })
     },
-    print: |Compare { field, key, operator, operand }| {
-        format!(" {field}{} {operator}{}", KEY.print(key), VALUE.print(operand))
+    print: |Compare { key, operator, target, .. }| {
+        let between = KEY_BYTES.print(key) + &OPERATOR.print(operator);
+        match target {
+            Field::Value(value) => format!(" value{between}{}", VALUE_BYTES.print(value)),
+            Field::Version(version) => format!(" version{between} {version}"),
+            Field::Create(revision) => format!(" create{between} {revision}"),
+            Field::Mod(revision) => format!(" mod{between} {revision}"),
+            Field::Lease(id) => format!(" lease{between} {id}"),
+        }
     },
     words: || FIELDS.to_vec(),
 };
@@ -425,12 +449,11 @@ fn in_txn(parser: &mut Parser) -> Parsed<Request> {
     }
     let is_whole =
         |request: &Request| !matches!(request, Request::Get { how, .. } if how.has("streamed"));
-    let request = Check(
-        REQUEST,
-        is_whole,
-        "a transaction cannot stream a range: remove \
-        `streamed`",
-    )
-    .parse(parser)?;
-    if is_nested { parser.must_take(")").map(|()| request) } else { Ok(request) }
+    let request =
+        Check(REQUEST, is_whole, "a transaction cannot stream a range: remove `streamed`")
+            .parse(parser)?;
+    if is_nested {
+        parser.must_take(")")?;
+    }
+    Ok(request)
 }

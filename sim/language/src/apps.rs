@@ -63,7 +63,7 @@ pub type Words = (Vec<(String, String)>, Vec<String>);
 pub fn split(command: &str) -> Option<Words> {
     let assignment = |word: &String| {
         let (name, value) = word.split_once('=')?;
-        let is_name = name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
+        let is_name = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
         (is_name && !name.is_empty()).then(|| (name.to_owned(), value.to_owned()))
     };
     let mut words = shlex::split(command)?;

@@ -111,6 +111,7 @@ impl Template {
     /// The possible sizes of the cluster, in the order in which `size=` lists them.
     pub fn sizes(&self) -> Vec<usize> {
         let mut sizes = Vec::new();
+        // The number of sizes is known only once the first expansion has asked for one.
         let mut listed = 1;
         while sizes.len() < listed {
             let lines = self.expand(&mut |decision, count| match decision {
@@ -140,31 +141,44 @@ impl Template {
             Decision::Size => size % count,
             // If a group is repeated, only its first round takes part in the coverage of pairs.
             Decision::At(line, column) if made.insert((row, decision)) => {
-                if made.range((row, Decision::At(0, 0))..).count() == 1 {
+                let is_first_of_row = made.range((row, Decision::At(0, 0))..).count() == 1;
+                if is_first_of_row {
                     pairs.next_row();
                 }
                 let mark = self.source.lines[line as usize - 1].mark;
                 let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
+                // `Pairs` needs one number for each alternative of the whole file. Those of one
+                // choice are consecutive, and have the same weight.
                 let all = Vec::from_iter((0..count).map(|index| {
                     let next = numbers.len();
                     (*numbers.entry((decision, index)).or_insert(next), 1)
                 }));
-                pairs.choose(if is_forced { &all[..1] } else { &all }) - all[0].0
+                let chosen = pairs.choose(if is_forced { &all[..1] } else { &all });
+                chosen - numbers[&(decision, 0)]
             }
             _ => random.below(count as u64) as usize,
         };
-        (0..nth).for_each(|row| _ = self.expand(&mut |decision, count| pick(row, decision, count)));
+        // The choices of a row depend on those of all earlier rows, which are therefore replayed.
+        for row in 0..nth {
+            self.expand(&mut |decision, count| pick(row, decision, count));
+        }
         self.draw(&mut |decision, count| pick(nth, decision, count))
     }
 
     /// Makes all choices. Alternatives that are valid alone may be invalid together, and the
     /// choices are then made again.
     fn draw(&self, pick: Pick<'_>) -> Script {
-        let mut drawn = (0..DRAWS_MAX).filter_map(|_| self.script(pick).ok());
-        let drawn = drawn.find(|script| self.admits(script));
-        drawn.unwrap_or_else(|| self.script(&mut |_, _| 0).expect("it is the first sample"))
+        for _ in 0..DRAWS_MAX {
+            if let Ok(script) = self.script(pick)
+                && self.admits(&script)
+            {
+                return script;
+            }
+        }
+        self.script(&mut |_, _| 0).expect("`read` has parsed this as the first sample")
     }
 
+    /// Whether a combination of alternatives that parses may also be run.
     fn admits(&self, script: &Script) -> bool {
         // Callers rely on `needs` to learn whether a file can start programs.
         let hides_app = !self.needs.contains(&Capability::Apps)
@@ -190,6 +204,7 @@ impl Template {
         Ok(samples)
     }
 
+    /// Makes all choices and parses the result. Lines and errors get their positions in the file.
     fn script(&self, pick: Pick<'_>) -> Result<Script, Vec<SyntaxError>> {
         let lines = self.expand(pick);
         let text: String = lines.iter().flat_map(|line| [&line.text, "\n"]).collect();
@@ -203,10 +218,13 @@ impl Template {
         };
         let mut script = parse(&self.file, &text, self.vocabulary)
             .map_err(|errors| errors.into_iter().map(locate).collect::<Vec<_>>())?;
-        script.lines.iter_mut().for_each(|it| it.number = lines[it.number as usize - 1].number);
+        for line in &mut script.lines {
+            line.number = lines[line.number as usize - 1].number;
+        }
         Ok(script)
     }
 
+    /// Makes all choices, and replaces `${members}` and `${each}`.
     fn expand(&self, pick: Pick<'_>) -> Vec<Chosen> {
         let mut expanded = Vec::new();
         let mut members = Vec::new();
@@ -216,7 +234,8 @@ impl Template {
             self.profile().is_some() || self.source.lines.iter().any(SourceLine::names_members);
         for group in &self.source.groups {
             let first = &self.source.lines[group[0].start];
-            for _ in 0..if let Mark::Times(count) = first.mark { count } else { 1 } {
+            let rounds = if let Mark::Times(count) = first.mark { count } else { 1 };
+            for _ in 0..rounds {
                 let mut lines = self.choose(group, pick);
                 for line in lines.iter_mut().filter(|it| needs_members && is_cluster(&it.text)) {
                     members = resize(&mut line.text, pick);
@@ -255,6 +274,7 @@ impl Template {
             chosen.add(&line.pieces, pick);
             chosen
         });
+        // The lines are expanded even if they are left out, so that their choices are drawn.
         lines.filter(|_| !is_left_out).collect()
     }
 }

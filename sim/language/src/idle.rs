@@ -40,7 +40,7 @@ struct Waiting<'a> {
 
 /// Returns the line number and error message of each statement that can never take effect.
 fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
-    let is_plan = script.statements().any(|(_, it)| matches!(it, Statement::Seed(_)));
+    let is_plan = script.statements().any(|(_, statement)| matches!(statement, Statement::Seed(_)));
     let mut waiting = Waiting { vocabulary, is_plan, ..Waiting::default() };
     for (line, statement) in script.statements() {
         match statement {
@@ -169,9 +169,6 @@ fn takes_time(statement: &Statement) -> bool {
 
 /// Detects a script that uses a cluster but never starts a member.
 fn never_started(script: &Script) -> Option<(u32, String)> {
-    let starts = |statement: &Statement| {
-        matches!(statement.action(), Some(Action::Start(_) | Action::Restart(_)))
-    };
     let needs_members = |statement: &Statement| {
         matches!(
             statement,
@@ -181,7 +178,8 @@ fn never_started(script: &Script) -> Option<(u32, String)> {
                 | Statement::Check { .. }
         )
     };
-    if script.statements().any(|(_, statement)| starts(statement)) {
+    let mut actions = script.statements().filter_map(|(_, statement)| statement.action());
+    if actions.any(|action| matches!(action, Action::Start(_) | Action::Restart(_))) {
         return None;
     }
     let (line, _) = script.statements().find(|(_, statement)| needs_members(statement))?;

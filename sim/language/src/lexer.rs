@@ -89,9 +89,14 @@ impl Scanner<'_> {
 }
 
 fn is_setting_name(text: &str) -> bool {
+    is_identifier(text, "-") || crate::flags::is_variable(text)
+}
+
+/// Whether a text begins with an ASCII letter, and has only letters, digits and characters of
+/// `punctuation`.
+pub(crate) fn is_identifier(text: &str, punctuation: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphabetic())
-        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-')
-        || crate::flags::is_variable(text)
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
 }
 
 /// Tokenizes a line. An error has the column and the reason.

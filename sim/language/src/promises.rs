@@ -84,19 +84,22 @@ pub const REAL_SERVER: &str = "a real server, as in `--world sandbox`";
 /// If a simulated detcd ignores this flag, says what the user needs for it to take effect.
 /// `has_bytes` says whether the simulated connections carry encoded bytes.
 pub fn lacked_by_simulation(flag: &str, has_bytes: bool) -> Option<&'static str> {
-    let is_among = |flags: &str| flags.split(' ').any(|it| it == flag);
-    if is_among(PROCESS_FLAGS) || is_among(crate::flags::OTHERS) {
-        return Some(REAL_SERVER);
+    if is_among(PROCESS_FLAGS, flag) || is_among(crate::flags::OTHERS, flag) {
+        Some(REAL_SERVER)
+    } else if !has_bytes && is_among(WIRE_FLAGS, flag) {
+        Some("`option wire=bytes`")
+    } else {
+        None
     }
-    (!has_bytes && is_among(WIRE_FLAGS)).then_some("`option wire=bytes`")
+}
+
+fn is_among(flags: &str, flag: &str) -> bool {
+    flags.split(' ').any(|known| known == flag)
 }
 
 /// Where a flag is checked; `None` if it is not in `PROMISES`.
 pub fn check_of(flag: &str) -> Option<Check> {
-    PROMISES
-        .iter()
-        .find(|(flags, _)| flags.split(' ').any(|it| it == flag))
-        .map(|(_, check)| *check)
+    PROMISES.iter().find(|(flags, _)| is_among(flags, flag)).map(|(_, check)| *check)
 }
 
 impl std::fmt::Display for Check {

@@ -13,18 +13,26 @@ pub struct Step<'a> {
     pub number: u32,
     /// The statement, with `${round}` replaced.
     pub statement: &'a Statement,
-    /// The current round of the innermost `repeat`, from 1, and its total number of rounds.
-    pub round: Option<(u64, u64)>,
+    /// The current round of the innermost `repeat`.
+    pub round: Option<Round>,
     /// Whether the step's line, or an enclosing `repeat`, has the comment `# pin`.
     pub is_pinned: bool,
+}
+
+/// One round of a `repeat`.
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    /// The round's number, from 1.
+    pub number: u64,
+    /// How many rounds the `repeat` has.
+    pub total: u64,
 }
 
 /// A `repeat` that is being unrolled.
 struct Open {
     /// The index of the first line of its body.
     body: usize,
-    round: u64,
-    rounds: u64,
+    round: Round,
     is_pinned: bool,
 }
 
@@ -36,20 +44,23 @@ impl Script {
         let mut next = 0;
         while let Some(line) = self.lines.get(next) {
             next += 1;
-            let round = open.last().map(|it| (it.round, it.rounds));
-            let is_pinned = line.is_pinned() || open.last().is_some_and(|it| it.is_pinned);
+            let round = open.last().map(|repeat| repeat.round);
+            let is_pinned = line.is_pinned() || open.last().is_some_and(|repeat| repeat.is_pinned);
             let mut statement = line.statement.as_ref();
             match (&line.repeat, open.last_mut()) {
                 (Some(Repeat::Begin(rounds)), _) => {
-                    open.push(Open { body: next, round: 1, rounds: *rounds, is_pinned });
+                    let round = Round { number: 1, total: *rounds };
+                    open.push(Open { body: next, round, is_pinned });
                 }
-                (Some(Repeat::End), Some(it)) if it.round < it.rounds => {
-                    it.round += 1;
-                    next = it.body;
+                (Some(Repeat::End), Some(Open { body, round, .. }))
+                    if round.number < round.total =>
+                {
+                    round.number += 1;
+                    next = *body;
                 }
                 (Some(Repeat::End), _) => _ = open.pop(),
-                (Some(Repeat::Template { rounds, .. }), Some(it)) => {
-                    statement = rounds.get(it.round as usize - 1);
+                (Some(Repeat::Template { rounds, .. }), Some(repeat)) => {
+                    statement = rounds.get(repeat.round.number as usize - 1);
                 }
                 _ => {}
             }
@@ -63,8 +74,13 @@ impl Script {
 impl Step<'_> {
     /// `line 7`, or `line 7, round 2 of 3`; `None` if the line was not read from a file.
     pub fn location(&self) -> Option<String> {
-        let round = self.round.map(|(round, rounds)| format!(", round {round} of {rounds}"));
-        (self.number > 0).then(|| format!("line {}{}", self.number, round.unwrap_or_default()))
+        match (self.number, self.round) {
+            (0, _) => None,
+            (line, None) => Some(format!("line {line}")),
+            (line, Some(Round { number, total })) => {
+                Some(format!("line {line}, round {number} of {total}"))
+            }
+        }
     }
 
     /// The step as a line of a plan.

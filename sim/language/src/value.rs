@@ -277,16 +277,18 @@ impl Settings {
     #[must_use]
     pub fn with_defaults(&self, parameters: &[Parameter]) -> Settings {
         let filled = parameters.iter().filter_map(|parameter| {
-            let given = self.get(parameter.name).cloned();
-            // An empty `default` means that there is none, although it parses as a text.
-            let default = parameter.kind.read(parameter.default);
-            let value = given.or(default.filter(|it| *it != Value::Text(String::new())))?;
+            let value = match self.get(parameter.name) {
+                Some(given) => given.clone(),
+                None if parameter.default.is_empty() => return None,
+                None => parameter.kind.read(parameter.default)?,
+            };
             Some((parameter.name.to_owned(), value))
         });
         Settings(filled.collect())
     }
 }
 
+/// Parses a whole number without a sign.
 pub(crate) fn digits(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| !text.starts_with('+'))
 }
@@ -307,13 +309,15 @@ pub(crate) fn decimal(text: &str, decimals: u32) -> Option<u64> {
     digits(whole)?.checked_mul(10_u64.pow(decimals))?.checked_add(part)
 }
 
+/// The inverse of [`decimal`], without trailing zeros.
 pub(crate) fn undecimal(units: u64, decimals: u32) -> String {
     let scale = 10_u64.pow(decimals);
     let text = format!("{}.{:0width$}", units / scale, units % scale, width = decimals as usize);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Reads `1.5s`, `20ms`, `7us`, `3ns`, `2m`, `1h`.
+/// Reads `1.5s`, `20ms`, `7us`, `3ns`, `2m`, `1h` or `90d`. The result fits into 64 bits of
+/// nanoseconds.
 pub fn duration(text: &str) -> Option<Duration> {
     let unit_at = text.find(|letter: char| letter.is_ascii_alphabetic())?;
     let (number, unit) = text.split_at(unit_at);
@@ -322,15 +326,17 @@ pub fn duration(text: &str) -> Option<Duration> {
         "us" => decimal(number, 3)?,
         "ms" => decimal(number, 6)?,
         "s" => decimal(number, 9)?,
-        "m" => digits(number)?.checked_mul(60_000_000_000)?,
-        "h" => digits(number)?.checked_mul(3_600_000_000_000)?,
+        "m" => digits(number)?.checked_mul(MINUTE_NS)?,
+        "h" => digits(number)?.checked_mul(HOUR_NS)?,
         "d" => digits(number)?.checked_mul(DAY_NS)?,
         _ => return None,
     };
     Some(Duration::from_nanos(nanos))
 }
 
-const DAY_NS: u64 = 86_400_000_000_000;
+const MINUTE_NS: u64 = 60_000_000_000;
+const HOUR_NS: u64 = 60 * MINUTE_NS;
+const DAY_NS: u64 = 24 * HOUR_NS;
 
 /// The canonical form of a duration: whole days or hours, else seconds, milliseconds, microseconds
 /// or nanoseconds, whichever is the largest that it reaches.
@@ -338,7 +344,7 @@ pub fn show_duration(duration: Duration) -> String {
     match duration.as_nanos() as u64 {
         0 => "0s".to_owned(),
         nanos if nanos % DAY_NS == 0 => format!("{}d", nanos / DAY_NS),
-        nanos if nanos % 3_600_000_000_000 == 0 => format!("{}h", nanos / 3_600_000_000_000),
+        nanos if nanos % HOUR_NS == 0 => format!("{}h", nanos / HOUR_NS),
         nanos if nanos >= 1_000_000_000 => format!("{}s", undecimal(nanos, 9)),
         nanos if nanos >= 1_000_000 => format!("{}ms", undecimal(nanos, 6)),
         nanos if nanos >= 1_000 => format!("{}us", undecimal(nanos, 3)),

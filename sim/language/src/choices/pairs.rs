@@ -10,6 +10,7 @@ use detsim_kernel::seed::{Draw, Stream};
 pub struct Pairs {
     /// `met[high][low]` counts the rows that have both of these alternatives, where `low <= high`.
     met: Vec<Vec<u32>>,
+    /// The alternatives that the current row has so far.
     row: Vec<usize>,
     /// Breaks ties.
     stream: Stream,
@@ -41,14 +42,17 @@ impl Pairs {
     pub fn choose(&mut self, alternatives: &[(usize, u32)]) -> usize {
         let mut shuffled = alternatives.to_vec();
         self.stream.shuffle(&mut shuffled);
+        // Uses per turn, in thousandths so that the division keeps small differences.
         let level = |count: u32, turns: u32| count * 1_000 / turns;
-        let least = alternatives.iter().map(|&(it, turns)| level(self.count(it), turns)).min();
-        let rank = |&(it, turns): &(usize, u32)| {
-            let count = self.count(it);
-            let known = self.row.iter().map(|other| self.both(it, *other));
+        let least = alternatives.iter().map(|&(one, turns)| level(self.count(one), turns)).min();
+        // The lowest rank wins. An unused alternative comes first, then one that is within its
+        // share, then the one that repeats the fewest pairs, and then the one used least.
+        let rank = |&(candidate, turns): &(usize, u32)| {
+            let count = self.count(candidate);
+            let known = self.row.iter().map(|other| self.both(candidate, *other));
             // To cover a new pair, an alternative may be chosen once more than its weight allows.
             let is_ahead = Some(level(count.saturating_sub(1), turns)) > least;
-            let old_pairs = known.clone().filter(|it| *it > 0).count();
+            let old_pairs = known.clone().filter(|rows| *rows > 0).count();
             (count > 0, is_ahead, old_pairs, level(known.sum::<u32>() + count, turns))
         };
         let (chosen, _) = shuffled.into_iter().min_by_key(rank).expect("there is an alternative");
@@ -56,13 +60,14 @@ impl Pairs {
         for &other in &self.row {
             let low = chosen.min(other);
             let high = chosen.max(other);
-            self.met.extend((self.met.len()..=high).map(|it| vec![0; it + 1]));
+            self.met.extend((self.met.len()..=high).map(|new| vec![0; new + 1]));
             self.met[high][low] += 1;
         }
         chosen
     }
 
+    /// How many rows have both alternatives.
     fn both(&self, one: usize, other: usize) -> u32 {
-        self.met.get(one.max(other)).map_or(0, |it| it[one.min(other)])
+        self.met.get(one.max(other)).map_or(0, |counts| counts[one.min(other)])
     }
 }

@@ -8,6 +8,7 @@ use crate::value::{meant, word_for};
 
 pub const EACH: &str = "${each}";
 pub const MEMBERS: &str = "${members}";
+/// The largest count in a mark like `20x`. It keeps a typo from expanding to a huge script.
 const TIMES_MAX: u64 = 1_000;
 
 /// A file's lines, and the groups of lines that are included or left out together.
@@ -74,13 +75,13 @@ impl Source {
             })?;
             source.add(line).map_err(|what| SyntaxError::invalid(file, number, 1, what))?;
         }
-        let single = source.groups.iter().filter(|group| group.len() == 1);
-        match single.map(|it| &source.lines[it[0].start]).find(|it| it.mark == Mark::Either) {
-            Some(line) => {
-                Err(SyntaxError::invalid(file, line.number, 1, "`either` has no `or` below it"))
+        for group in &source.groups {
+            let SourceLine { number, mark, .. } = source.lines[group[0].start];
+            if mark == Mark::Either && group.len() == 1 {
+                return Err(SyntaxError::invalid(file, number, 1, "`either` has no `or` below it"));
             }
-            None => Ok(source),
         }
+        Ok(source)
     }
 
     fn add(&mut self, line: SourceLine) -> Result<(), String> {
@@ -168,24 +169,37 @@ fn scan(line: &str) -> (Vec<Letter>, Option<String>) {
     (letters, comment)
 }
 
-/// Finds the choices. Braces without a `|`, as in `${n1.peer}`, are ordinary text.
+/// A `{` whose `}` has not been read.
+struct OpenBrace {
+    column: u32,
+    /// The index of the brace among the pieces of its line.
+    index: usize,
+    /// The alternatives that a `|` has ended so far.
+    alternatives: Vec<Vec<Piece>>,
+}
+
+/// Finds the choices. Braces without a `|`, as in `${n1.peer}`, are ordinary text. Fails with the
+/// column of a choice that is not closed.
 fn pieces(letters: &[Letter]) -> Result<Vec<Piece>, u32> {
     let mut pieces = Vec::new();
-    // For each open brace: its column, its index in `pieces`, and its finished alternatives.
-    let mut open: Vec<(u32, usize, Vec<Vec<Piece>>)> = Vec::new();
+    let mut open = Vec::<OpenBrace>::new();
     for (at, &Letter { column, letter, is_quoted }) in letters.iter().enumerate() {
         match (letter, open.last_mut()) {
             _ if is_quoted => {}
-            ('{', _) => open.push((column, pieces.len(), Vec::new())),
+            ('{', _) => {
+                open.push(OpenBrace { column, index: pieces.len(), alternatives: Vec::new() });
+            }
             // After a space, `|` separates the sides of a link: `partition n1 | n2`.
-            ('|', Some((_, brace, alternatives))) if letters[at - 1].letter != ' ' => {
-                alternatives.push(pieces.split_off(*brace + 1));
+            ('|', Some(brace)) if letters[at - 1].letter != ' ' => {
+                brace.alternatives.push(pieces.split_off(brace.index + 1));
                 continue;
             }
             ('}', _) => {
-                if let Some((column, brace, mut all)) = open.pop().filter(|it| !it.2.is_empty()) {
-                    all.push(pieces.split_off(brace + 1));
-                    pieces[brace] = Piece::Choice(column, all);
+                if let Some(OpenBrace { column, index, mut alternatives }) = open.pop()
+                    && !alternatives.is_empty()
+                {
+                    alternatives.push(pieces.split_off(index + 1));
+                    pieces[index] = Piece::Choice(column, alternatives);
                     continue;
                 }
             }
@@ -193,5 +207,8 @@ fn pieces(letters: &[Letter]) -> Result<Vec<Piece>, u32> {
         }
         pieces.push(Piece::Letter(column, letter));
     }
-    open.iter().find(|it| !it.2.is_empty()).map_or(Ok(pieces), |it| Err(it.0))
+    match open.iter().find(|brace| !brace.alternatives.is_empty()) {
+        Some(unclosed) => Err(unclosed.column),
+        None => Ok(pieces),
+    }
 }

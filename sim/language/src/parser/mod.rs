@@ -14,7 +14,7 @@ use crate::capability::Capability;
 use crate::error::{Problem, SyntaxError};
 use crate::statements::script::STATEMENT;
 use crate::statements::{examples, find_form, forms};
-use crate::syntax::{OneOf, Parsed, Parser, Place, Syntax, Vocabulary, invalid};
+use crate::syntax::{OneOf, Parsed, Parser, Place, Syntax, Valid, Vocabulary, invalid};
 
 /// The parser, and the state that spans several lines.
 #[derive(Default)]
@@ -87,7 +87,8 @@ impl Reader {
         let mut line = Line { number, comment: self.parser.begin(text)?, ..Line::default() };
         line.repeat = self.repeat(number)?;
         if line.repeat.is_some() || self.parser.peek().is_none() {
-            return self.parser.end().map(|()| line);
+            self.parser.end()?;
+            return Ok(line);
         }
         self.statements += 1;
         let text: String = text.chars().take(self.parser.end_column() as usize - 1).collect();
@@ -113,28 +114,34 @@ impl Reader {
         self.parser.keyword = keyword;
         let statement = STATEMENT.parse(&mut self.parser)?;
         self.parser.backups.extend(new_snapshot(&statement).cloned());
+        self.check_targets(&statement).or_else(|what| invalid(column, what))?;
+        if let Statement::App { name, settings } = &statement
+            && let Some(host) = settings.text("on")
+        {
+            self.sidecars.push((Target::Name(name.clone()), host.to_owned()));
+        }
+        self.parser.end()?;
+        Ok(statement)
+    }
+
+    /// Rejects an application as the target of a statement that cannot apply to it.
+    fn check_targets(&self, statement: &Statement) -> Valid {
         let is_app = |target: &&Target| match target {
             Target::Name(name) => self.parser.apps.contains(name),
             _ => false,
         };
-        if let Some(app) = (STATEMENT.members)(&statement).into_iter().find(is_app) {
-            let what = format!("{app} is an application, but this statement needs an etcd member");
-            return invalid(column, what);
+        if let Some(app) = (STATEMENT.members)(statement).into_iter().find(is_app) {
+            return Err(format!(
+                "{app} is an application, but this statement needs an etcd member"
+            ));
         }
-        if let Statement::App { name, settings } = &statement {
-            let app = Target::Name(name.clone());
-            self.sidecars.extend(settings.text("on").map(|host| (app, host.to_owned())));
-        } else if let Some(action) = statement.action()
-            && let Some((app, host)) =
-                self.sidecars.iter().find(|it| crate::apps::hosts_of(action).contains(&&it.0))
-        {
-            let what = format!(
-                "{app} shares the disk, links, clocks and power of {host}: name {host} \
-                    instead"
-            );
-            return invalid(column, what);
+        let Some(hosts) = statement.action().map(crate::apps::hosts_of) else { return Ok(()) };
+        match self.sidecars.iter().find(|(app, _)| hosts.contains(&app)) {
+            Some((app, host)) => Err(format!(
+                "{app} shares the disk, links, clocks and power of {host}: name {host} instead"
+            )),
+            None => Ok(()),
         }
-        self.parser.end().map(|()| statement)
     }
 
     /// If a statement that belongs in `place` is not allowed in the current line, says why.
@@ -143,9 +150,10 @@ impl Reader {
             Some("needs a cluster: put `cluster n1 n2 n3` above it")
         } else if place != Place::Body && !self.repeats.is_empty() {
             Some("cannot be repeated: put it above `repeat`")
+        } else if place == Place::AboveCluster && self.parser.has_cluster {
+            Some("must be above `cluster`")
         } else {
-            (place == Place::AboveCluster && self.parser.has_cluster)
-                .then_some("must be above `cluster`")
+            None
         }
     }
 

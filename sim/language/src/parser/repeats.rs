@@ -23,7 +23,7 @@ impl Reader {
     pub(super) fn repeat(&mut self, line: u32) -> Parsed<Option<Repeat>> {
         let column = self.parser.column();
         let statements = self.statements;
-        let outer: u64 = self.repeats.iter().map(|it| it.rounds).product();
+        let outer: u64 = self.repeats.iter().map(|open| open.rounds).product();
         let parsed = self.parser.optional(&REPEAT);
         match parsed {
             Ok(None) => {}
@@ -42,10 +42,11 @@ impl Reader {
                 // error.
                 self.repeats.push(OpenRepeat { line, rounds: 1, statements });
                 let what = format!(
-                    "`repeat` needs 1 to {ROUNDS_MAX} rounds; the rounds of nested \
-                    loops multiply"
+                    "`repeat` needs 1 to {ROUNDS_MAX} rounds; the rounds of nested loops multiply"
                 );
-                return parsed.and(invalid(column, what));
+                // A count that is no number has its own error.
+                parsed?;
+                return invalid(column, what);
             }
         }
         parsed

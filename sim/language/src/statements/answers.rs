@@ -5,7 +5,7 @@ use detsim_record::Alarm;
 use super::names::{MEMBER, SAVED, name};
 use crate::ast::{AlarmOf, Answer};
 use crate::error::did_you_mean;
-use crate::lexer::TokenKind;
+use crate::lexer::{TokenKind, is_identifier};
 use crate::response::{CODES, Comparison, FIELDS, Relation, ends_with_words, integer, kebab_case};
 use crate::syntax::*;
 use crate::value::{duration, quoted, word_for};
@@ -118,10 +118,11 @@ const METRIC: Word<Comparison> = Word(
         let labels = if text[end..].starts_with('{') { text[end..].find('}')? + 1 } else { 0 };
         let subject = &text[..end + labels];
         let rest = text[end + labels..].trim_start();
+        // Without an operator, the text is a line as Prometheus prints it: `name 1`.
         let (relation, operand) = Relation::split(rest).unwrap_or((Relation::Equal, rest));
         let operand = operand.trim_start();
-        let number = operand.parse::<f64>().ok().filter(|it| it.is_finite());
-        let operand = number.map(|_| operand.to_owned()).or_else(|| selector(operand))?;
+        let is_number = operand.parse().is_ok_and(f64::is_finite);
+        let operand = if is_number { operand.to_owned() } else { selector(operand)? };
         Some(Comparison { subject: selector(subject)?, relation, operand })
     },
     |comparison| {
@@ -135,14 +136,9 @@ const METRIC: Word<Comparison> = Word(
 fn selector(text: &str) -> Option<String> {
     let text = text.replace('"', "").replace(", ", ",");
     let (name, labels) = text.split_once('{').unwrap_or((&text, "}"));
-    let is_name = |text: &str| {
-        text.starts_with(|first: char| first.is_ascii_alphabetic())
-            && text
-                .chars()
-                .all(|character| character.is_ascii_alphanumeric() || "_:".contains(character))
-    };
+    let is_name = |text: &str| is_identifier(text, "_:");
     let is_label = |text: &str| {
-        text.split_once('=').is_some_and(|pair| is_name(pair.0) && !pair.1.starts_with('~'))
+        text.split_once('=').is_some_and(|(label, value)| is_name(label) && !value.starts_with('~'))
     };
     let is_valid = is_name(name) && labels.strip_suffix('}')?.split_terminator(',').all(is_label);
     (is_valid && !text.contains(' ')).then_some(text)
@@ -174,6 +170,7 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
     } else if subject == "code" && *relation != Relation::Equal {
         return invalid(column, "`code` can be compared only with `=`");
     } else if let Some((_, part)) = unknown {
+        // The typo may also be in an answer that is no field, or in the short name `quota`.
         let others =
             ["code", "metric", "no-metric", "cluster-version", "nospace", "corrupt", "quota"];
         let meant = did_you_mean(part, others.into_iter().chain(names()));
@@ -181,7 +178,9 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
     } else if relation.is_order() && integer(operand).is_none() {
         return invalid(column, format!("`{subject}` needs a whole number, found `{operand}`"));
     }
-    (0..tokens).for_each(|_| parser.advance());
+    for _ in 0..tokens {
+        parser.advance();
+    }
     Ok(comparison)
 }
 
@@ -196,7 +195,9 @@ fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Compar
             _ => (token.show(), matches!(token, TokenKind::Setting { quoted: true, .. })),
         };
         // Only an operator can follow the field's name.
-        (index == 0 || text.contains(SIGN) || word.starts_with(SIGN)).then_some(())?;
+        if index > 0 && !text.contains(SIGN) && !word.starts_with(SIGN) {
+            return None;
+        }
         text += &word;
         let Some((subject, rest)) = text.find(SIGN).map(|at| text.split_at(at)) else { continue };
         let (relation, operand) = Relation::split(rest)?;

@@ -15,7 +15,7 @@ pub const USUAL_DISK: Custom<DiskModel> = Custom {
             return Err(Failure::Mismatch);
         }
         let column = parser.column();
-        let _ = Switch(USUAL).parse(parser)?;
+        parser.take_switch(USUAL)?;
         match MODEL.parse(parser)? {
             model if model == DiskModel::default() => invalid(column, NOTHING),
             model => Ok(model),
@@ -72,12 +72,14 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
 
 /// The capabilities that a world needs to provide such a disk.
 pub fn needs_of_model(model: &DiskModel) -> impl Iterator<Item = Capability> + use<> {
-    let is_limited = model.bandwidth.or(model.iops).is_some();
-    let slow = model.sync.as_ref().map(|_| Capability::SlowDisks);
+    let is_limited = model.bandwidth.is_some() || model.iops.is_some();
     // Real processes have only `blk-throttle`.
     let is_simulated =
         model.throttle == Some(Throttling::Smooth) || model.requests_per_sync.is_some();
-    slow.into_iter()
-        .chain(is_limited.then_some(Capability::ThrottledDisks))
-        .chain(is_simulated.then_some(Capability::VirtualTime))
+    let needs = [
+        model.sync.is_some().then_some(Capability::SlowDisks),
+        is_limited.then_some(Capability::ThrottledDisks),
+        is_simulated.then_some(Capability::VirtualTime),
+    ];
+    needs.into_iter().flatten()
 }

@@ -122,7 +122,7 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
     let word = parser.peek_word().unwrap_or_default();
     let number = word
         .strip_prefix('p')
-        .filter(|it| it.starts_with(|character: char| character.is_ascii_digit()));
+        .filter(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
     let share = match (word, number) {
         ("max", _) => MAX,
         ("median", _) => MAX / 2,
@@ -131,8 +131,7 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
             _ => {
                 return invalid(
                     column,
-                    "a percentile must be above p0 and at most p100, like \
-                `p99.9`",
+                    "a percentile must be above p0 and at most p100, like `p99.9`",
                 );
             }
         },
@@ -153,14 +152,20 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
     const WANTED: &str = "a checker, a rule, or `checker/rule`";
     let column = parser.column();
     let named = free(WANTED).parse(parser)?;
-    let built_in = || (parser.vocabulary.rules)().into_iter();
-    let checkers = parser.vocabulary.checkers.iter().copied().chain(built_in().map(|it| it.0));
-    let (word, known): (&str, Vec<&str>) = match named.split_once('/') {
-        Some((checker, rule)) if built_in().any(|it| it.0 == checker) => {
-            (rule, built_in().filter(|it| it.0 == checker).map(|it| it.1).collect())
+    let built_in = (parser.vocabulary.rules)();
+    let mut known = parser.vocabulary.checkers.to_vec();
+    known.extend(built_in.iter().map(|(checker, _)| checker));
+    let word = match named.split_once('/') {
+        Some((checker, rule)) if built_in.iter().any(|(owner, _)| *owner == checker) => {
+            let own = built_in.iter().filter(|(owner, _)| *owner == checker);
+            known = own.map(|(_, rule)| *rule).collect();
+            rule
         }
-        Some((checker, _)) => (checker, checkers.collect()),
-        None => (&named, checkers.chain(built_in().map(|it| it.1)).collect()),
+        Some((checker, _)) => checker,
+        None => {
+            known.extend(built_in.iter().map(|(_, rule)| rule));
+            &named
+        }
     };
     if known.contains(&word) {
         return Ok(named);
@@ -170,6 +175,7 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
     Err(Failure::At(column, Problem::Unexpected { expected, found: word.to_owned(), suggestion }))
 }
 
+/// Rejects `prefix=` for an activity that has no keys.
 pub fn check_prefix(_: &mut Parser, expect: &Expect) -> Valid {
     match expect {
         Expect::Resumes { activity: Activity::Registered | Activity::Watching, .. } => Ok(()),

@@ -13,6 +13,9 @@ const FILE: Parameter = parameter("file", ValueType::Text, "the file's path on t
 const BY: Parameter = parameter("by", ValueType::Text, "the signing authority");
 const EXPIRES: Parameter = parameter("expires", ValueType::Duration, "the certificate's lifetime");
 
+/// The longest host name that Linux allows, in bytes.
+const HOST_NAME_MAX: usize = 64;
+
 pub const HOST: Then<&[Parameter]> = Then(
     &[
         parameter("address", ValueType::Text, "the host's IPv4 addresses, separated by commas"),
@@ -20,16 +23,15 @@ pub const HOST: Then<&[Parameter]> = Then(
     ],
     |_, settings| {
         let is_own = |address: Ipv4Addr| !address.is_loopback() && !address.is_unspecified();
-        let mut addresses = settings.text("address").into_iter().flat_map(|it| it.split(','));
-        match addresses.find(|it| !it.parse().is_ok_and(is_own)) {
-            Some(wrong) => {
-                Err(format!("expected an IPv4 address like `10.1.0.1`, found `{wrong}`"))
-            }
-            None if settings.text("hostname").is_some_and(|it| it.len() > 64) => {
-                Err("`hostname=` must have at most 64 bytes".to_owned())
-            }
-            None if settings.0.is_empty() => Err("`host` needs `address=` or `hostname=`".into()),
-            None => Ok(()),
+        let mut addresses = settings.text("address").into_iter().flat_map(|all| all.split(','));
+        if let Some(wrong) = addresses.find(|address| !address.parse().is_ok_and(is_own)) {
+            Err(format!("expected an IPv4 address like `10.1.0.1`, found `{wrong}`"))
+        } else if settings.text("hostname").is_some_and(|name| name.len() > HOST_NAME_MAX) {
+            Err(format!("`hostname=` must have at most {HOST_NAME_MAX} bytes"))
+        } else if settings.0.is_empty() {
+            Err("`host` needs `address=` or `hostname=`".to_owned())
+        } else {
+            Ok(())
         }
     },
 );
@@ -64,24 +66,21 @@ pub const CERTIFICATE: Then<&[Parameter]> = Then(
     |parser, settings| {
         let names = settings.text("names").unwrap_or_default().replace(OWN_NAME, "");
         check_variables(parser, &names)?;
-        names.is_ascii().then_some(()).ok_or("`names=` must have only ASCII characters")?;
-        check_authority(
-            parser,
-            settings.text("by").ok_or(
-                "`certificate` needs an authority: add \
-            `by=ca`",
-            )?,
-        )
+        if !names.is_ascii() {
+            return Err("`names=` must have only ASCII characters".to_owned());
+        }
+        let authority =
+            settings.text("by").ok_or("`certificate` needs an authority: add `by=ca`")?;
+        check_authority(parser, authority)
     },
 );
 
 pub const TRUST: Then<&[Parameter]> = Then(
     &[FILE, parameter("authorities", ValueType::Text, "authority names, separated by commas")],
     |parser, settings| {
-        let names = settings.text("authorities").ok_or(
-            "`trust` needs `authorities=` with the \
-            names to trust",
-        )?;
+        let names = settings
+            .text("authorities")
+            .ok_or("`trust` needs `authorities=` with the names to trust")?;
         names.split(',').try_for_each(|name| check_authority(parser, name))
     },
 );
@@ -98,8 +97,7 @@ pub const SUPERVISOR: Then<&[Parameter]> = Then(
     ],
     |_, settings| match (settings.words("by").len(), settings.words("restart").len()) {
         (1, ..=1) => Ok(()),
-        _ => Err("`supervise` needs one supervisor in `by=`, and at most one policy in \
-            `restart=`"
+        _ => Err("`supervise` needs one supervisor in `by=`, and at most one policy in `restart=`"
             .to_owned()),
     },
 );
@@ -127,13 +125,14 @@ pub const RENEW: Then<&[Parameter]> = Then(&[FILE, BY, EXPIRES], |parser, settin
 });
 
 fn check_authority(parser: &Parser, name: &str) -> Valid {
-    let known = || parser.authorities.iter().map(String::as_str);
-    known().any(|it| it == name).then_some(()).ok_or_else(|| {
-        format!("no `authority {name}` is declared above{}", did_you_mean(name, known()))
-    })
+    if parser.authorities.iter().any(|known| known == name) {
+        return Ok(());
+    }
+    let suggestion = did_you_mean(name, parser.authorities.iter().map(String::as_str));
+    Err(format!("no `authority {name}` is declared above{suggestion}"))
 }
 
 /// Whether the settings have all these paths. The clients need none, because they have no files.
 pub fn has_paths(targets: &Targets, settings: &Settings, paths: &[&str]) -> bool {
-    *targets == [Target::Clients] || paths.iter().all(|it| settings.has(it))
+    *targets == [Target::Clients] || paths.iter().all(|path| settings.has(path))
 }

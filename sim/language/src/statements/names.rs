@@ -2,6 +2,7 @@
 
 use super::actions::DISK_FAULT;
 use crate::ast::{Revision, Target};
+use crate::lexer::is_identifier;
 use crate::syntax::*;
 use crate::value::{meant, word_for, words};
 
@@ -35,13 +36,14 @@ pub const TARGET: Custom<Target> = Custom {
 };
 pub const TARGETS: Many<Custom<Target>> = Many(TARGET);
 /// A target that selects a single host.
-pub const ONE: Custom<Target> = Custom { parse: |it| target(it, Target::is_one), ..TARGET };
+pub const ONE: Custom<Target> = Custom { parse: |parser| target(parser, Target::is_one), ..TARGET };
 
 /// A member's name, or a name that `let` has bound.
 pub const MEMBER: Custom<String> =
-    name(|it| it.word_of("a member", &[&it.members[..], &it.bound].concat()));
+    name(|parser| parser.word_of("a member", &[&parser.members[..], &parser.bound].concat()));
 /// The name of a snapshot that an earlier line has saved or imported.
-pub const SAVED: Custom<String> = name(|it| it.word_of("a saved snapshot", &it.backups.clone()));
+pub const SAVED: Custom<String> =
+    name(|parser| parser.word_of("a saved snapshot", &parser.backups.clone()));
 pub const NEW_SNAPSHOT: Word<String> = plain("a name for the snapshot");
 /// The name of a watch that an earlier line has opened.
 pub const WATCH: Custom<String> = name(|parser| match parser.watches.clone() {
@@ -50,16 +52,15 @@ pub const WATCH: Custom<String> = name(|parser| match parser.watches.clone() {
 });
 pub const NEW_WATCH: Custom<String> = name(|parser| {
     let name = plain::<String>("a name for the watch").parse(parser)?;
-    parser.watches.extend((!parser.watches.contains(&name)).then(|| name.clone()));
+    if !parser.watches.contains(&name) {
+        parser.watches.push(name.clone());
+    }
     Ok(name)
 });
 /// The name that `as=` gives to the revision in a response. A script may give it again.
 pub const NEW_REVISION: Custom<String> = name(|parser| {
-    let is_name = |word: &String| {
-        word.starts_with(|first: char| first.is_ascii_alphabetic())
-            && word.chars().all(|letter| letter.is_ascii_alphanumeric())
-            && word != "physical"
-    };
+    // A `-` would read as an offset, and `compact physical` as a compaction at that revision.
+    let is_name = |word: &String| is_identifier(word, "") && word != "physical";
     let what = "a revision's name must have only letters and digits, as in `as=write1`";
     Check(plain::<String>("a name for the revision"), is_name, what).parse(parser)
 });
@@ -69,13 +70,13 @@ pub const REVISION: Custom<Revision> = custom(revision, |revision| match revisio
     Revision { after: Some(name), offset: 0 } => format!(" {name}"),
     Revision { after: Some(name), offset } => format!(" {name}{offset:+}"),
 });
-pub const NEW_MEMBER: Custom<String> = name(|it| declare(it, |it| &mut it.members));
-pub const NEW_APP: Custom<String> = name(|it| declare(it, |it| &mut it.apps));
+pub const NEW_MEMBER: Custom<String> = name(|parser| declare(parser, |parser| &mut parser.members));
+pub const NEW_APP: Custom<String> = name(|parser| declare(parser, |parser| &mut parser.apps));
 /// The name that `let` binds. A script may bind the same name again.
 pub const BINDING: Custom<String> =
     name(|parser| match parser.bound.iter().any(|name| parser.peek_word() == Some(name)) {
         true => MEMBER.parse(parser),
-        false => declare(parser, |it| &mut it.bound),
+        false => declare(parser, |parser| &mut parser.bound),
     });
 
 /// A word that is printed as it was read.
@@ -105,7 +106,8 @@ fn target(parser: &mut Parser, is_allowed: fn(&Target) -> bool) -> Parsed<Target
         parser.advance();
         return Ok(target);
     }
-    let roles: Vec<&str> = ROLES.iter().filter(|it| is_allowed(&it.1)).map(|it| it.0).collect();
+    let allowed = ROLES.iter().filter(|(_, role)| is_allowed(role));
+    let roles: Vec<&str> = allowed.map(|(word, _)| *word).collect();
     let what = format!("a member ({}) or {}", parser.members.join(", "), roles.join(", "));
     let hosts: Vec<String> = parser.hosts().cloned().collect();
     parser.note_expected(&what, hosts.iter().map(String::as_str).chain(roles));
@@ -116,9 +118,7 @@ fn target(parser: &mut Parser, is_allowed: fn(&Target) -> bool) -> Parsed<Target
 /// wrong, so that later lines report no further errors.
 fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> Parsed<String> {
     let word = parser.peek_word().unwrap_or_default().to_owned();
-    let is_plain = word.starts_with(|first: char| first.is_ascii_alphabetic())
-        && word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
-    if !is_plain {
+    if !is_identifier(&word, "-_") {
         parser.note_expected("a name like `n1`", []);
         return Err(Failure::Mismatch);
     }
@@ -128,7 +128,7 @@ fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> P
     // `partition` was a valid name in detsim 0.2.0, and scenarios of that version must stay valid.
     let statements = super::keywords().filter(|keyword| *keyword != "partition");
     let keywords = statements.chain(TARGET.words()).chain(DISK_FAULT.keywords());
-    if keywords.chain(RESERVED.split(' ')).any(|it| it == word) {
+    if keywords.chain(RESERVED.split(' ')).any(|keyword| keyword == word) {
         return invalid(parser.column(), format!("`{word}` is a keyword: choose another name"));
     }
     parser.advance();

@@ -83,13 +83,13 @@ syntax! {
         if !matches!(content, Content::Line(_)), needs [HostSetup, Sidecars], members targets;
 
     "supervise n1 by=systemd restart=always": "restarts a member as systemd or the kubelet would"
-    Statement::Configure(targets, Configuration::Supervisor(it)) =
-        ["supervise" {targets: TARGETS} {it: SUPERVISOR}],
-        needs it.text("files").map(|_| Sidecars), members targets;
+    Statement::Configure(targets, Configuration::Supervisor(settings)) =
+        ["supervise" {targets: TARGETS} {settings: SUPERVISOR}],
+        needs settings.text("files").map(|_| Sidecars), members targets;
 
     "http-probe n1 path=/livez period=10s": "gives a member a liveness probe of the kubelet"
-    Statement::Configure(targets, Configuration::Probe(it)) =
-        ["http-probe" {targets: TARGETS} {it: PROBE}], members targets;
+    Statement::Configure(targets, Configuration::Probe(settings)) =
+        ["http-probe" {targets: TARGETS} {settings: PROBE}], members targets;
 
     "client-url n1 url=http://db1:2379": "makes clients dial this URL, until the next start"
     Statement::Configure(targets, Configuration::Endpoint(url)) =
@@ -101,14 +101,14 @@ syntax! {
         place Declaration, needs [HostSetup];
 
     "certificate n1 file=/n1.crt key=/n1.key by=ca": "issues a certificate to hosts or to `clients`"
-    Statement::Configure(targets, Configuration::Certificate(it)) =
-        ["certificate" {targets: Many(END)} {it: CERTIFICATE}],
-        if has_paths(&targets, &it, &["file", "key"]), needs [HostSetup], members targets;
+    Statement::Configure(targets, Configuration::Certificate(settings)) =
+        ["certificate" {targets: Many(END)} {settings: CERTIFICATE}],
+        if has_paths(&targets, &settings, &["file", "key"]), needs [HostSetup], members targets;
 
     "trust n1 file=/ca.crt authorities=ca": "writes a file of trusted authorities"
-    Statement::Configure(targets, Configuration::Trust(it)) =
-        ["trust" {targets: Many(END)} {it: TRUST}],
-        if has_paths(&targets, &it, &["file"]), needs [HostSetup], members targets;
+    Statement::Configure(targets, Configuration::Trust(settings)) =
+        ["trust" {targets: Many(END)} {settings: TRUST}],
+        if has_paths(&targets, &settings, &["file"]), needs [HostSetup], members targets;
 
     "let old = leader": "gives a name to the member that is the leader now"
     Statement::Let { name, target } = ["let" {name: BINDING} "=" {target: ONE}], members [target];
@@ -283,10 +283,9 @@ const SIZES: Then<Word<Vec<usize>>> = Then(
     ),
     |parser, sizes| match parser.members.len() {
         most if sizes.iter().all(|size| (1..=most).contains(size)) => Ok(()),
-        most => Err(format!(
-            "`size=` must be from 1 to {most}, the number of members in this \
-            line"
-        )),
+        most => {
+            Err(format!("`size=` must be from 1 to {most}, the number of members in this line"))
+        }
     },
 );
 

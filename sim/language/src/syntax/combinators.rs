@@ -111,7 +111,8 @@ wraps! { Then.0 -> S::Value;
     fn parse(&self, parser: &mut Parser) -> Parsed<S::Value> {
         let column = parser.column();
         let value = self.0.parse(parser)?;
-        self.1(parser, &value).map(|()| value).or_else(|what| invalid(column, what))
+        self.1(parser, &value).or_else(|what| invalid(column, what))?;
+        Ok(value)
     }
 
     fn print(&self, value: &S::Value) -> String {

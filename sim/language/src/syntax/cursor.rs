@@ -104,7 +104,9 @@ impl Parser {
     fn expected(&self) -> (Vec<String>, Vec<&str>) {
         let mut expected = Vec::new();
         let mut valid = Vec::new();
-        for (_, hint) in self.cursor.hints.iter().filter(|it| it.0.contains(&self.column())) {
+        for (_, hint) in
+            self.cursor.hints.iter().filter(|(columns, _)| columns.contains(&self.column()))
+        {
             let (what, words) = match hint {
                 Hint::Word(word) => (format!("`{word}`"), vec![*word]),
                 Hint::Setting(name) => (format!("`{name}=`"), vec![*name]),
@@ -133,13 +135,15 @@ impl Parser {
     /// Takes this word if it is next.
     pub fn takes(&mut self, word: &'static str) -> bool {
         let is_next = self.peek_word() == Some(word);
-        match is_next {
-            true => self.advance(),
-            false => self.hint(0, Hint::Word(word)),
+        if is_next {
+            self.advance();
+        } else {
+            self.hint(0, Hint::Word(word));
         }
         is_next
     }
 
+    /// Takes this word, which must be next.
     pub fn must_take(&mut self, word: &'static str) -> Parsed<()> {
         if self.takes(word) { Ok(()) } else { Err(Failure::Mismatch) }
     }
@@ -181,13 +185,15 @@ impl Parser {
             let own_hints = self.cursor.hints.len();
             let parsed = parse(self);
             let progress = best_rest.len().cmp(&self.cursor.rest.len());
+            // Only the hints of the alternatives that got furthest can explain a failure.
             match progress {
                 Ordering::Less => self.cursor.hints.truncate(own_hints),
                 Ordering::Equal => {}
                 Ordering::Greater => drop(self.cursor.hints.drain(first_hint..own_hints)),
             }
             if progress.then(rank(&parsed).cmp(&rank(&best))).is_gt() {
-                (best, best_rest) = (parsed, replace(&mut self.cursor.rest, start.clone()));
+                best = parsed;
+                best_rest = replace(&mut self.cursor.rest, start.clone());
             } else if self.cursor.rest.len() < start.len() {
                 self.cursor.rest.clone_from(&start);
             }
@@ -211,30 +217,32 @@ impl Parser {
 
     /// Takes the setting with this name from among the next `len` tokens.
     pub fn take_setting(&mut self, wanted: &'static str, len: usize) -> Parsed<Token> {
-        let is_it =
+        let is_wanted =
             |token: &TokenKind| matches!(token, TokenKind::Setting { name, .. } if name == wanted);
-        self.pull(wanted, len, Hint::Setting, &is_it)?.ok_or(Failure::Mismatch)
+        self.pull(wanted, len, Hint::Setting, &is_wanted)?.ok_or(Failure::Mismatch)
     }
 
     /// Takes this word from among the settings, if it is there.
     pub fn take_switch(&mut self, name: &'static str) -> Parsed<bool> {
-        let is_it = |token: &TokenKind| matches!(token, TokenKind::Word(word) if word == name);
-        Ok(self.pull(name, self.settings_len(), Hint::Word, &is_it)?.is_some())
+        let is_wanted = |token: &TokenKind| matches!(token, TokenKind::Word(word) if word == name);
+        Ok(self.pull(name, self.settings_len(), Hint::Word, &is_wanted)?.is_some())
     }
 
+    /// Removes the wanted token from among the next `len`, or leaves a hint if there is none. Fails
+    /// if there are two.
     fn pull(
         &mut self,
         name: &'static str,
         len: usize,
         hint: fn(&'static str) -> Hint,
-        is_it: &dyn Fn(&TokenKind) -> bool,
+        is_wanted: &dyn Fn(&TokenKind) -> bool,
     ) -> Parsed<Option<Token>> {
-        let Some(index) = self.rest().take(len).position(is_it) else {
+        let Some(index) = self.rest().take(len).position(is_wanted) else {
             self.hint(len.saturating_sub(1), hint(name));
             return Ok(None);
         };
         let token = self.cursor.rest.remove(index);
-        match self.cursor.rest.iter().take(len - 1).find(|token| is_it(&token.kind)) {
+        match self.cursor.rest.iter().take(len - 1).find(|token| is_wanted(&token.kind)) {
             Some(again) => invalid(again.column, format!("`{name}` is given twice")),
             None => Ok(token),
         }
@@ -265,8 +273,9 @@ impl Parser {
             if settings.has(name) {
                 return invalid(column, format!("`{name}` is given twice"));
             }
-            let switch = (kind == ValueType::Switch).then_some(Value::Switch);
-            let Some(value) = kind.read(&text).or(switch) else {
+            let value =
+                if kind == ValueType::Switch { Some(Value::Switch) } else { kind.read(&text) };
+            let Some(value) = value else {
                 let valid = if let ValueType::Words(words) = kind { words } else { &[] };
                 return wrong_value(column, name, &text, &kind.describe(), valid);
             };
@@ -296,7 +305,7 @@ impl Parser {
 
     /// Requires the end of the line.
     pub fn end(&self) -> Parsed<()> {
-        self.peek().map_or(Ok(()), |_| Err(Failure::Mismatch))
+        if self.peek().is_none() { Ok(()) } else { Err(Failure::Mismatch) }
     }
 }
 

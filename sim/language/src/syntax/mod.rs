@@ -153,7 +153,10 @@ macro_rules! syntax {
             }),+],
             parsers: &[$(|parser| {
                 $(syntax!(@parse parser $piece);)*
-                $($condition.then_some(()).ok_or(Failure::Mismatch)?;)?
+                $(let is_complete = $condition;
+                if !is_complete {
+                    return Err(Failure::Mismatch);
+                })?
                 Ok($($path)::+ $(($($tuple)*))? $({$($fields)*})?)
             }),+],
             print: |value| match value {$(

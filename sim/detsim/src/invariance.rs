@@ -27,13 +27,18 @@ const FAULT: u32 = u32::MAX;
 /// The names of the changes after which the checkers no longer report a record's primary finding.
 /// Empty if the checkers are right, or if the record has no finding.
 pub fn hidden_by(run: &RunRecord) -> Vec<&'static str> {
-    let hides = |change: &Change| {
+    if run.primary().is_none() {
+        return Vec::new();
+    }
+    let mut hiding = Vec::new();
+    for (name, change) in CHANGES {
         let mut changed = run.clone();
         change(&mut changed);
-        !judge(changed, &[]).findings.iter().any(|it| it.is_named(&run.signature))
-    };
-    let hiding = CHANGES.iter().filter(|(_, change)| run.primary().is_some() && hides(change));
-    hiding.map(|(name, _)| *name).collect()
+        if !judge(changed, &[]).findings.iter().any(|finding| finding.is_named(&run.signature)) {
+            hiding.push(name);
+        }
+    }
+    hiding
 }
 
 fn save(run: &mut RunRecord) {
@@ -47,10 +52,10 @@ fn cut_short(run: &mut RunRecord) {
 /// Inserts events about the first process right after its start, before it serves.
 fn after_first_start(history: &mut History, events: fn(MemberIndex) -> Vec<FaultEvent>) {
     let Some(first) = history.processes.first() else { return };
-    let (member, at) = (first.member, first.started);
-    let events = events(member).into_iter().map(|it| NemesisEvent {
-        fault_events: vec![it],
-        ..NemesisEvent::plain(at, vec![member], "added")
+    let member = first.member;
+    let events = events(member).into_iter().map(|event| NemesisEvent {
+        fault_events: vec![event],
+        ..NemesisEvent::plain(first.started, vec![member], "added")
     });
     let mut all = history.nemesis_events.iter();
     let start = all.position(|it| it.fault_events.contains(&FaultEvent::Started(member)));
@@ -62,6 +67,7 @@ fn fault(kind: FaultKind, member: MemberIndex) -> Fault {
     Fault { id: FAULT, kind, members: vec![member], links: Vec::new(), rate_ppm: None }
 }
 
+/// Adds a pause without any duration.
 fn pause(run: &mut RunRecord) {
     after_first_start(&mut run.history, |member| {
         vec![
@@ -71,6 +77,7 @@ fn pause(run: &mut RunRecord) {
     });
 }
 
+/// Adds a graceful restart without any duration.
 fn restart(run: &mut RunRecord) {
     let history = &mut run.history;
     after_first_start(history, |member| {
@@ -79,8 +86,13 @@ fn restart(run: &mut RunRecord) {
         vec![stop, FaultEvent::Ended(member), FaultEvent::Started(member)]
     });
     let Some(first) = history.processes.first().cloned() else { return };
-    let (at, member) = (first.started, first.member);
-    history.exits.insert(0, ProcessExit { at, member, requested: true, ..ProcessExit::default() });
+    let exit = ProcessExit {
+        at: first.started,
+        member: first.member,
+        requested: true,
+        ..ProcessExit::default()
+    };
+    history.exits.insert(0, exit);
     history.processes.insert(0, first);
 }
 
@@ -118,6 +130,7 @@ fn close_gaps(run: &mut RunRecord) {
             operation.call,
             Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
         );
+        // The second sequence number counts the invocations before the completion.
         if let Some(&next) = invocations.get(operation.sequence.1 as usize)
             && is_of_keys
             && !nemesis_events.iter().any(|it| (operation.completed..=next).contains(&it.at))

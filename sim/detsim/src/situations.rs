@@ -1,7 +1,8 @@
 //! Finds the situations that applications have met. It reads what happened, and not what a nemesis
 //! intended, so a fault that missed its aim does not count.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use detsim_record::{
@@ -46,6 +47,16 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
     record.unreached_apps = unreached;
 }
 
+/// How long a fault lasts, compared with the TTL of an application's lease.
+#[derive(PartialEq)]
+enum Length {
+    /// The application has no lease, does not run, or has no renewal that the fault must delay.
+    Harmless,
+    WithinTtl,
+    BeyondTtl,
+}
+
+/// An application, and the run in which it may have met a situation.
 struct Subject<'a> {
     history: &'a History,
     internals: &'a Internals,
@@ -58,16 +69,14 @@ struct Subject<'a> {
 impl Subject<'_> {
     fn has_met(&self, situation: Situation) -> bool {
         let Subject { history, app, host, .. } = *self;
-        let (facts, mut calls) = (history.facts(), history.calls_of(app));
+        let facts = history.facts();
+        let mut calls = history.calls_of(app);
         let mut pauses =
             facts.faults.of_kind(FaultKind::Pause).filter(|it| it.fault.members.contains(&host));
+        // Whether a call has completed while the process that made it was still running.
         let is_outlived = |call: &Operation| {
-            facts
-                .processes
-                .ends(host)
-                .find(|at| call.invoked <= *at)
-                .is_none_or(|at| call.completed < at)
-                && call.completed != Time::NEVER
+            let process_end = facts.processes.ends(host).find(|at| call.invoked <= *at);
+            call.completed < process_end.unwrap_or(Time::NEVER)
         };
         match situation {
             _ if self.has_met_in_kubernetes(situation) => true,
@@ -83,13 +92,13 @@ impl Subject<'_> {
                 })
             }
             Situation::ShortPartition => {
-                self.isolations(host).any(|it| self.outlasts_ttl(it) == Some(false))
+                self.isolations(host).any(|cut| self.length(cut) == Length::WithinTtl)
             }
             Situation::LongPartition => {
-                self.isolations(host).any(|it| self.outlasts_ttl(it) == Some(true))
+                self.isolations(host).any(|cut| self.length(cut) == Length::BeyondTtl)
             }
-            Situation::ShortPause => pauses.any(|it| self.outlasts_ttl(it) == Some(false)),
-            Situation::LongPause => pauses.any(|it| self.outlasts_ttl(it) == Some(true)),
+            Situation::ShortPause => pauses.any(|pause| self.length(pause) == Length::WithinTtl),
+            Situation::LongPause => pauses.any(|pause| self.length(pause) == Length::BeyondTtl),
             Situation::BrokenWatch => watches_of(history, app).iter().any(|watch| {
                 watch.operation.reply().is_none()
                     && watch.is_broken(history)
@@ -97,6 +106,7 @@ impl Subject<'_> {
             }),
             Situation::CompactedWatch => self.has_compacted_watch(),
             Situation::LeaderlessMember => {
+                // Raft draws each election timeout from up to twice the configured one.
                 let election = 2 * Duration::from_millis(history.settings.election_timeout_ms);
                 calls.any(|call| {
                     self.isolations(call.member).any(|isolation| {
@@ -118,7 +128,7 @@ impl Subject<'_> {
             }
             Situation::OwnRestart => history.imposed_restarts().any(|it| it.host == host),
             Situation::Restore => {
-                history.restored.iter().flat_map(|it| &it.entered).any(|it| self.runs(it.1))
+                history.restored.iter().flat_map(|it| &it.entered).any(|(_, at)| self.runs(*at))
             }
         }
     }
@@ -148,11 +158,11 @@ impl Subject<'_> {
     }
 
     fn has_met_fault(&self) -> bool {
-        let (history, facts) = (self.history, self.history.facts());
-        let faults =
-            facts.faults.all().filter(|it| it.1.kind != FaultKind::Operation).map(|it| it.0);
+        let history = self.history;
+        let facts = history.facts();
+        let faults = facts.faults.all().filter(|(_, fault)| fault.kind != FaultKind::Operation);
         let stops = facts.processes.downtimes.iter().filter(|it| history.app_on(it.host).is_none());
-        faults.chain(stops.map(|it| it.from)).any(|at| self.runs(at))
+        faults.map(|(at, _)| at).chain(stops.map(|stop| stop.from)).any(|at| self.runs(at))
     }
 
     fn has_expired_token(&self) -> bool {
@@ -160,8 +170,7 @@ impl Subject<'_> {
         let mut cancelled =
             history.watched.iter().filter(|it| it.message.cancel_reason.contains(INVALID_TOKEN));
         history.calls_of(app).filter_map(error_of).any(|it| it.contains(INVALID_TOKEN))
-            || cancelled
-                .any(|it| app.clients.contains(&history.operations[it.op.0 as usize].client))
+            || cancelled.any(|it| app.clients.contains(&history.operation(it.op).client))
     }
 
     fn runs(&self, at: Time) -> bool {
@@ -188,11 +197,15 @@ impl Subject<'_> {
         })
     }
 
-    /// `None` if there is no lease, or the fault is too short to delay a renewal.
-    fn outlasts_ttl(&self, fault: &LastingFault) -> Option<bool> {
-        let ttl = self.history.ttl_of(self.app, fault.from).or(self.election_lease)?;
+    fn length(&self, fault: &LastingFault) -> Length {
         let lasts = fault.to.since(fault.from);
-        (self.runs(fault.from) && lasts >= ttl / 3).then_some(lasts > ttl)
+        match self.history.ttl_of(self.app, fault.from).or(self.election_lease) {
+            _ if !self.runs(fault.from) => Length::Harmless,
+            Some(ttl) if lasts > ttl => Length::BeyondTtl,
+            // Clients renew a lease after a third of its TTL.
+            Some(ttl) if lasts >= ttl / 3 => Length::WithinTtl,
+            _ => Length::Harmless,
+        }
     }
 
     /// An application that reads again, or gives up, never hears of the compaction.
@@ -214,24 +227,35 @@ impl Subject<'_> {
         })
     }
 
+    /// Whether the application got a revision that had been outdated for `STALE_AFTER` when it made
+    /// the call.
     fn has_stale_answer(&self) -> bool {
-        let History { operations, watched, .. } = self.history;
-        let replies = operations
+        let history = self.history;
+        let replies = history
+            .operations
             .iter()
-            .filter(|it| !matches!(it.call, Call::Watch(_)))
-            .filter_map(|it| Some((it.completed, it.reply()?.header.revision, it)));
-        let created = watched
-            .iter()
-            .filter(|it| it.message.created)
-            .map(|it| (it.at, it.message.revision, &operations[it.op.0 as usize]));
-        let mut answers = Vec::from_iter(replies.chain(created).filter(|it| it.1 > 0));
-        answers.sort_by_key(|it| it.0);
-        let mut newest: Vec<(Time, i64)> = Vec::new();
-        answers.into_iter().any(|(at, revision, call)| {
-            let later = newest.get(newest.partition_point(|it| it.1 <= revision)).copied();
-            newest.extend(later.is_none().then_some((at, revision)));
-            self.app.clients.contains(&call.client)
-                && later.is_some_and(|it| it.0.after(STALE_AFTER) < call.invoked)
-        })
+            .filter(|call| !matches!(call.call, Call::Watch(_)))
+            .filter_map(|call| Some((call.completed, call.reply()?.header.revision, call)));
+        let created =
+            history.watched.iter().filter(|watched| watched.message.created).map(|watched| {
+                (watched.at, watched.message.revision, history.operation(watched.op))
+            });
+        let mut answers =
+            Vec::from_iter(replies.chain(created).filter(|(_, revision, _)| *revision > 0));
+        answers.sort_by_key(|(at, ..)| *at);
+        // Each revision that was once the highest known to any client, and when it became known.
+        let mut highest = BTreeMap::<i64, Time>::new();
+        for (at, revision, call) in answers {
+            match highest.range((Excluded(revision), Unbounded)).next() {
+                Some((_, outdated)) => {
+                    let is_own = self.app.clients.contains(&call.client);
+                    if is_own && outdated.after(STALE_AFTER) < call.invoked {
+                        return true;
+                    }
+                }
+                None => _ = highest.entry(revision).or_insert(at),
+            }
+        }
+        false
     }
 }

@@ -36,49 +36,52 @@ pub fn effective(
     is_exact: bool,
 ) -> Option<Flags> {
     let path = file_of(given);
-    if !is_exact && path.is_none() && given.iter().all(|it| flags::set_by(&it.0).is_none()) {
+    if !is_exact && path.is_none() && given.iter().all(|(name, _)| flags::set_by(name).is_none()) {
         return None;
     }
-    let mut settings: Flags = match path {
-        Some(path) => {
-            let text = files.get(&format!("/{}", path.trim_start_matches('/')));
-            // A server exits if its file is missing or malformed.
-            let keys =
-                text.and_then(|text| yaml(text).ok()).as_ref().map(keys_of).unwrap_or_default();
-            let is_kept = |name: &str| {
-                name == SERVER || flags::is_variable(name) && flags::set_by(name).is_none()
-            };
-            let kept = given.iter().filter(|it| is_kept(&it.0)).cloned();
-            keys.into_iter().map(|(key, value)| (flag_of_key(&key), value)).chain(kept).collect()
+    let mut settings = Flags::new();
+    // A server exits if its file is missing or malformed, so such a file sets nothing.
+    if let Some(path) = path
+        && let Some(text) = files.get(&format!("/{}", path.trim_start_matches('/')))
+        && let Ok(file) = yaml(text)
+    {
+        settings.extend(keys_of(&file).into_iter().map(|(key, value)| (flag_of_key(&key), value)));
+    }
+    for (name, value) in given {
+        let is_variable = flags::is_variable(name);
+        let has_effect = match path {
+            // With a file, etcd ignores all its flags and variables, but the Go runtime does not.
+            Some(_) => name == SERVER || is_variable && flags::set_by(name).is_none(),
+            None => !is_variable || !value.is_empty(),
+        };
+        if has_effect {
+            settings.push((flags::setting(name), value.clone()));
         }
-        None => {
-            let set = given.iter().filter(|it| !flags::is_variable(&it.0) || !it.1.is_empty());
-            set.map(|(name, value)| (flags::setting(name), value.clone())).collect()
-        }
-    };
+    }
     if is_exact || path.is_some() {
         add_defaults(&mut settings);
     }
     Some(settings)
 }
 
+/// Adds etcd's defaults for the name, the data directory and the URLs that are unset or empty.
 fn add_defaults(settings: &mut Flags) {
-    let mut or = |name: &str, default: String| {
+    let mut ensure = |name: &str, default: String| {
         settings.retain(|(known, value)| known != name || !value.is_empty());
         value_of(settings, name).map(str::to_owned).unwrap_or_else(|| {
             settings.push((name.to_owned(), default.clone()));
             default
         })
     };
-    let name = or("name", "default".to_owned());
-    or("data-dir", format!("{name}.etcd"));
+    let name = ensure("name", "default".to_owned());
+    ensure("data-dir", format!("{name}.etcd"));
     let [client, peer] = [2379, 2380].map(|port| format!("http://localhost:{port}"));
-    or("listen-client-urls", client.clone());
-    or("advertise-client-urls", client);
-    or("listen-peer-urls", peer.clone());
-    let peers = or("initial-advertise-peer-urls", peer);
+    ensure("listen-client-urls", client.clone());
+    ensure("advertise-client-urls", client);
+    ensure("listen-peer-urls", peer.clone());
+    let peers = ensure("initial-advertise-peer-urls", peer);
     let entries: Vec<String> = peers.split(',').map(|url| format!("{name}={url}")).collect();
-    or("initial-cluster", entries.join(","));
+    ensure("initial-cluster", entries.join(","));
 }
 
 /// Reads YAML as etcd does: of two equal keys, the last one counts.
@@ -89,7 +92,7 @@ fn add_defaults(settings: &mut Flags) {
 pub fn yaml(text: &str) -> Result<Value, (usize, String)> {
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-        let line = error.location().map_or(1, |it| it.line() as usize);
+        let line = error.location().map_or(1, |location| location.line() as usize);
         (line, error.without_snippet().to_string())
     })
 }
@@ -104,16 +107,18 @@ pub fn keys_of(file: &Value) -> Flags {
 
 fn flatten(key: &str, value: &Value, keys: &mut Flags) {
     let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let is_in_nanos = ["-interval", "-time", "-timeout", "-duration"]
-        .iter()
-        .any(|it| key.ends_with(it) && !["heartbeat-interval", "election-timeout"].contains(&key));
+    // In a file, a duration without a unit is in nanoseconds. Two keys are plain milliseconds.
+    let is_duration =
+        ["-interval", "-time", "-timeout", "-duration"].iter().any(|suffix| key.ends_with(suffix));
+    let is_in_nanos = is_duration && !matches!(key, "heartbeat-interval" | "election-timeout");
     let text = match value {
         Value::Null => return,
         Value::Object(section) => {
             let prefix = if key.is_empty() { String::new() } else { format!("{key}.") };
-            return section
-                .iter()
-                .for_each(|(name, it)| flatten(&(prefix.clone() + name), it, keys));
+            for (name, inner) in section {
+                flatten(&format!("{prefix}{name}"), inner, keys);
+            }
+            return;
         }
         Value::Array(items) => items.iter().map(plain).collect::<Vec<String>>().join(","),
         Value::Number(nanos) if is_in_nanos => format!("{nanos}ns"),

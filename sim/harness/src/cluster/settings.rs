@@ -4,6 +4,7 @@
 use detsim_language::flags::SERVER;
 use detsim_language::value::duration;
 use detsim_record::{History, MemberIndex, ProcessFlags, Retention, ServerProcess, Settings};
+use detsim_settings::value_of;
 use detsim_world::{Launch, World};
 
 /// Records that a server starts now, and widens the history's settings to cover its flags.
@@ -14,9 +15,11 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     let server = process.number(SERVER).unwrap_or(1) as usize;
     process.release = world.releases().get(server - 1).copied().flatten();
     // A detcd in a cluster with a real etcd is told to behave as that etcd's version.
-    let beside =
-        world.releases().into_iter().flatten().next().filter(|_| process.minor().is_none());
-    process.flags.extend(beside.map(|it| ("compat-version".to_owned(), format!("3.{}", it.minor))));
+    if process.minor().is_none()
+        && let Some(etcd) = world.releases().into_iter().flatten().next()
+    {
+        process.flags.push(("compat-version".to_owned(), format!("3.{}", etcd.minor)));
+    }
     process.settings = settings(&process, &history.settings);
     history.settings = if history.processes.is_empty() {
         process.settings.clone()
@@ -26,12 +29,39 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     history.processes.push(process);
 }
 
-/// The shortest TTL that etcd grants, given its heartbeat interval and its election timeout in
-/// milliseconds. It rounds one and a half election timeouts down to whole heartbeats.
-pub(crate) fn lease_ttl_min_s((heartbeat_ms, election_ms): (u64, u64)) -> u64 {
-    let heartbeat_ms = heartbeat_ms.max(1);
-    let ticks = (election_ms / heartbeat_ms).saturating_mul(3) / 2;
-    ticks.saturating_mul(heartbeat_ms).div_ceil(1_000)
+/// etcd's default for `--heartbeat-interval`.
+const HEARTBEAT_MS: u64 = 100;
+/// The largest default of any release for `--snapshot-count`.
+const SNAPSHOT_COUNT: u64 = 100_000;
+/// etcd's default and its minimum for `--watch-progress-notify-interval`.
+const PROGRESS_DEFAULT_MS: u64 = 600_000;
+const PROGRESS_MIN_MS: u64 = 100;
+
+/// A member's heartbeat interval and election timeout.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Timing {
+    pub heartbeat_ms: u64,
+    pub election_ms: u64,
+}
+
+impl Timing {
+    /// The timing that these flags give. A value that is not a number above zero keeps a member
+    /// from starting, so the default stands in for it.
+    pub fn of(flags: &[(String, String)]) -> Timing {
+        let number = |name| value_of(flags, name)?.parse().ok().filter(|ms| *ms > 0);
+        Timing {
+            heartbeat_ms: number("heartbeat-interval").unwrap_or(HEARTBEAT_MS),
+            election_ms: number("election-timeout")
+                .unwrap_or(Settings::default().election_timeout_ms),
+        }
+    }
+
+    /// The shortest TTL that etcd grants. It rounds one and a half election timeouts down to whole
+    /// heartbeats.
+    pub fn lease_ttl_min_s(self) -> u64 {
+        let ticks = (self.election_ms / self.heartbeat_ms).saturating_mul(3) / 2;
+        ticks.saturating_mul(self.heartbeat_ms).div_ceil(1_000)
+    }
 }
 
 /// Derives the limits and timeouts of one process from its flags. Other settings are taken from
@@ -39,16 +69,16 @@ pub(crate) fn lease_ttl_min_s((heartbeat_ms, election_ms): (u64, u64)) -> u64 {
 fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     let default = Settings::default();
     let number = |flag, default| process.number(flag).unwrap_or(default);
+    // Unlike for the other flags, 0 is a real limit for these counts and not the default.
     let count =
         |flag, default| process.flag(flag).and_then(|it| it.parse().ok()).unwrap_or(default);
-    let election_timeout_ms = number("election-timeout", default.election_timeout_ms);
-    let timing = (number("heartbeat-interval", 100), election_timeout_ms);
+    let timing = Timing::of(&process.flags);
     let sleep = process.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
     Settings {
         max_txn_ops: count("max-txn-ops", default.max_txn_ops),
         max_learners: count("max-learners", default.max_learners),
-        election_timeout_ms,
-        lease_ttl_min_s: lease_ttl_min_s(timing) as i64,
+        election_timeout_ms: timing.election_ms,
+        lease_ttl_min_s: timing.lease_ttl_min_s() as i64,
         quota_bytes: number("quota-backend-bytes", default.quota_bytes),
         max_request_bytes: number("max-request-bytes", default.max_request_bytes),
         compaction_batch_limit: number("compaction-batch-limit", default.compaction_batch_limit),
@@ -59,7 +89,7 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
 }
 
 /// What the flags of each real server promise, such as how much history it keeps. Empty if any of
-/// the values cannot be parsed.
+/// the values cannot be parsed, because the rules about flags need those of all processes.
 pub fn promises(history: &History) -> Vec<ProcessFlags> {
     history.processes.iter().map(promised).collect::<Option<_>>().unwrap_or_default()
 }
@@ -77,14 +107,18 @@ fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
         retention: match (kept, process.flag("auto-compaction-mode")) {
             (None, _) => Retention::All,
             (Some(kept), Some("revision")) => Retention::Revisions(kept.parse().ok()?),
+            // etcd reads a period without a unit as hours.
             (Some(kept), _) => Retention::Period(ms(kept).or_else(|| ms(&format!("{kept}h")))?),
         },
-        // The largest default of any release.
-        snapshot_count: process.number("snapshot-count").unwrap_or(100_000),
+        snapshot_count: process.number("snapshot-count").unwrap_or(SNAPSHOT_COUNT),
         pre_vote: is_on("pre-vote", process.minor() != Some(4)),
         strict_reconfig_check: is_on("strict-reconfig-check", true),
         max_request_bytes: process.settings.max_request_bytes,
-        progress_interval_ms: if progress == 0 { 600_000 } else { progress.max(100) },
+        progress_interval_ms: if progress == 0 {
+            PROGRESS_DEFAULT_MS
+        } else {
+            progress.max(PROGRESS_MIN_MS)
+        },
         token_ttl_ms: is_simple.then_some(process.settings.auth_token_ttl_s.saturating_mul(1_000)),
     })
 }

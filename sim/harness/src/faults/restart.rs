@@ -6,6 +6,7 @@ use detsim_language::fault::Fault;
 use detsim_language::flags::setting;
 use detsim_language::value::Parameter;
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_settings::value_of;
 use detsim_world::WorldError;
 
 use super::Kind;
@@ -15,7 +16,7 @@ use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choi
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::launch::{changed_launch, launch};
 use crate::cluster::member::{Process, Restart};
-use crate::cluster::settings::lease_ttl_min_s;
+use crate::cluster::settings::Timing;
 use crate::cluster::{Control, Source};
 
 /// Pairs of heartbeat interval and election timeout that etcd accepts, in milliseconds.
@@ -30,7 +31,8 @@ const TIMING: [(u64, u64); 8] = [
     (300, 3_000),
 ];
 
-/// Flags that a restart can change: name, default, and alternative values.
+/// Flags that a restart can change: name, default, and alternative values. Each has at least two
+/// alternatives, so that one always differs from a member's current value.
 const OTHER_FLAGS: [(&str, &str, &[&str]); 7] = [
     ("compaction-batch-limit", "0", &["10", "100"]),
     ("max-snapshots", "5", &["1", "2"]),
@@ -41,9 +43,15 @@ const OTHER_FLAGS: [(&str, &str, &[&str]); 7] = [
     ("watch-progress-notify-interval", "0s", &["100ms", "1s"]),
 ];
 
+/// The words of `flags=`: `timing`, and then the names in `OTHER_FLAGS`.
 const FLAG_WORDS: [&str; 8] = {
-    let [a, b, c, d, e, f, g] = OTHER_FLAGS;
-    ["timing", a.0, b.0, c.0, d.0, e.0, f.0, g.0]
+    let mut words = ["timing"; 8];
+    let mut at = 1;
+    while at < words.len() {
+        (words[at], ..) = OTHER_FLAGS[at - 1];
+        at += 1;
+    }
+    words
 };
 
 /// The flags that decide which cluster a member is in, and with which data.
@@ -77,43 +85,57 @@ const NEMESES: &[Nemesis] = &[
 ];
 
 fn reconfigure(strike: &mut Strike<'_>) -> Parts {
+    // A single value takes no random number.
     let what = match strike.settings.words("flags") {
         [only] => only.as_str(),
         _ => strike.word("flags"),
     };
     let mut parts = Vec::new();
     for &member in &strike.members {
-        let change = match OTHER_FLAGS.iter().find(|(name, ..)| *name == what) {
-            Some((name, default, values)) => {
-                let given = strike.view.flags[member].iter().find(|(flag, _)| flag == name);
-                let before = given.map_or(*default, |(_, value)| value.as_str());
-                let others: Vec<&str> = values.iter().copied().filter(|it| *it != before).collect();
-                Some(
-                    [*strike.stream.pick(&others), before]
-                        .map(|value| vec![Flag::new(name, value)]),
-                )
-            }
-            None => other_timing(strike.view.timing[member], strike.stream),
+        let Some([new, old]) = draw_change(what, &strike.view.flags[member], strike.stream) else {
+            continue;
         };
-        for (at, flags) in [NOW, strike.lasts].into_iter().zip(change.into_iter().flatten()) {
-            let targets = strike.view.named(&[member]);
-            parts.push((at, Action::Restart(StartAction { targets, wipe: false, flags })));
-        }
+        let restart = |flags| {
+            Action::Restart(StartAction {
+                targets: strike.view.named(&[member]),
+                wipe: false,
+                flags,
+            })
+        };
+        parts.extend(strike.between(restart(new), restart(old)));
     }
     parts
 }
 
-/// Picks another timing that gives the same minimum lease TTL as `before`. Returns the flags of the
-/// new timing and of the old one.
-fn other_timing(before: (u64, u64), stream: &mut Stream) -> Option<[Vec<Flag>; 2]> {
-    let like =
-        |other: &(u64, u64)| *other != before && lease_ttl_min_s(*other) == lease_ttl_min_s(before);
-    let choices: Vec<(u64, u64)> = TIMING.into_iter().filter(like).collect();
-    let flags = |(heartbeat, election): (u64, u64)| {
-        let heartbeat = Flag::new("heartbeat-interval", &heartbeat.to_string());
-        vec![heartbeat, Flag::new("election-timeout", &election.to_string())]
+/// Draws other values for the flags that a word of `flags=` stands for. Returns the flags with the
+/// new values and with the current ones, or `None` if no other value fits.
+fn draw_change(
+    what: &str,
+    current: &[(String, String)],
+    stream: &mut Stream,
+) -> Option<[Vec<Flag>; 2]> {
+    let Some((name, default, values)) = OTHER_FLAGS.iter().find(|(name, ..)| *name == what) else {
+        return other_timing(Timing::of(current), stream);
     };
-    (!choices.is_empty()).then(|| [*stream.pick(&choices), before].map(flags))
+    let before = value_of(current, name).unwrap_or(default);
+    let others = Vec::from_iter(values.iter().copied().filter(|value| *value != before));
+    Some([*stream.pick(&others), before].map(|value| vec![Flag::new(name, value)]))
+}
+
+/// Like [`draw_change`], for a timing. The new timing gives the same minimum lease TTL as `before`.
+fn other_timing(before: Timing, stream: &mut Stream) -> Option<[Vec<Flag>; 2]> {
+    let mut choices =
+        TIMING.map(|(heartbeat_ms, election_ms)| Timing { heartbeat_ms, election_ms }).to_vec();
+    choices.retain(|other| *other != before && other.lease_ttl_min_s() == before.lease_ttl_min_s());
+    if choices.is_empty() {
+        return None;
+    }
+    Some([*stream.pick(&choices), before].map(|timing| {
+        vec![
+            Flag::new("heartbeat-interval", &timing.heartbeat_ms.to_string()),
+            Flag::new("election-timeout", &timing.election_ms.to_string()),
+        ]
+    }))
 }
 
 /// Implements the statement `start TARGETS ...`. A member that is still stopping starts when its
@@ -125,7 +147,8 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
         let member = &control.cluster[index];
         let stays_up = matches!(member.process, Process::Running | Process::Stopping(Some(_)));
         let is_off = member.on.is_some_and(|host| control.cluster[host].is_off);
-        if stays_up || control.source == Source::Schedule && (is_off || !member.may_start(wipe)) {
+        let is_unsafe = is_off || !member.may_start(wipe);
+        if stays_up || control.source == Source::Schedule && is_unsafe {
             return Ok(false);
         }
         // A member keeps its previous flags if a fault took it down, or if systemd starts it.
@@ -208,5 +231,5 @@ fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), Worl
 fn with_overrides<'a>(injection: Injection<'a>, flags: &[Flag], wipe: bool) -> Injection<'a> {
     let flags = flags.iter().filter(|flag| IDENTITY.contains(&flag.name.as_str()));
     let injection = injection.called(wipe.then_some("disk wipe"));
-    flags.fold(injection, |it, flag| it.called(&*format!("`{}` override", flag.name)))
+    flags.fold(injection, |injection, flag| injection.called(&*format!("`{}` override", flag.name)))
 }

@@ -25,7 +25,7 @@ use crate::cluster::Source;
 use crate::cluster::member::{Join, Member};
 use crate::faults::application::{Caller, awaited};
 use crate::faults::injection_of;
-use crate::faults::nemesis::view::{View, timing};
+use crate::faults::nemesis::view::View;
 use crate::faults::nemesis::{DrawFault, draw_fault};
 use crate::stop::Stop;
 
@@ -308,7 +308,6 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
         is_config_uncertain: cluster.is_config_uncertain(),
         is_changing: is_changing(runner),
         sees_messages: runner.world.capabilities().has(Capability::MessageClasses),
-        timing: cluster.members.iter().map(|member| timing(&flags(member))).collect(),
         flags: cluster.members.iter().map(flags).collect(),
     }
 }

@@ -6,7 +6,7 @@ use detsim_language::ast::{Flag, Named};
 use detsim_language::value::{Settings, Value};
 use detsim_record::MemberIndex;
 
-use super::view::{View, timing};
+use super::view::View;
 use super::{KINDS, draw_fault};
 
 /// The number of trial faults that must all find no target before a setting counts as infeasible.
@@ -22,7 +22,7 @@ pub fn feasible(
     flags: &[Flag],
 ) -> Option<Named> {
     let view = healthy(members, spares, flags);
-    let entry = KINDS.iter().find(|it| it.name == nemesis.kind)?;
+    let entry = KINDS.iter().find(|entry| entry.name == nemesis.kind)?;
     let mut stream = Streams::new(0).stream("feasibility");
     let mut strikes = |settings: &Settings| {
         (0..TRIALS).any(|_| !draw_fault(entry.name, None, settings, &view, &mut stream).is_empty())
@@ -44,9 +44,11 @@ pub fn feasible(
     strikes(&nemesis.settings.with_defaults(entry.parameters)).then_some(nemesis)
 }
 
+/// The view of a cluster without faults. A flag with several values has its first.
 fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
     let hosts = members + spares;
-    let flags = flags.iter().filter_map(|it| Some((it.name.clone(), it.choices.first()?.clone())));
+    let flags =
+        flags.iter().filter_map(|flag| Some((flag.name.clone(), flag.choices.first()?.clone())));
     let flags: Vec<(String, String)> = flags.collect();
     View {
         names: (1..=hosts).map(|number| format!("n{number}")).collect(),
@@ -65,7 +67,6 @@ fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
         is_config_uncertain: false,
         is_changing: false,
         sees_messages: true,
-        timing: vec![timing(&flags); hosts],
         flags: vec![flags; hosts],
     }
 }

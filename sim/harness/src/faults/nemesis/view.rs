@@ -43,8 +43,6 @@ pub struct View {
     pub is_changing: bool,
     /// Whether the world can decode Raft messages, and so tell their types apart.
     pub sees_messages: bool,
-    /// Each member's heartbeat interval and election timeout, in milliseconds.
-    pub timing: Vec<(u64, u64)>,
     /// The flags that each member was started with.
     pub flags: Vec<Vec<(String, String)>>,
 }
@@ -80,32 +78,27 @@ impl View {
     /// Selects healthy members for a value of `targets=`, such as `leader` or `minority`. The value
     /// `app` selects one application. If several qualify, the choice is random.
     pub fn role(&self, role: &str, stream: &mut Stream) -> Vec<MemberIndex> {
-        let mut healthy = if role == "app" { &self.apps } else { &self.healthy }.clone();
-        stream.shuffle(&mut healthy);
-        let leads = |member: &MemberIndex| Some(*member) == self.leader;
+        let mut hosts = if role == "app" { &self.apps } else { &self.healthy }.clone();
+        stream.shuffle(&mut hosts);
+        hosts.retain(|host| match role {
+            "leader" => Some(*host) == self.leader,
+            "follower" => Some(*host) != self.leader,
+            _ => true,
+        });
         let count = match role {
-            "leader" => {
-                healthy.retain(leads);
-                1
-            }
-            "follower" => {
-                healthy.retain(|member| !leads(member));
-                1
-            }
             "minority" => (self.members - 1) / 2,
             "majority" => self.members / 2 + 1,
             "all" => self.members,
             _ => 1,
         };
-        healthy.truncate(count);
-        healthy.sort_unstable();
-        healthy
+        hosts.truncate(count);
+        hosts.sort_unstable();
+        hosts
     }
 
     /// Picks one value of `targets=` at random, and selects members for it.
     pub fn targets(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
-        let role = stream.pick(settings.words("targets")).clone();
-        self.role(&role, stream)
+        self.role(stream.pick(settings.words("targets")).as_str(), stream)
     }
 
     /// Like `targets`, but selects only members that may lose synced data. Together with the voters
@@ -122,13 +115,4 @@ impl View {
         targets.truncate(left);
         targets
     }
-}
-
-/// A member's heartbeat interval and election timeout in milliseconds.
-pub fn timing(flags: &[(String, String)]) -> (u64, u64) {
-    let of = |expected: &str, default| {
-        let value = flags.iter().find(|(name, _)| name == expected);
-        value.and_then(|(_, value)| value.parse().ok()).unwrap_or(default)
-    };
-    (of("heartbeat-interval", 100), of("election-timeout", 1_000))
 }

@@ -68,9 +68,11 @@ impl ActiveFault {
 
     /// A fault that must end before the cluster is required to recover.
     pub const fn lasting(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
-        let lifetime = Lifetime::UntilReplaced;
-        let impairs = Impairs::Recovery;
-        ActiveFault { kind, effects, lifetime, impairs, detail: Detail::None }
+        ActiveFault {
+            lifetime: Lifetime::UntilReplaced,
+            impairs: Impairs::Recovery,
+            ..ActiveFault::permanent(kind, effects)
+        }
     }
 
     /// A fault that `heal` does not end, and that the cluster must tolerate.
@@ -93,12 +95,18 @@ impl ActiveFault {
         ActiveFault { detail, ..self }
     }
 
+    /// The size of the jump, if the fault is the jump of a wall clock.
+    pub fn jump_ms(self) -> Option<i64> {
+        if let Detail::Jump(ms) = self.detail { Some(ms) } else { None }
+    }
+
     /// Whether data is lost or corrupted until the disk is wiped or restored.
     pub const fn is_damage(self) -> bool {
         self.kind.is_damage()
     }
 }
 
+/// One fault of the record, which has begun on some targets at the same time.
 #[derive(Debug)]
 struct Lasting {
     id: u32,
@@ -168,9 +176,10 @@ impl ActiveFaults {
     /// Begins a fault on a target, whose effect counters are `before`. If the same fault begins on
     /// several targets within one nemesis event, it is recorded as one fault.
     pub fn begin(&mut self, what: ActiveFault, target: FaultTarget, before: EffectCounts) {
-        self.end(target, |other| other == what && what.lifetime != Lifetime::UntilEnded);
-        let predicate = |lasting: &&mut Lasting| lasting.is_new && lasting.what == what;
-        match self.lasting.iter_mut().find(predicate) {
+        if what.lifetime != Lifetime::UntilEnded {
+            self.end(target, |other| other == what);
+        }
+        match self.lasting.iter_mut().find(|lasting| lasting.is_new && lasting.what == what) {
             Some(lasting) => {
                 lasting.begun.push(target);
                 lasting.left.push((target, before));
@@ -326,6 +335,7 @@ impl Lasting {
     fn count(&mut self, world: &dyn World) {
         for (target, before) in std::mem::take(&mut self.over) {
             if let Detail::Jump(by_ms) = self.what.detail {
+                // The counter is in microseconds.
                 let name = FaultEffect::WallClockError.name().to_owned();
                 *self.effect.entry(name).or_default() += by_ms.unsigned_abs() * 1_000;
             }

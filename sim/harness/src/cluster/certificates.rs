@@ -14,7 +14,7 @@ use detsim_world::WorldError;
 use litemap::LiteMap;
 
 use super::Control;
-use super::active_faults::{ActiveFault, Detail};
+use super::active_faults::ActiveFault;
 
 const INVALID: ActiveFault = ActiveFault::lasting(FaultKind::Certificate, &[]);
 
@@ -27,13 +27,20 @@ pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// The location of a file: a host and a path. The clients' files have an empty path.
 type Place = (End, String);
 
+/// An installed certificate, and the path of its private key.
+#[derive(Debug)]
+pub struct Issued {
+    pub certificate: Certificate,
+    pub key_path: String,
+}
+
 /// All certificates of a run.
 #[derive(Debug, Default)]
 pub struct Certificates {
     /// The authorities, by name.
     pub authorities: BTreeMap<String, Certificate>,
-    /// Each certificate, with the path of its key.
-    pub issued: LiteMap<Place, (Certificate, String)>,
+    /// The certificates of hosts and clients.
+    pub issued: LiteMap<Place, Issued>,
     /// The files of trusted authorities.
     trusted: LiteMap<Place, Vec<Certificate>>,
     /// The trusted authorities that each process read when it started.
@@ -42,8 +49,8 @@ pub struct Certificates {
     examined: Time,
 }
 
-/// The first and last valid second, counted from the run's start, of a certificate that is issued
-/// `now`. A lifetime of zero gives a certificate that has already expired.
+/// The start and the exclusive end of the validity of a certificate that is issued `now`, in seconds
+/// since the run began. A lifetime of zero gives a certificate that has already expired.
 pub fn validity(now: Time, lifetime: Duration) -> (i64, i64) {
     let second = |at: Time| (at.0 / 1_000_000_000) as i64;
     let end = if lifetime.is_zero() { second(now) - 1 } else { second(now.after(lifetime)) };
@@ -52,14 +59,18 @@ pub fn validity(now: Time, lifetime: Duration) -> (i64, i64) {
 
 /// Whether a certificate is valid `at_ms` milliseconds after the run began.
 pub fn is_current(certificate: &Certificate, at_ms: i64) -> bool {
-    (certificate.valid.0 * 1_000..certificate.valid.1 * 1_000).contains(&at_ms)
+    let (from_s, until_s) = certificate.valid;
+    (from_s * 1_000..until_s * 1_000).contains(&at_ms)
 }
 
 impl Certificates {
     /// When the next certificate expires.
     pub fn next_expiry(&self) -> Time {
-        let all = self.issued.values().map(|it| &it.0).chain(self.authorities.values());
-        let ends = all.map(|it| Time((it.valid.1.max(0) as u64).saturating_mul(1_000_000_000)));
+        let all =
+            self.issued.values().map(|issued| &issued.certificate).chain(self.authorities.values());
+        let ends = all.map(|&Certificate { valid: (_, until_s), .. }| {
+            Time::ZERO.after(Duration::from_secs(until_s.max(0) as u64))
+        });
         ends.filter(|end| *end > self.examined).min().unwrap_or(Time::NEVER)
     }
 }
@@ -71,7 +82,10 @@ impl Control<'_> {
         let place = |path: &String| (end, if end == End::Clients { "" } else { path }.to_owned());
         match &item {
             Installed::Certificate { path, key_path, certificate } => {
-                issued.insert(place(path), (certificate.clone(), key_path.clone()));
+                issued.insert(
+                    place(path),
+                    Issued { certificate: certificate.clone(), key_path: key_path.clone() },
+                );
             }
             Installed::Trust { path, authorities } => {
                 let files = if end == End::Clients { loaded } else { trusted };
@@ -118,14 +132,18 @@ impl Control<'_> {
                 let launch = self.cluster[member].launch.as_ref()?;
                 let (prefix, port) =
                     if is_client_port { ("", "client") } else { ("peer-", "peer") };
-                launch.flag(&format!("listen-{port}-urls")).filter(|it| it.contains("https:"))?;
+                if !launch.flag(&format!("listen-{port}-urls"))?.contains("https:") {
+                    return None;
+                }
                 Some((end, launch.flag(&format!("{prefix}{flag}"))?.to_owned()))
             }
         };
         let Certificates { issued, loaded, .. } = &self.cluster.certificates;
-        let presented = place(holder, "cert-file").and_then(|it| issued.get(&it));
-        let trusted = place(verifier, "trusted-ca-file").and_then(|it| loaded.get(&it));
-        let (Some((certificate, _)), Some(trusted)) = (presented, trusted) else { return true };
+        let presented = place(holder, "cert-file").and_then(|file| issued.get(&file));
+        let trusted = place(verifier, "trusted-ca-file").and_then(|file| loaded.get(&file));
+        let (Some(Issued { certificate, .. }), Some(trusted)) = (presented, trusted) else {
+            return true;
+        };
         let now_ms = self.wall_clock_ms(verifier);
         let is_trusted = |certificate: &Certificate| {
             trusted.contains(certificate) && is_current(certificate, now_ms)
@@ -139,6 +157,6 @@ impl Control<'_> {
         let now = (self.world.now().0 / 1_000_000) as i64;
         let End::Member(member) = end else { return now };
         let faults = self.cluster.faults.of(FaultTarget::Member(member));
-        faults.fold(now, |at, it| if let Detail::Jump(by) = it.detail { at + by } else { at })
+        now + faults.filter_map(ActiveFault::jump_ms).sum::<i64>()
     }
 }

@@ -10,6 +10,7 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::MessageClass;
 use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::{Call, History, MemberIndex, Time};
+use detsim_settings::value_of;
 
 use super::Kind;
 use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, choice, parameter};
@@ -163,9 +164,10 @@ pub fn kind_of_call(call: &Call) -> &'static str {
     }
 }
 
+/// Draws one of the applications that fit, if there is any.
 fn choose<'a>(strike: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a Caller> {
-    let all = Vec::from_iter(strike.view.callers.iter().filter(|it| fits(it)));
-    (!all.is_empty()).then(|| *strike.stream.pick(&all))
+    let all = Vec::from_iter(strike.view.callers.iter().filter(|caller| fits(caller)));
+    if all.is_empty() { None } else { Some(*strike.stream.pick(&all)) }
 }
 
 fn partition(sides: &Sides, from: Duration, until: Duration) -> Parts {
@@ -220,12 +222,14 @@ fn lost_answer(strike: &mut Strike<'_>) -> Parts {
             NOW,
             REQUEST_TIMEOUT,
         ),
+        // This is `reset`, and also `timeout` while another fault has the peer links.
         _ => sever(&back, from, COMMIT, COMMIT),
     }
 }
 
 fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
-    let Some(&Caller { host, ttl: Some(ttl), .. }) = choose(strike, |it| it.ttl.is_some()) else {
+    let Some(&Caller { host, ttl: Some(ttl), .. }) = choose(strike, |caller| caller.ttl.is_some())
+    else {
         return Vec::new();
     };
     // Clients renew after a third of the TTL, so a shorter fault can also end the lease.
@@ -243,36 +247,40 @@ fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
 }
 
 fn broken_watch(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |it| it.is_watching) else { return Vec::new() };
+    let Some(caller) = choose(strike, |caller| caller.is_watching) else { return Vec::new() };
     let until = strike.lasts + 3 * COMMIT;
     let reset = *strike.stream.pick(&[NOW, until]);
     let mut parts = sever(&strike.view.links_of(&[caller.host]), NOW, reset, until);
     // A watch can still begin at the compacted revision, so one write would not be enough.
     parts.extend([(strike.lasts, sent(tick())), (strike.lasts, sent(tick()))]);
     let compact = Request::Compact { revision: None, physical: false };
-    parts.extend(strike.chance("compact").then(|| (strike.lasts + COMMIT, sent(compact))));
+    if strike.chance("compact") {
+        parts.push((strike.lasts + COMMIT, sent(compact)));
+    }
     parts
 }
 
 fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |_| true).filter(|_| strike.view.has_free_peer_links())
-    else {
+    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    if !strike.view.has_free_peer_links() {
         return Vec::new();
-    };
+    }
     let member = *strike.stream.pick(&caller.members);
     partition(&strike.view.links_of(&[member]), NOW, strike.lasts)
 }
 
 fn stale_member(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |_| true).filter(|_| strike.view.has_free_peer_links())
-    else {
+    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    if !strike.view.has_free_peer_links() {
         return Vec::new();
-    };
+    }
     // A former leader is a whole term behind, whereas a follower only lacks some revisions. Both
     // cases are tried.
     let any = *strike.stream.pick(&strike.view.others(&caller.members[..1]));
     let stale = *strike.stream.pick(&[any, strike.view.leader.unwrap_or(any)]);
     let others = strike.view.others(&[stale]);
+    // Until `turn`, the application talks to the others, and learns of a newer revision. From then
+    // on it can reach only the stale member.
     let turn = strike.lasts * 2 / 5;
     let away =
         |members: &[MemberIndex]| strike.view.sides(&[caller.host], members, Direction::Both);
@@ -294,10 +302,9 @@ fn silent_connection(strike: &mut Strike<'_>) -> Parts {
 /// Each use of a simple token renews it, so the token expires only if the application cannot reach
 /// the cluster.
 fn token_expiry(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |it| it.has_token) else { return Vec::new() };
-    let flag = strike.view.flags[caller.members[0]].iter().find(|it| it.0 == "auth-token-ttl");
-    let ttl_s = flag
-        .and_then(|it| it.1.parse().ok())
+    let Some(caller) = choose(strike, |caller| caller.has_token) else { return Vec::new() };
+    let ttl_s = value_of(&strike.view.flags[caller.members[0]], "auth-token-ttl")
+        .and_then(|seconds| seconds.parse().ok())
         .unwrap_or(detsim_record::Settings::default().auth_token_ttl_s);
     isolate(strike, caller.host, Duration::from_secs(ttl_s) + 2 * EXPIRY_LAG)
 }

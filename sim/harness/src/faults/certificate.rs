@@ -13,18 +13,22 @@ use detsim_world::WorldError;
 use super::Kind;
 use super::injection::Injection;
 use crate::cluster::Control;
-use crate::cluster::certificates::{YEAR, is_current, validity};
+use crate::cluster::certificates::{Issued, YEAR, is_current, validity};
 
 pub const KIND: Kind = Kind { heal, ..Kind::DEFAULT };
 
-const NONE: &str = "these hosts have no matching certificate";
+const NO_CERTIFICATE: &str = "these hosts have no matching certificate";
 
 /// Implements the statement `expire TARGETS [file=PATH]`.
 pub fn expire<'a>(targets: &'a mut Targets, which: &'a Settings) -> Injection<'a> {
     let injection = Injection::on_members(targets, |control, member| {
         reissue(control, member, which.text("file"), None, Duration::ZERO)
     });
-    Injection { why_missed: NONE, may_skip: true, ..injection.called("expired certificate") }
+    Injection {
+        why_missed: NO_CERTIFICATE,
+        may_skip: true,
+        ..injection.called("expired certificate")
+    }
 }
 
 /// Implements the statement `renew TARGETS [file=PATH] [by=AUTHORITY] [expires=TIME]`.
@@ -34,7 +38,7 @@ pub fn renew<'a>(targets: &'a mut Targets, how: &'a Settings) -> Injection<'a> {
         reissue(control, member, how.text("file"), how.text("by"), lifetime)
     });
     let injection = injection.called(how.has("by").then_some("change of CA"));
-    Injection { is_fault: false, why_missed: NONE, may_skip: true, ..injection }
+    Injection { is_fault: false, why_missed: NO_CERTIFICATE, may_skip: true, ..injection }
 }
 
 /// Reissues all certificates of a host, or only the one in `file`. Returns whether there was any.
@@ -48,12 +52,13 @@ fn reissue(
     let host = End::Member(member);
     let known = &control.cluster.certificates;
     let mut renewed = Vec::new();
-    for ((end, path), (certificate, key_path)) in &known.issued {
-        if *end == host && file.is_none_or(|it| it == path) {
+    for ((end, path), Issued { certificate, key_path }) in &known.issued {
+        if *end == host && file.is_none_or(|file| file == path) {
             let mut certificate = certificate.clone();
             certificate.valid = validity(control.world.now(), lifetime);
-            let other = by.map(|name| Box::new(known.authorities[name].clone()));
-            certificate.issuer = other.or(certificate.issuer);
+            if let Some(name) = by {
+                certificate.issuer = Some(Box::new(known.authorities[name].clone()));
+            }
             renewed.push(Installed::Certificate {
                 path: path.clone(),
                 key_path: key_path.clone(),
@@ -70,7 +75,8 @@ fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError
     let host = End::Member(member);
     let now_ms = control.wall_clock_ms(End::Clients);
     let issued = control.cluster.certificates.issued.iter();
-    let expired = issued.filter(|((end, _), (it, _))| *end == host && !is_current(it, now_ms));
+    let expired = issued
+        .filter(|((end, _), issued)| *end == host && !is_current(&issued.certificate, now_ms));
     for path in expired.map(|((_, path), _)| path.clone()).collect::<Vec<String>>() {
         reissue(control, member, Some(&path), None, YEAR)?;
     }

@@ -18,6 +18,10 @@ use crate::cluster::active_faults::{ActiveFault, Detail};
 /// A drift of only the wall clock. With `Detail::Rate`, the monotonic clock drifts too.
 const DRIFT: ActiveFault = ActiveFault::lasting(FaultKind::Clock, &[FaultEffect::WallClockError]);
 const NO_DRIFT: ClockFault = ClockFault::Drift { ppm: 0 };
+/// The drift of a clock that stands still.
+const FROZEN_PPM: i32 = -1_000_000;
+/// The nemesis limits `ppm=` to this chosen bound, so that a slow clock stays far from frozen.
+const DRIFT_MAX_PPM: u64 = 500_000;
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, heal, ..Kind::DEFAULT };
 
@@ -39,7 +43,7 @@ const NEMESES: &[Nemesis] = &[
         .takes(&[TARGETS, PPM, OF, EVERY, FOR])
         .needs(&[Capability::ClockFaults])
         .draws(Aim::Members, |strike| {
-            let most = strike.number("ppm").min(500_000);
+            let most = strike.number("ppm").min(DRIFT_MAX_PPM);
             let ppm = strike.stream.within(most.min(1)..=most) as i32 * sign(strike);
             drift(strike, ClockFault::Drift { ppm }, ClockFault::DriftWall { ppm })
         }),
@@ -60,6 +64,7 @@ fn sign(strike: &mut Strike<'_>) -> i32 {
     if strike.stream.chance_per_10k(5_000) { 1 } else { -1 }
 }
 
+/// Draws a jump, and returns it with the jump that undoes it.
 fn jumps(strike: &mut Strike<'_>) -> [Action; 2] {
     let by_ms = strike.duration("jump").as_millis() as i64 * i64::from(sign(strike));
     [by_ms, -by_ms].map(|by_ms| Action::Clock(strike.targets(), ClockFault::JumpWall { by_ms }))
@@ -92,7 +97,7 @@ fn record(control: &mut Control<'_>, member: MemberIndex, fault: ClockFault) {
                 control.begin_member_fault(DRIFT.with(Detail::Rate(ppm)), member);
             }
         }
-        ClockFault::Freeze => record(control, member, ClockFault::Drift { ppm: -1_000_000 }),
+        ClockFault::Freeze => record(control, member, ClockFault::Drift { ppm: FROZEN_PPM }),
         ClockFault::DriftWall { ppm: 0 } => control.end_member_fault(DRIFT, member),
         ClockFault::DriftWall { .. } | ClockFault::FreezeWall => {
             control.begin_member_fault(DRIFT, member);
@@ -104,13 +109,11 @@ fn record(control: &mut Control<'_>, member: MemberIndex, fault: ClockFault) {
 /// those faults instead of beginning a new one.
 fn record_jump(control: &mut Control<'_>, member: MemberIndex, by_ms: i64) {
     let jump = |by_ms| ActiveFault::permanent(FaultKind::Clock, &[]).with(Detail::Jump(by_ms));
-    let size =
-        |fault: ActiveFault| if let Detail::Jump(ms) = fault.detail { Some(ms) } else { None };
     let faults = &mut control.cluster.faults;
     let target = FaultTarget::Member(member);
-    let earlier: Vec<i64> = faults.of(target).filter_map(size).collect();
+    let earlier: Vec<i64> = faults.of(target).filter_map(ActiveFault::jump_ms).collect();
     if !earlier.is_empty() && earlier.iter().sum::<i64>() == -by_ms {
-        faults.end(target, |it| size(it).is_some());
+        faults.end(target, |fault| fault.jump_ms().is_some());
     } else if earlier.contains(&-by_ms) {
         faults.end_last(target, jump(-by_ms));
     } else {

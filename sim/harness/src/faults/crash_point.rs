@@ -20,7 +20,8 @@ use super::power_loss::note_lost_power;
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::{Control, Source};
 
-/// The time allowed for a member to catch up.
+/// How long a crash point stays armed after a partition. The time is a chosen margin for catching
+/// up: a longer one would mostly kill members that have already caught up.
 const CATCHES_UP: Duration = Duration::from_secs(2);
 
 const ARMED: ActiveFault = ActiveFault::lasting(FaultKind::CrashPoint, &[]);
@@ -69,8 +70,8 @@ fn left_behind(strike: &mut Strike<'_>) -> Parts {
         return Vec::new();
     }
     strike.members = strike.view.targets(strike.settings, strike.stream);
-    let sides =
-        strike.view.sides(&strike.view.others(&strike.members), &strike.members, Direction::Both);
+    let others = strike.view.others(&strike.members);
+    let sides = strike.view.sides(&others, &strike.members, Direction::Both);
     let Some(sides) = nonempty(sides) else { return Vec::new() };
     vec![
         (NOW, Action::Partition(sides.clone(), MessageClass::All)),
@@ -108,11 +109,14 @@ pub fn kill_at(targets: &mut Targets, point: Option<CrashPoint>) -> Injection<'_
     });
     injection.may_skip = true;
     match point {
-        Some(it) => injection.called(if it.power { "timed power loss" } else { "timed kill" }),
+        Some(point) => {
+            injection.called(if point.power { "timed power loss" } else { "timed kill" })
+        }
         None => Injection { may_miss: true, why_missed: "no `kill-at` was armed", ..injection },
     }
 }
 
+/// Arms a crash point, or disarms the current one with `None`. Returns whether that was possible.
 fn arm(
     control: &mut Control<'_>,
     index: MemberIndex,
@@ -138,7 +142,7 @@ fn arm(
 /// Handles a crash point that has hit the process of a member or an application.
 pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     control.source = Source::Schedule;
-    let has_lost_power = control.cluster[process].crash_point.is_some_and(|it| it.power);
+    let has_lost_power = control.cluster[process].crash_point.is_some_and(|point| point.power);
     let member = if has_lost_power { control.cluster.host_of(process) } else { process };
     let is_sidecar = control.cluster[member].on.is_some();
     if is_sidecar {
@@ -153,7 +157,8 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     control.nemesis_event(vec![member], what);
     control.cluster.was_disturbed = true;
     control.note_healed();
-    if let Some(back) = point.and_then(|it| it.back).filter(|_| !is_sidecar) {
+    // `interrupted` has already scheduled the retry of a sidecar.
+    if !is_sidecar && let Some(CrashPoint { back: Some(back), .. }) = point {
         control.cluster.returning.push((control.world.now().after(back), member));
     }
 }
@@ -161,7 +166,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
 /// Handles a crash point that has hit an offline tool. Returns the delay before the retry.
 pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Duration> {
     let (point, what) = fired(&mut control, member);
-    if point.is_some_and(|it| it.power) {
+    if point.is_some_and(|point| point.power) {
         control.power_off(member);
     }
     control.cluster.faults.record(FaultEvent::ToolKilled(member));
@@ -175,7 +180,7 @@ fn fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>,
     let point = control.cluster[member].crash_point.take();
     control.omissions.stop_awaiting(member);
     control.end_member_fault(ARMED, member);
-    let (keyword, hit) = if point.is_some_and(|it| it.power) {
+    let (keyword, hit) = if point.is_some_and(|point| point.power) {
         ("power-loss", control.cluster.host_of(member))
     } else {
         ("kill", member)

@@ -110,7 +110,10 @@ pub fn damage_files(
     let now = control.world.now();
     let mut active = DAMAGED;
     match fault {
-        Remember => (disk.has_checkpoint, active) = (true, ActiveFault::OPERATION),
+        Remember => {
+            disk.has_checkpoint = true;
+            active = ActiveFault::OPERATION;
+        }
         DiskFault::FileDamage(harm) if harm.is_silent() => {
             disk.lose_data();
             active.kind = FaultKind::BitRot;

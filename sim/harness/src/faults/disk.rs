@@ -8,8 +8,8 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::{
     DiskFault, DiskModel, Fault, FaultEffect, FaultTarget, OperationTime,
 };
-use detsim_language::value::Parameter;
 use detsim_language::value::ValueType::{Size, Span};
+use detsim_language::value::{Parameter, words};
 use detsim_record::{FaultKind, MemberIndex, PerMember};
 use detsim_world::WorldError;
 
@@ -41,9 +41,17 @@ pub const LOSES_WRITE: ActiveFault =
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, heal, ..Kind::DEFAULT };
 
+/// The ways in which a disk can falsely report durability, by their keywords.
+const LIES: &[(&str, DiskFault); 4] = &[
+    ("syncs", DiskFault::SyncsLie),
+    ("names", DiskFault::NamesLie),
+    ("lost-write", DiskFault::LostWrite),
+    ("misdirected-write", DiskFault::MisdirectedWrite),
+];
+
 const ABOUT: Parameter = choice(
     "about",
-    &["syncs", "names", "lost-write", "misdirected-write"],
+    &words(LIES),
     "syncs,names,lost-write,misdirected-write",
     "what the disk falsely reports as durable: file syncs, directory syncs (`names`), or one write",
 );
@@ -102,12 +110,7 @@ const NEMESES: &[Nemesis] = &[
     .takes(&[TARGETS, ABOUT, EVERY, FOR])
     .needs(&[Capability::DiskFaults, Capability::PowerLoss])
     .draws(Aim::Expendable, |strike| {
-        let fault = match strike.word("about") {
-            "syncs" => DiskFault::SyncsLie,
-            "names" => DiskFault::NamesLie,
-            "lost-write" => DiskFault::LostWrite,
-            _ => DiskFault::MisdirectedWrite,
-        };
+        let fault = strike.one_of(LIES, "about");
         let power_loss = (strike.lasts, Action::PowerLoss(strike.targets()));
         vec![(NOW, strike.disk(fault)), power_loss, (strike.lasts, strike.disk(DiskFault::Recover))]
     }),
@@ -178,6 +181,8 @@ fn active(fault: &DiskFault) -> Option<ActiveFault> {
     })
 }
 
+/// Injects a fault that lasts, and returns whether it did. A scheduled read error needs a member
+/// that is down, so that it hits the next start.
 fn inject(
     control: &mut Control<'_>,
     member: MemberIndex,
@@ -199,7 +204,9 @@ fn inject(
     disk.is_volatile |= fault.loses() || *fault == SyncError;
     if matches!(fault, Full | ReadOnly | ReadError | WriteError | SyncError) {
         disk.is_healed = false;
-        disk.errors.extend((!is_pending).then(|| fault.clone()));
+        if !is_pending {
+            disk.errors.push(fault.clone());
+        }
     }
     Ok(true)
 }
@@ -210,8 +217,11 @@ fn recover(control: &mut Control<'_>, index: MemberIndex) -> Result<(), WorldErr
     control.world.inject(Fault::Disk(index, DiskFault::Recover))?;
     let member = &mut control.cluster.members[index];
     let faults = &mut control.cluster.faults;
-    let has = |fault| faults.has_any(index, |it| it.with(Detail::None) == fault);
-    member.disk.is_volatile &= !(has(FAKES_SYNCS) || has(FAILS) && member.is_up());
+    let has = |fault| faults.has_any(index, |active| active.with(Detail::None) == fault);
+    // A member that still runs has not met its failing sync, because it would have exited.
+    if has(FAKES_SYNCS) || has(FAILS) && member.is_up() {
+        member.disk.is_volatile = false;
+    }
     member.disk.forget_errors(&pending);
     faults.end(FaultTarget::Member(index), ends_with_recovery);
     Ok(())

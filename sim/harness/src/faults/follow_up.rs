@@ -18,7 +18,8 @@ use super::request::sent;
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
 
 /// How long a member takes to dial its peers again and to install a small snapshot.
-const CATCHES_UP: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(600));
+const CATCH_UP_MIN: Duration = Duration::from_millis(50);
+const CATCH_UP_MAX: Duration = Duration::from_millis(600);
 /// How long a crashed member stays down.
 const DOWN: Duration = Duration::from_millis(20);
 
@@ -52,8 +53,10 @@ fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
     let mut others = strike.view.others(&strike.members);
     strike.stream.shuffle(&mut others);
     let size = others.len() / 2;
-    (strike.members.len() == 1 && size > 0)
-        .then(|| [0, size].map(|at| others[at..][..size].to_vec()))
+    if strike.members.len() != 1 || size == 0 {
+        return None;
+    }
+    Some([others[..size].to_vec(), others[size..2 * size].to_vec()])
 }
 
 /// Partitions members from the others for the fault's duration. The final reset discards the
@@ -74,7 +77,7 @@ fn crash(strike: &mut Strike<'_>, at: Duration) -> Parts {
 
 fn catch_up(strike: &mut Strike<'_>) -> Parts {
     let Some([minority, _]) = choose(strike) else { return Vec::new() };
-    let at = strike.lasts + strike.stream.duration(CATCHES_UP.0, CATCHES_UP.1);
+    let at = strike.lasts + strike.stream.duration(CATCH_UP_MIN, CATCH_UP_MAX);
     let then = match strike.word("then") {
         "lead" => vec![(at, sent(Request::MoveLeader { to: strike.targets().remove(0) }))],
         "crash" => crash(strike, at),

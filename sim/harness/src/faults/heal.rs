@@ -22,9 +22,13 @@ pub fn heal() -> Injection<'static> {
 }
 
 fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
-    super::ALL.iter().try_for_each(|kind| (kind.heal_network)(control))?;
+    for kind in super::ALL {
+        (kind.heal_network)(control)?;
+    }
     for member in control.cluster.members.indices() {
-        super::ALL.iter().try_for_each(|kind| (kind.heal)(control, member))?;
+        for kind in super::ALL {
+            (kind.heal)(control, member)?;
+        }
         let is_left = control.cluster.faults.has_any(member, |it| it.impairs != Impairs::Nothing);
         assert!(!is_left, "each kind of fault that delays recovery must define `heal`");
     }
@@ -67,10 +71,10 @@ fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
         event => matches!(event, FaultEvent::PowerLost(_)),
     };
     let mut servers = control.cluster.servers().into_iter();
-    let waits = is_simulated_etcd
+    let is_stuck = is_simulated_etcd
         && events.any(is_silent)
-        && servers.any(|it| control.world.status(it).is_sending_snapshot);
-    if !waits {
+        && servers.any(|server| control.world.status(server).is_sending_snapshot);
+    if !is_stuck {
         return Duration::ZERO;
     }
     control.cluster.workarounds.insert(format!(

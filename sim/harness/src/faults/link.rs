@@ -64,12 +64,12 @@ const NEMESES: &[Nemesis] = &[
 
 /// Degrades some links according to those of the link parameters that the nemesis has.
 fn draw(strike: &mut Strike<'_>) -> Parts {
-    let sides = if strike.chance("clients") {
-        (!strike.view.has_client_link_faults).then(|| strike.client_links())
-    } else {
-        strike.view.has_free_peer_links().then(|| strike.peer_links())
+    let sides = match strike.chance("clients") {
+        true if !strike.view.has_client_link_faults => strike.client_links(),
+        false if strike.view.has_free_peer_links() => strike.peer_links(),
+        _ => return Vec::new(),
     };
-    let Some(sides) = sides.and_then(nonempty) else { return Vec::new() };
+    let Some(sides) = nonempty(sides) else { return Vec::new() };
     let given = |of: Parameter| Some((of.name.to_owned(), strike.settings.get(of.name)?.clone()));
     let qualities = [LATENCY, LOSS, DUPLICATE, REORDER, TAIL, BANDWIDTH];
     let bad = Settings(qualities.into_iter().filter_map(given).collect());
@@ -83,8 +83,11 @@ fn draw(strike: &mut Strike<'_>) -> Parts {
 pub fn link<'a>(sides: &'a mut Sides, settings: &'a Settings) -> Injection<'a> {
     let is_fault = !settings.has(USUAL);
     let injection = Injection::on_links(sides, move |control, (from, to)| {
-        let usual = control.cluster.usual_links.get(&(from, to)).filter(|_| is_fault);
-        let usual = usual.cloned().unwrap_or_else(|| control.world.link_quality());
+        // A fault changes the link's own baseline, but a new baseline replaces the old one.
+        let usual = match control.cluster.usual_links.get(&(from, to)) {
+            Some(baseline) if is_fault => baseline.clone(),
+            _ => control.world.link_quality(),
+        };
         let new = quality(usual.clone(), settings);
         let link = FaultTarget::Link(from, to);
         let quality = new.clone();
@@ -93,7 +96,7 @@ pub fn link<'a>(sides: &'a mut Sides, settings: &'a Settings) -> Injection<'a> {
             control.history.hardware.add(hardware::of_link(&new));
             control.cluster.usual_links.insert((from, to), new);
         } else if new == usual {
-            control.cluster.faults.end(link, |it| it == DEGRADED);
+            control.cluster.faults.end(link, |fault| fault == DEGRADED);
         } else {
             control.begin_fault_on(DEGRADED, link);
         }

@@ -96,9 +96,11 @@ const NEMESES: &[Nemesis] = &[
         .takes(&[TARGETS, Parameter { default: "both,in,out", ..DIRECTION }, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
         .draws(Aim::Own, |strike| {
-            let is_free = !strike.view.has_client_link_faults;
-            let sides = is_free.then(|| directed(strike.client_links(), strike.word("direction")));
-            partition_for(strike.lasts, sides, MessageClass::All)
+            if strike.view.has_client_link_faults {
+                return Vec::new();
+            }
+            let sides = directed(strike.client_links(), strike.word("direction"));
+            partition_for(strike.lasts, [sides], MessageClass::All)
         }),
 ];
 
@@ -159,6 +161,7 @@ fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
         "ring" if count >= 5 => distant_pairs(count)
             .map(|(i, j)| view.sides(&[order[i]], &[order[j]], Direction::Both))
             .collect(),
+        // The cluster is too small for the shape, so one member is isolated instead.
         "bridge" | "ring" => apart(&order[..1]),
         role => apart(&view.role(role, stream)),
     }

@@ -29,15 +29,17 @@ const POWER_LOSS: Nemesis =
     Nemesis::new("power-loss", "hosts lose power together, and start again")
         .takes(&[TARGETS, SHARE, EVERY, FOR])
         .needs(&[Capability::PowerLoss])
-        .draws(Aim::Members, |strike| match strike.chance("busy") {
-            false => strike.between(Action::PowerLoss(strike.targets()), strike.start()),
-            // Slow syncs let unsynced writes pile up.
-            true => vec![
+        .draws(Aim::Members, |strike| {
+            if !strike.chance("busy") {
+                return strike.between(Action::PowerLoss(strike.targets()), strike.start());
+            }
+            // Syncs that outlast `BUSY` cannot complete, so unsynced writes pile up.
+            vec![
                 (NOW, strike.disk(slow_syncs(BUSY * 2))),
                 (BUSY, Action::PowerLoss(strike.targets())),
                 (BUSY, strike.disk(DiskFault::Recover)),
                 (BUSY + strike.lasts, strike.start()),
-            ],
+            ]
         });
 
 /// Implements the statement `power-loss TARGETS`. On a host without a process or sidecars, it only

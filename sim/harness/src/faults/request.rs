@@ -17,7 +17,7 @@ use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, TARGETS, parameter};
 use crate::cluster::Control;
 use crate::cluster::active_faults::ActiveFault;
 
-/// A valid downgrade target.
+/// The target version of a downgrade. It is only ever validated, so a member may also refuse it.
 const DOWNGRADE: &str = "3.6";
 
 /// The membership nemesis never deliberately shrinks the cluster below this many voters.
@@ -93,52 +93,43 @@ fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Dura
     if view.is_config_uncertain {
         return vec![(NOW, sent(Request::MemberList { serializable: false }))];
     }
-    let change = stream.pick(settings.words("change")).clone();
-    let late = lasts / 2;
+    let change = stream.pick(settings.words("change")).as_str();
+    let halfway = lasts / 2;
     let mut spare = view.spare.clone();
     stream.shuffle(&mut spare);
-    match (change.as_str(), spare.first()) {
-        ("grow", Some(&index)) => {
-            let member = view.names[index].clone();
-            let add = sent(Request::MemberAdd { member, learner: false, urls: None });
-            vec![(NOW, add), (late, join(view, index))]
-        }
-        ("learner", Some(&index)) => {
-            let member = view.names[index].clone();
-            let add =
-                sent(Request::MemberAdd { member: member.clone(), learner: true, urls: None });
-            let promote = sent(Request::MemberPromote { member });
+    let host = match change {
+        "grow" | "learner" => spare.first().copied(),
+        "shrink" if view.voters <= VOTERS_MIN => None,
+        _ => leaver(settings, view, stream),
+    };
+    let Some(host) = host else { return Vec::new() };
+    let member = || view.names[host].clone();
+    let targets = || view.named(&[host]);
+    let learner = change == "learner";
+    let add = sent(Request::MemberAdd { member: member(), learner, urls: None });
+    let remove = sent(Request::MemberRemove { member: member() });
+    let flags = vec![Flag::existing()];
+    let join = Action::Start(StartAction { targets: targets(), wipe: true, flags });
+    let kill = Action::Kill(targets());
+    // This start is skipped unless the member's removal has failed.
+    let restart = Action::Start(StartAction::plain(targets()));
+    match change {
+        "grow" => vec![(NOW, add), (halfway, join)],
+        "learner" => {
+            let promote = sent(Request::MemberPromote { member: member() });
             let mut parts = vec![(NOW, add)];
             if stream.one_in(2) {
                 // Promoting a learner that has not started must be rejected.
-                parts.push((late, promote.clone()));
+                parts.push((halfway, promote.clone()));
             }
-            parts.extend([(late, join(view, index)), (lasts, promote)]);
+            parts.extend([(halfway, join), (lasts, promote)]);
             parts
         }
-        ("shrink", _) if view.voters > VOTERS_MIN => {
-            let Some(index) = leaver(settings, view, stream) else { return Vec::new() };
-            let member = view.names[index].clone();
-            vec![
-                (NOW, sent(Request::MemberRemove { member })),
-                (lasts, Action::Kill(view.named(&[index]))),
-                // Restarts the member if its removal failed.
-                (lasts, Action::Start(StartAction::plain(view.named(&[index])))),
-            ]
+        "shrink" => vec![(NOW, remove), (lasts, kill), (lasts, restart)],
+        "replace" => {
+            vec![(NOW, remove), (halfway, kill), (halfway, add), (lasts, join), (lasts, restart)]
         }
-        ("replace", _) => {
-            let Some(index) = leaver(settings, view, stream) else { return Vec::new() };
-            let member = view.names[index].clone();
-            let add = Request::MemberAdd { member: member.clone(), learner: false, urls: None };
-            vec![
-                (NOW, sent(Request::MemberRemove { member })),
-                (late, Action::Kill(view.named(&[index]))),
-                (late, sent(add)),
-                (lasts, join(view, index)),
-                (lasts, Action::Start(StartAction::plain(view.named(&[index])))),
-            ]
-        }
-        _ => Vec::new(),
+        _ => unreachable!("`{change}` is not in `CHANGES`"),
     }
 }
 
@@ -149,6 +140,7 @@ fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
         "compact" => {
             vec![Request::Compact { revision: None, physical: stream.chance_per_10k(5_000) }]
         }
+        // Revision 0 is the newest, and revision 1 is often compacted.
         "hash" => vec![Request::Hash { revision: (stream.below(2) as i64).into() }],
         "defragment" => vec![Request::Defragment],
         "save" => vec![Request::Save { backup: "periodic".to_owned() }],
@@ -162,7 +154,8 @@ fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
             let version = if action == DowngradeAction::Validate { DOWNGRADE } else { "" };
             vec![Request::Downgrade { action, version: version.to_owned() }]
         }
-        _ => vec![Request::MemberList { serializable: stream.one_in(4) }],
+        "member-list" => vec![Request::MemberList { serializable: stream.one_in(4) }],
+        other => unreachable!("`{other}` is not in `CALLS`"),
     };
     requests.into_iter().map(|request| (NOW, sent_to(via.clone(), request))).collect()
 }
@@ -194,10 +187,4 @@ pub fn sent_to(via: Option<Target>, request: Request) -> Action {
 /// The action that sends a request to any member that can serve it.
 pub fn sent(request: Request) -> Action {
     sent_to(None, request)
-}
-
-fn join(view: &View, member: MemberIndex) -> Action {
-    let targets = view.named(&[member]);
-    let flags = vec![Flag::existing()];
-    Action::Start(StartAction { targets, wipe: true, flags })
 }

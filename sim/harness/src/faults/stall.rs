@@ -99,15 +99,24 @@ fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
     let sample = given("sample");
     let salt = stream.below(SALTS);
-    let (ms, of_lines) = AT_LINES[salt as usize % AT_LINES.len()];
+    let (line_stall_ms, line_sample) = AT_LINES[salt as usize % AT_LINES.len()];
     let within = settings.text("within").unwrap_or_default();
+    // The numbers are the defaults that the parameters' descriptions list. Each arm gives the sites,
+    // the default of `one-in=`, and the default of `longest=` in milliseconds.
     let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
-        _ if !within.is_empty() => (StallSites::Within(within.to_owned()), 4, ms),
-        "lines" => (StallSites::Lines { one_in: sample.unwrap_or(of_lines), salt }, 1, ms),
-        "unlocks" => (StallSites::Unlocks { one_in: sample.unwrap_or(of_lines / 8), salt }, 1, ms),
+        _ if !within.is_empty() => (StallSites::Within(within.to_owned()), 4, line_stall_ms),
+        "lines" => {
+            (StallSites::Lines { one_in: sample.unwrap_or(line_sample), salt }, 1, line_stall_ms)
+        }
+        "unlocks" => {
+            // A server has far fewer unlocks than lines, so a larger share of them is chosen.
+            let one_in = sample.unwrap_or(line_sample / 8);
+            (StallSites::Unlocks { one_in, salt }, 1, line_stall_ms)
+        }
         "all" => (StallSites::All, 300, 5),
         "call-sites" => (StallSites::Sample { one_in: sample.unwrap_or(10), salt }, 4, 5),
-        _ => (StallSites::Functions { one_in: sample.unwrap_or(30), salt }, 4, 20),
+        "functions" => (StallSites::Functions { one_in: sample.unwrap_or(30), salt }, 4, 20),
+        other => unreachable!("`{other}` is not in `SITES`"),
     };
     let longest = settings.duration("longest").unwrap_or(Duration::from_millis(longest_ms));
     let longest = longest.max(Duration::from_nanos(1));

@@ -73,6 +73,7 @@ const COUNT: usize = {
     count
 };
 
+/// The entry of the built-in nemesis with this index. Iterators are not available in a constant.
 const fn nth(mut index: usize) -> Option<Entry> {
     let mut kinds = super::ALL;
     while let [kind, rest @ ..] = kinds {
@@ -158,16 +159,19 @@ pub fn draw_fault(
         return draw(settings, view, stream, lasts);
     }
     let mut all = super::ALL.iter().flat_map(|kind| kind.nemeses);
-    let nemesis =
-        all.find(|it| it.entry.name == name).expect("the registry lists only known nemeses");
+    let nemesis = all
+        .find(|nemesis| nemesis.entry.name == name)
+        .expect("the registry lists only known nemeses");
     let members = match nemesis.aim {
-        Aim::Members => Some(view.targets(settings, stream)).filter(|it| !it.is_empty()),
-        Aim::Expendable => Some(view.expendable(settings, stream)).filter(|it| !it.is_empty()),
-        Aim::PeerLinks => view.has_free_peer_links().then(Vec::new),
-        Aim::Own => Some(Vec::new()),
+        Aim::Members => view.targets(settings, stream),
+        Aim::Expendable => view.expendable(settings, stream),
+        Aim::PeerLinks | Aim::Own => Vec::new(),
     };
-    let strike = members.map(|members| Strike { settings, view, stream, lasts, members });
-    strike.map_or_else(Vec::new, |mut strike| (nemesis.draw)(&mut strike))
+    match nemesis.aim {
+        Aim::Members | Aim::Expendable if members.is_empty() => Vec::new(),
+        Aim::PeerLinks if !view.has_free_peer_links() => Vec::new(),
+        _ => (nemesis.draw)(&mut Strike { settings, view, stream, lasts, members }),
+    }
 }
 
 impl<'a> Strike<'a> {
@@ -195,6 +199,7 @@ impl<'a> Strike<'a> {
     pub fn toggle(&mut self, begin: &Action, end: &Action) -> Parts {
         let mut parts = Vec::new();
         let mut at = NOW;
+        // With `period=0s`, the loop would never end.
         let least = Duration::from_millis(1);
         while at < self.lasts {
             parts.push((at, begin.clone()));
@@ -216,7 +221,7 @@ impl<'a> Strike<'a> {
         self.stream.duration(low, high)
     }
 
-    /// Draws true with the probability that a parameter gives.
+    /// Draws true with the probability that a parameter gives. `0%` takes no random number.
     pub fn chance(&mut self, name: &str) -> bool {
         let rate = self.number(name) as u32;
         rate > 0 && self.stream.chance_per_10k(rate)
@@ -228,7 +233,7 @@ impl<'a> Strike<'a> {
     }
 
     /// Draws one of a parameter's words, and looks it up in a table.
-    pub fn one_of<T: Copy>(&mut self, table: &[(&str, T)], name: &str) -> T {
+    pub fn one_of<T: Clone>(&mut self, table: &[(&str, T)], name: &str) -> T {
         meant(table, self.word(name)).expect("a setting holds only words of its table")
     }
 

@@ -4,7 +4,6 @@
 use std::fmt::Display;
 
 use detsim_language::ast::Action;
-use detsim_language::fault::FaultEffect;
 use detsim_record::MemberIndex;
 
 /// The statements that have had no effect so far.
@@ -12,8 +11,8 @@ use detsim_record::MemberIndex;
 pub struct Omissions {
     /// The crash points that have not fired, each with its member and its statement.
     awaited: Vec<(MemberIndex, String)>,
-    /// Faults that may never take effect, each with the counter that would show its effect.
-    pub uncertain: Vec<(MemberIndex, FaultEffect, Action)>,
+    /// The stalls in named functions, each with its member. The member may never call them.
+    pub named_stalls: Vec<(MemberIndex, Action)>,
     /// The kinds of the workloads that have no rate, and whose clients only pause after each
     /// response.
     pub unpaced: Vec<String>,
@@ -32,8 +31,8 @@ impl Omissions {
     /// Notes that the run reports percentiles. Adds a remark for each workload without a rate,
     /// because those distort percentiles.
     pub fn reports_percentiles(&mut self) {
-        let why = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its percentiles \
-             are therefore too low; only `max` and `outage` are reliable";
+        let why = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its \
+             percentiles are therefore too low; only `max` and `outage` are reliable";
         for kind in std::mem::take(&mut self.unpaced) {
             self.leave_out(&format!("workload {kind}"), why);
         }

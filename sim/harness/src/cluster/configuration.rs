@@ -35,8 +35,8 @@ impl Cluster {
     /// Whether an entry of a member list stands for this host's member. They are matched by member
     /// ID if that is known, and otherwise by peer URL or name.
     pub fn is_entry_of(&self, world: &dyn World, entry: &MemberEntry, index: MemberIndex) -> bool {
-        let has_it = |member: &Member| member.membership.identity == Some(entry.id);
-        if let Some(owner) = self.members.index_where(has_it) {
+        let has_id = |member: &Member| member.membership.identity == Some(entry.id);
+        if let Some(owner) = self.members.index_where(has_id) {
             return owner == index;
         }
         let is_listed =
@@ -67,7 +67,7 @@ impl Cluster {
         };
         match outcome {
             Outcome::Ok(reply) => {
-                let Ok(index) = self.index_of(name) else { return };
+                let index = self.index_of(name).expect("a request is sent only for a known member");
                 let added_to = self[via].membership.generation;
                 let member = &mut self[index];
                 member.membership.role = role;
@@ -122,18 +122,19 @@ impl Cluster {
         let index = self.index_of(member)?;
         let role = self[index].membership.role;
         // A joining member's `initial-cluster` must stay accurate until it has joined.
-        let is_busy =
-            |(other, it): (MemberIndex, &Member)| other != index && it.is_joining() && it.is_up();
-        let is_free = !self.members.indexed().any(is_busy);
-        Ok(!self.has_unresolved_change
-            && is_free
-            && match request {
-                Request::MemberAdd { learner, .. } => {
-                    matches!(role, Role::Outside | Role::Removed) && (*learner || self.can_grow())
-                }
-                Request::MemberPromote { .. } => role == Role::Learner,
-                _ => role == Role::Learner || role == Role::Voter && self.can_lose(index),
-            })
+        let is_busy = |(other, host): (MemberIndex, &Member)| {
+            other != index && host.is_joining() && host.is_up()
+        };
+        if self.has_unresolved_change || self.members.indexed().any(is_busy) {
+            return Ok(false);
+        }
+        Ok(match request {
+            Request::MemberAdd { learner, .. } => {
+                matches!(role, Role::Outside | Role::Removed) && (*learner || self.can_grow())
+            }
+            Request::MemberPromote { .. } => role == Role::Learner,
+            _ => role == Role::Learner || role == Role::Voter && self.can_lose(index),
+        })
     }
 
     fn voters(&self) -> impl Iterator<Item = MemberIndex> {

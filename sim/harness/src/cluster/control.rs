@@ -140,31 +140,30 @@ impl Control<'_> {
                 continue;
             }
             let status = self.world.status(member);
-            let known = status.leader.filter(|_| status.ready)?;
-            if *leader.get_or_insert(known) != known {
+            let known = status.leader?;
+            if !status.ready || *leader.get_or_insert(known) != known {
                 return None;
             }
         }
-        let leader = leader.filter(|leader| members.contains(leader))?;
-        let knows = self.cluster.is_awake(leader);
-        (knows && self.world.status(leader).leader == Some(leader)).then_some(leader)
+        let leader = leader?;
+        let leads = members.contains(&leader)
+            && self.cluster.is_awake(leader)
+            && self.world.status(leader).leader == Some(leader);
+        leads.then_some(leader)
     }
 
     /// Chooses the member for a request without `via=`: the first member that serves, or else the
     /// first that runs. Learners and removed members, which refuse most requests, come last. The
     /// member that is `leaving` comes after other members that serve.
     pub fn any_ready(&mut self, leaving: Option<MemberIndex>) -> MemberIndex {
-        let mut up: Vec<MemberIndex> = self
-            .cluster
-            .servers()
-            .into_iter()
-            .filter(|member| self.cluster.is_awake(*member))
-            .collect();
+        let mut up = self.cluster.servers();
+        up.retain(|member| self.cluster.is_awake(*member));
         up.sort_by_cached_key(|&member| {
             let is_unfit =
                 matches!(self.cluster[member].membership.role, Role::Learner | Role::Removed);
             (is_unfit, !self.world.status(member).ready, Some(member) == leaving)
         });
+        // If no member is awake, the request goes to the first one, and fails there.
         up.first().copied().unwrap_or_default()
     }
 

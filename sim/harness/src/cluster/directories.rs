@@ -13,24 +13,32 @@ use detsim_world::sidecars::{DataDirectory, Database};
 
 use super::Control;
 use super::active_faults::ActiveFault;
-use super::generations::Origin;
+use super::generations::{Origin, Snapshot};
 use super::launch::changed_launch;
 
+/// The error that is recorded for a database file that no member of this run has saved.
 const FOREIGN: &str = "it is not of a cluster of this run";
 
 impl Control<'_> {
     /// Records a database file that has appeared on an application's disk, as if the client `by`
     /// had just saved a snapshot.
-    pub fn note_snapshot(&mut self, app: MemberIndex, by: ClientId, into: String, it: &Database) {
-        let Database { size_bytes, revision, index, .. } = *it;
+    pub fn note_snapshot(
+        &mut self,
+        app: MemberIndex,
+        by: ClientId,
+        into: String,
+        database: &Database,
+    ) {
+        let Database { size_bytes, revision, index, .. } = *database;
         let host = self.cluster.host_of(app);
         let is_listed = |member: &MemberIndex| {
             let identity = self.world.status(*member).identity;
-            it.members.iter().any(|(id, _)| Some(*id) == identity)
+            database.members.iter().any(|(id, _)| Some(*id) == identity)
         };
         let source = [host].into_iter().chain(self.cluster.servers()).find(is_listed);
         // A restored database is not a snapshot. A restore sets the index to the number of members.
-        let source = source.filter(|_| index > it.members.len() as u64);
+        let is_restored = index <= database.members.len() as u64;
+        let source = if is_restored { None } else { source };
         let body = Body::Snapshot { size_bytes, version: String::new(), revision, index };
         let outcome = match source {
             Some(_) => Outcome::Ok(Reply { header: Header::default(), body }),
@@ -39,12 +47,14 @@ impl Control<'_> {
         let now = self.world.now();
         let op = self.history.invoke(by, source.unwrap_or_default(), Call::Snapshot { into }, now);
         self.history.complete(op, outcome, now);
-        self.cluster.generations.snapshots.insert(it.digest, (op, revision));
-        let is_private = source.is_none() || self.cluster.generations.has_private_data();
         self.cluster
             .generations
-            .contents
-            .extend(it.content.clone().map(|it| (op, Imported { is_private, ..it })));
+            .snapshots
+            .insert(database.digest, Snapshot { saved: op, revision });
+        let is_private = source.is_none() || self.cluster.generations.has_private_data();
+        if let Some(content) = database.content.clone() {
+            self.cluster.generations.contents.insert(op, Imported { is_private, ..content });
+        }
     }
 
     fn data_directory(&mut self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory> {
@@ -56,13 +66,13 @@ impl Control<'_> {
     /// `has_restored` it.
     pub fn remember_data_directory(&mut self, member: MemberIndex, has_restored: bool) {
         let launch = changed_launch(self.world, &self.cluster.members, member, &[], false);
-        let Some(it) = self.data_directory(member, &launch) else { return };
+        let Some(found) = self.data_directory(member, &launch) else { return };
         let generation = self.cluster[member].membership.generation;
         let known = &mut self.cluster[member].disk.directories;
         if has_restored {
-            known.insert((it.inode, it.cluster), generation);
-        } else if it.restored.is_none() {
-            known.entry((it.inode, it.cluster)).or_insert(generation);
+            known.insert((found.inode, found.cluster), generation);
+        } else if found.restored.is_none() {
+            known.entry((found.inode, found.cluster)).or_insert(generation);
         }
     }
 
@@ -97,7 +107,8 @@ impl Control<'_> {
     /// Records a restore that a sidecar has done. Returns true if the restore only resets one
     /// member of a cluster that is still running, which amounts to a wipe.
     fn note_restore(&mut self, member: MemberIndex, cluster: u64, database: &Database) -> bool {
-        let Some(&(saved, revision)) = self.cluster.generations.snapshots.get(&database.digest)
+        let Some(&Snapshot { saved, revision }) =
+            self.cluster.generations.snapshots.get(&database.digest)
         else {
             return false;
         };
@@ -112,7 +123,8 @@ impl Control<'_> {
                 own.iter().any(|own| urls.iter().any(|url| address(url) == address(own)))
             };
             let host = self.cluster.servers().into_iter().find(has_url);
-            host.map(|it| self.cluster[it].name.clone()).unwrap_or_default()
+            // A founder without a host still counts toward the quorum, so it gets an empty name.
+            host.map(|host| self.cluster[host].name.clone()).unwrap_or_default()
         };
         let founders: Vec<String> = database.members.iter().map(name_of).collect();
         self.enter_founded(member, origin, &founders);
@@ -122,7 +134,6 @@ impl Control<'_> {
 
     fn record_restore(&mut self, member: MemberIndex, revision: i64) {
         let name = self.cluster[member].name.clone();
-
         self.begin_member_fault(ActiveFault::OPERATION, member);
         self.cluster.faults.record(FaultEvent::Restored(member));
         self.cluster.was_disturbed = true;

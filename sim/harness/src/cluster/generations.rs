@@ -20,11 +20,18 @@ pub struct Generations {
     /// For each voter whose disk a restore has overwritten, the generation that it belonged to
     /// before.
     taken: Vec<usize>,
-    /// The snapshots on applications' disks, by digest. Each has the operation that saved it, and
-    /// its revision.
-    pub snapshots: LiteMap<u64, (OpId, i64)>,
+    /// The snapshots on applications' disks, by digest.
+    pub snapshots: LiteMap<u64, Snapshot>,
     /// The contents of snapshots, by the operation that saved each.
     pub contents: LiteMap<OpId, Imported>,
+}
+
+/// A snapshot file on an application's disk.
+#[derive(Debug)]
+pub struct Snapshot {
+    /// The operation that saved it.
+    pub saved: OpId,
+    pub revision: i64,
 }
 
 impl Generations {
@@ -115,6 +122,7 @@ impl Control<'_> {
         let initial_cluster = entries(arguments.flag("initial-cluster").unwrap_or_default());
         let mut founders = Vec::from_iter(initial_cluster.iter().map(|(name, _)| name.clone()));
         founders.dedup();
+        // A bump beyond the range of revisions cannot be represented, and is recorded as none.
         let bumped = i64::try_from(arguments.bumped()).unwrap_or(0);
         let token = arguments.flag("initial-cluster-token").map(str::to_owned);
         let origin = Origin { saved, bumped, token, initial_cluster, cluster: None };
@@ -125,7 +133,7 @@ impl Control<'_> {
     /// Moves a member to the restored cluster with this origin, whose founding members are `names`.
     /// Creates that cluster if it is new.
     pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
-        let Origin { saved, bumped, .. } = origin.clone();
+        let Origin { saved, bumped, .. } = origin;
         let founders = names.len().max(1) as u64;
         let is_new_there =
             |entered: &[(MemberIndex, Time)]| entered.iter().all(|(member, _)| *member != index);
@@ -169,8 +177,11 @@ impl Control<'_> {
     /// Moves a member back to an earlier cluster, whose data directory it has kept.
     pub(super) fn return_to(&mut self, member: MemberIndex, generation: usize) {
         let left = self.cluster[member].membership.generation;
+        // The earlier cluster gets a voter back, which the later one now lacks instead.
         let mut taken = self.cluster.generations.taken.iter_mut();
-        taken.find(|it| **it == generation).into_iter().for_each(|it| *it = left);
+        if let Some(from) = taken.find(|from| **from == generation) {
+            *from = left;
+        }
         self.cluster.faults.record(FaultEvent::Elsewhere(member));
         self.enter(member, generation);
     }
@@ -201,13 +212,13 @@ impl Control<'_> {
             // A sidecar may have restored a cluster under the ID that these flags give.
             let mut directories = self.cluster[member].disk.directories.iter();
             let first = directories.find(|(_, it)| **it == 0).map(|((_, cluster), _)| *cluster);
-            let predicate = |origin: &Origin| match origin.cluster {
+            let is_bootstrapped = |origin: &Origin| match origin.cluster {
                 Some(_) => origin.cluster == first,
                 None => {
                     origin.initial_cluster == entries(listed) && origin.token.as_deref() == token
                 }
             };
-            let restored = self.cluster.generations.origins.iter().rposition(predicate);
+            let restored = self.cluster.generations.origins.iter().rposition(is_bootstrapped);
             restored.map_or(self.first_generation(), |at| at + 1)
         };
         if generation != self.cluster[member].membership.generation {
@@ -219,11 +230,10 @@ impl Control<'_> {
     /// snapshot, and otherwise 0. Members that later bootstrap on empty disks count as that same
     /// cluster, which has then lost its data.
     fn first_generation(&self) -> usize {
-        let restored = self.history.restored.first().and_then(|it| it.entered.first());
-        usize::from(
-            restored
-                .is_some_and(|(_, at)| self.history.processes.iter().all(|it| *at <= it.started)),
-        )
+        match self.history.restored.first().and_then(|restored| restored.entered.first()) {
+            Some((_, at)) if self.history.processes.iter().all(|first| *at <= first.started) => 1,
+            _ => 0,
+        }
     }
 
     /// The cluster that a new member joins. etcd asks the listed peers in the order of their URLs,

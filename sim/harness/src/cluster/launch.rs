@@ -1,7 +1,6 @@
 //! Builds the command line of a member or an application, and expands variables like `${n1.peer}`.
 
-use detsim_language::apps;
-use detsim_language::apps::{ADDRESSES, ENDPOINTS};
+use detsim_language::apps::{self, ADDRESSES, ENDPOINTS};
 use detsim_language::ast::Flag;
 use detsim_language::flags::{OWN_NAME, setting};
 use detsim_language::value::Settings;
@@ -29,9 +28,9 @@ pub fn launch(
     }
     let initial: Vec<String> = members
         .indexed()
-        .filter(|(other, it)| {
+        .filter(|(other, peer)| {
             *other == index
-                || it.is_in_configuration() && it.next_generation() == member.next_generation()
+                || peer.is_in_configuration() && peer.next_generation() == member.next_generation()
         })
         .map(|(other, _)| listed(world, members, other))
         .collect();
@@ -62,10 +61,13 @@ fn overlay(flags: &mut Flags, given: Flags) {
             && given.iter().any(|(new, _)| setting(new) == setting(old))
     };
     flags.retain(|(name, _)| !is_replaced(name));
-    given.into_iter().for_each(|(name, value)| set_flag(flags, &name, value));
+    for (name, value) in given {
+        set_flag(flags, &name, value);
+    }
 }
 
-/// The flags of a statement, with placeholders replaced for one member.
+/// The flags of a statement, with placeholders replaced for one member. The runner must have chosen
+/// a single value for each.
 pub fn expand_flags(
     world: &dyn World,
     members: &[Member],
@@ -99,7 +101,7 @@ pub fn changed_launch(
 }
 
 /// Replaces a flag's value, or appends the flag.
-pub fn set_flag(flags: &mut Vec<(String, String)>, name: &str, value: String) {
+pub fn set_flag(flags: &mut Flags, name: &str, value: String) {
     match flags.iter_mut().find(|(known, _)| known == name) {
         Some((_, old)) => *old = value,
         None => flags.push((name.to_owned(), value)),
@@ -115,7 +117,8 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
         [(OWN_NAME, name), (ADDRESSES, &addresses.join(",")), (ENDPOINTS, &endpoints.join(","))]
             .map(|(placeholder, value)| (placeholder.to_owned(), value.to_owned()));
     let placeholders = Vec::from_iter(own.into_iter().chain(placeholders(world, members)));
-    let command = apps::replace(settings.text("cmd").unwrap_or_default(), &placeholders);
+    let command =
+        apps::replace(settings.text("cmd").expect("the parser requires `cmd=`"), &placeholders);
     let (environment, mut arguments) =
         apps::split(&command).expect("the parser has checked the command line");
     let files = settings.text("files").unwrap_or_default().split_terminator(',');
@@ -135,7 +138,7 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
 /// A member's entries in `initial-cluster`, one for each of its peer URLs.
 pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
     let urls = advertised(world, members, member);
-    let own = members[member].has_exact_flags.then(|| members[member].setting("name")).flatten();
+    let own = if members[member].has_exact_flags { members[member].setting("name") } else { None };
     let name = expand_for(world, members, member, own.as_deref().unwrap_or(OWN_NAME));
     let entries = urls.split(',').map(|url| format!("{name}={url}"));
     entries.collect::<Vec<String>>().join(",")
@@ -152,9 +155,10 @@ pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) ->
 /// Replaces `${n1.peer}` and `${n1.client}` with a member's URLs, and `${n1.host}` and `${n1.port}`
 /// with the parts of its client URL.
 pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
-    match text.contains("${") {
-        true => apps::replace(text, &placeholders(world, members)),
-        false => text.to_owned(),
+    if text.contains("${") {
+        apps::replace(text, &placeholders(world, members))
+    } else {
+        text.to_owned()
     }
 }
 

@@ -21,7 +21,7 @@ pub struct Member {
     /// The names that `let` currently binds to this host.
     pub aliases: Vec<String>,
     /// The cluster's flags and the member's own, with random choices resolved.
-    pub flags: Vec<(String, String)>,
+    pub flags: Flags,
     /// The flags that were added since the member's last start, with placeholders replaced.
     pub new_flags: Flags,
     /// Whether the member gets only the scenario's flags, and no defaults (`option exact-flags`).
@@ -257,9 +257,12 @@ impl Member {
         if self.has_new_identity() {
             (self.membership.join, self.membership.is_leaving) = (Join::Joining, false);
         }
-        (self.disk.is_initialized, self.disk.is_healed) = (true, false);
-        (self.process, self.restart) = (Process::Running, Restart::ByScript);
-        (self.launch, self.started) = (Some(launch), now);
+        self.disk.is_initialized = true;
+        self.disk.is_healed = false;
+        self.process = Process::Running;
+        self.restart = Restart::ByScript;
+        self.launch = Some(launch);
+        self.started = now;
         self.new_flags.clear();
         self.starts += 1;
     }
@@ -318,7 +321,9 @@ impl Member {
         let mut launch = self.launch.clone().unwrap_or_default();
         launch.wipe = false;
         launch.flags.retain(|(name, _)| flags::setting(name) != "force-new-cluster");
-        self.new_flags.iter().for_each(|(name, it)| set_flag(&mut launch.flags, name, it.clone()));
+        for (name, value) in &self.new_flags {
+            set_flag(&mut launch.flags, name, value.clone());
+        }
         self.completed(launch)
     }
 

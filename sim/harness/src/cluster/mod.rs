@@ -6,7 +6,7 @@ pub mod certificates;
 mod configuration;
 mod control;
 mod directories;
-mod generations;
+pub mod generations;
 pub(crate) mod hardware;
 mod kubernetes;
 pub mod launch;

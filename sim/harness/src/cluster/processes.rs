@@ -31,8 +31,8 @@ impl Control<'_> {
     pub fn start_process(&mut self, index: MemberIndex, launch: Launch) -> Result<(), WorldError> {
         assert!(!self.cluster[index].is_up(), "a host runs one process at a time");
         if launch.program.is_none() && self.cluster.store().is_some() {
-            let why = "an application with `store` replaces the members, so no member can start: start \
-                 only the application";
+            let why = "an application with `store` replaces the members, so no member can start: \
+                 start only the application";
             return Err(WorldError::Harness(why.to_owned()));
         }
         let is_wiped = self.follow_data_directory(index, &launch) || launch.wipe;
@@ -42,9 +42,9 @@ impl Control<'_> {
         // Injected errors that the previous process did not reach will hit this one.
         let mut errors = self.pending_disk_errors(index);
         for lasting in &[DiskFault::Full, DiskFault::ReadOnly] {
-            let is_active =
-                self.cluster.faults.has_any(index, |it| it.detail == Detail::Disk(lasting));
-            errors.extend(is_active.then(|| lasting.clone()));
+            if self.cluster.faults.has_any(index, |fault| fault.detail == Detail::Disk(lasting)) {
+                errors.push(lasting.clone());
+            }
         }
         self.cluster[index].disk.errors = errors;
         let is_forced = launch.flag("force-new-cluster") == Some("true");
@@ -86,7 +86,6 @@ impl Control<'_> {
         }
         if launch.flag("force-new-cluster") == Some("true") {
             self.cluster.faults.record(FaultEvent::Forced(index));
-
             let generation = self.cluster[index].membership.generation;
             for (other, member) in MemberIndex::enumerate(&mut self.cluster.members) {
                 if other != index
@@ -127,8 +126,9 @@ impl Control<'_> {
         if self.cluster[member].is_joining() {
             let now = launch(self.world, &self.cluster.members, member, &[], false);
             let listed = now.flag(LISTED).unwrap_or_default();
-            let listen_flags = again.flags.iter_mut().filter(|(name, _)| name == LISTED);
-            listen_flags.for_each(|(_, value)| listed.clone_into(value));
+            if let Some((_, value)) = again.flags.iter_mut().find(|(name, _)| name == LISTED) {
+                listed.clone_into(value);
+            }
         }
         self.cluster[member].completed(again)
     }
@@ -142,7 +142,8 @@ impl Control<'_> {
             return Ok(());
         }
         let is_new = member.has_new_identity();
-        if !member.may_start(is_new) || matches!(member.disk.data, Data::Damaged(..)) && !is_new {
+        let keeps_damage = !is_new && matches!(member.disk.data, Data::Damaged(..));
+        if keeps_damage || !member.may_start(is_new) {
             self.cluster[index].restart = Restart::ByScript;
             return Ok(());
         }
@@ -252,7 +253,7 @@ impl Control<'_> {
         self.cluster.avoided.iter().copied().find(|defect| {
             let shows = |exit: &&ProcessExit| defect.has_trace(&exit.reason, &exit.stacks);
             defect.workaround == Some(Workaround::Restart)
-                && exits.last().filter(shows).is_some()
+                && exits.last().is_some_and(|last| shows(&last))
                 && exits.iter().filter(shows).count() <= RESTARTS_MAX
         })
     }
@@ -284,10 +285,12 @@ impl Control<'_> {
         member.disk.forget_errors(&pending);
         let mut causes = member.disk_causes();
         let has_left = member.membership.role == Role::Removed;
-        causes.extend(
-            (is_removed && has_left || is_mistaken && is_early).then_some(ExitCause::Removal),
-        );
-        causes.extend((is_early || has_left).then_some(ExitCause::Joining));
+        if is_removed && has_left || is_mistaken && is_early {
+            causes.push(ExitCause::Removal);
+        }
+        if is_early || has_left {
+            causes.push(ExitCause::Joining);
+        }
         causes.dedup();
         (exit.causes, exit.panicked) = (causes, exit.code == RUST_PANIC);
         // Old releases word a failed read differently, so the injected error counts as well as the
@@ -314,7 +317,9 @@ impl Control<'_> {
         let has_failed_start = is_service && exit.code != 0 && is_failed_start(self.history, exit);
         let restart = member.restart_delay().or(has_failed_start.then_some(SERVICE_RESTART));
         exit.expected = restart.is_some() || is_service && exit.requested;
-        exit.causes.extend(has_failed_start.then_some(detsim_record::ExitCause::FailedStart));
+        if has_failed_start {
+            exit.causes.push(ExitCause::FailedStart);
+        }
         if !exit.requested {
             member.restart = if exit.expected { Restart::ByHeal } else { Restart::ByScript };
             self.cluster.returning.extend(restart.map(|delay| (exit.at.after(delay), exit.member)));

@@ -29,14 +29,13 @@ pub fn is_failed_start(history: &History, exit: &ProcessExit) -> bool {
         calls.iter().filter_map(answered).min().map_or(Time::NEVER, |it| it.after(FIRST_CALLS));
     let has_come_up =
         up_at < exit.at && calls.iter().all(|it| up_at < it.invoked || answered(it).is_some());
-    let is_disturbed =
-        facts.undisturbed_since(exit.at, |host| history.app_on(host).is_none()).is_none()
-            || facts
-                .faults
-                .all()
-                .map(|it| it.0)
-                .chain(facts.faults.lasting.iter().map(|it| it.to))
-                .chain(history.imposed_restarts().map(|it| it.to))
-                .any(|at| started.since(at) < AFTERMATH);
+    let is_server = |host| history.app_on(host).is_none();
+    let beginnings = facts.faults.all().map(|(at, _)| at);
+    let ends = facts.faults.lasting.iter().map(|fault| fault.to);
+    let restarts = history.imposed_restarts().map(|downtime| downtime.to);
+    // `since` saturates, so this includes all that has happened after the start.
+    let is_recent = |at| started.since(at) < AFTERMATH;
+    let is_disturbed = facts.undisturbed_since(exit.at, is_server).is_none()
+        || beginnings.chain(ends).chain(restarts).any(is_recent);
     is_disturbed && !has_come_up && exit.at.since(started) < START_MAX
 }

@@ -29,8 +29,9 @@ impl Cluster {
 
     /// Whether a sidecar was interrupted and will not run again, and its host is not booting.
     pub fn is_abandoned(&self, app: MemberIndex) -> bool {
-        (&self[app].process, self[app].restart) == (&Process::Interrupted, Restart::ByScript)
-            && self.returning.iter().all(|(_, it)| *it != self.host_of(app))
+        self[app].process == Process::Interrupted
+            && self[app].restart == Restart::ByScript
+            && self.returning.iter().all(|(_, host)| *host != self.host_of(app))
     }
 }
 
@@ -49,7 +50,9 @@ impl Control<'_> {
         let sidecar = &self.cluster[app];
         let now = self.world.now();
         if sidecar.restart == Restart::ByHeal && !self.cluster[self.cluster.host_of(app)].is_off {
-            self.cluster.returning.extend(sidecar.retry_delay().map(|it| (now.after(it), app)));
+            self.cluster
+                .returning
+                .extend(sidecar.retry_delay().map(|delay| (now.after(delay), app)));
         }
     }
 
@@ -71,7 +74,9 @@ impl Control<'_> {
     pub fn power_on(&mut self, index: MemberIndex) {
         let member = self.cluster.host_of(index);
         if std::mem::take(&mut self.cluster[member].is_off) {
-            self.cluster.sidecars_of(member).into_iter().for_each(|app| self.schedule_retry(app));
+            for app in self.cluster.sidecars_of(member) {
+                self.schedule_retry(app);
+            }
         }
     }
 }

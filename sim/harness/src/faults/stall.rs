@@ -137,7 +137,7 @@ pub fn stall<'a>(targets: &'a mut Targets, stall: Option<&'a Stall>) -> Injectio
             )
         };
         if stall.is_some_and(is_named) {
-            control.omissions.uncertain.push((member, FaultEffect::ThreadStalled, given.clone()));
+            control.omissions.named_stalls.push((member, given.clone()));
         }
         match stall {
             Some(_) => control.begin_member_fault(STALLED, member),

@@ -30,7 +30,7 @@ use std::collections::BTreeSet;
 
 use detsim_language::Script;
 use detsim_language::ast::{Action, Statement};
-use detsim_language::fault::{EffectCounts, FaultTarget};
+use detsim_language::fault::{EffectCounts, FaultEffect, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
 use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, RunRecord, Time};
@@ -297,9 +297,9 @@ fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     for branch in runner.branches.drain(..) {
         omissions.leave_out(&Statement::From(branch), "was never reached: the run ended first");
     }
-    for (member, effect, action) in std::mem::take(&mut omissions.uncertain) {
+    for (member, action) in std::mem::take(&mut omissions.named_stalls) {
         let effects = runner.world.effect_counts(FaultTarget::Member(member));
-        if effects.since(&EffectCounts::default(), effect) == 0 {
+        if effects.since(&EffectCounts::default(), FaultEffect::ThreadStalled) == 0 {
             omissions.leave_out(&action, "never happened");
         }
     }

@@ -13,6 +13,7 @@ use detsim_world::{Exit, Restore};
 
 use super::offline::{idle_hosts, unmet};
 use crate::cluster::active_faults::ActiveFault;
+use crate::cluster::generations::Snapshot;
 use crate::cluster::launch::{listed, set_flag};
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
@@ -87,9 +88,11 @@ pub fn copy(
             CopySource::Snapshot(name) => {
                 let saved = saved(runner, name)?;
                 note_content(runner, name, saved)?;
-                if let Some(it) = runner.sidecars()?.saved_database(name) {
+                if let Some(database) = runner.sidecars()?.saved_database(name) {
                     let known = &mut runner.cluster.generations.snapshots;
-                    known.entry(it.digest).or_insert((saved, it.revision));
+                    known
+                        .entry(database.digest)
+                        .or_insert(Snapshot { saved, revision: database.revision });
                 }
                 runner.sidecars()?.copy_snapshot(path, name, host)
             }

@@ -50,7 +50,7 @@ fn note_failure(runner: &mut Runner<'_>, index: usize, op: OpId) -> Result<(), S
         calls.counted_since = now;
     }
     let history = &runner.history;
-    let failed = &history.operations[op.0 as usize];
+    let failed = history.operation(op);
     let (count, last) = calls.failures.entry((index, words::call(&failed.call))).or_default();
     // Concurrent calls that fail together are no retries.
     *count += u32::from(*last <= failed.invoked);
@@ -181,7 +181,7 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
         AppEvent::Completed(name, outcome) => {
             let op = open.remove(&name).expect("a call completes once");
             if !matches!(outcome, Outcome::Unknown(_)) {
-                idle.insert(history.operations[op.0 as usize].client);
+                idle.insert(history.operation(op).client);
             }
             runner.kept.answered(&outcome);
             history.complete(op, outcome, now);

@@ -93,7 +93,7 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     if !runner.audits.as_mut().is_some_and(|it| it.pending.remove(&op)) {
         return;
     }
-    let operation = &runner.history.operations[op.0 as usize];
+    let operation = runner.history.operation(op);
     let member = operation.member;
     // The follow-up responses may be as large as this one and share a connection, so their timeout
     // grows with its duration.

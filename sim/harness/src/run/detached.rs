@@ -31,7 +31,7 @@ pub fn request_detached(
     runner.control().note_joined();
     if let Request::WatchCancel { watch } = &operation.request {
         let op = watches::cancel(runner, watch)?;
-        return Ok(Some(runner.history.operations[op.0 as usize].member));
+        return Ok(Some(runner.history.operation(op).member));
     }
     let Some(via) = recipient(runner, operation)? else { return Ok(None) };
     if let Request::MoveLeader { to } = &operation.request {

@@ -78,11 +78,8 @@ pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> 
     };
     let sent = history.operations.iter().filter(|it| !load.retried.contains(&it.id));
     let sent = sent.map(|it| (it, load.due(it), it.outcome.as_ref()));
-    let unsent = load
-        .unsent
-        .iter()
-        .chain(unsent)
-        .map(|(due, like)| (&history.operations[like.0 as usize], *due, None));
+    let unsent =
+        load.unsent.iter().chain(unsent).map(|(due, like)| (history.operation(*like), *due, None));
     let all = sent
         .chain(unsent)
         .filter(|it| RequestClass::All.contains(&it.0.call) && it.0.call != probe);

@@ -449,7 +449,7 @@ impl<'w> Runner<'w> {
 
     /// Tells the client to keep the raw response to an operation that was just invoked.
     pub fn keep_response(&mut self, op: OpId, detail: Detail) {
-        self.world.keep_response(op, &self.history.operations[op.0 as usize].call, detail);
+        self.world.keep_response(op, &self.history.operation(op).call, detail);
     }
 
     pub fn await_end(&mut self, op: OpId, timeout: Duration) -> Result<Ended, Stop> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use detsim_language::ast::WatchEnd;
 use detsim_record::{Body, Call, Header, History, MemberIndex, OpId, Outcome, Reply, Time};
+use detsim_spec::model::Refusal;
 use litemap::LiteMap;
 
 use super::runner::{Ended, Runner};
@@ -92,12 +93,12 @@ pub fn close_due(runner: &mut Runner<'_>) {
 pub fn result(history: &History, op: OpId) -> Ended {
     let mut messages = history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
     let canceled = messages.clone().find_map(|message| match message.compact_revision {
-        0 => Some(message.cancel_reason.as_str()).filter(|reason| !reason.is_empty()),
+        0 if message.cancel_reason.is_empty() => None,
+        0 => Some(message.cancel_reason.as_str()),
         // This is the error that etcd's Go client reports.
-        _ => Some("etcdserver: mvcc: required revision has been compacted"),
+        _ => Some(Refusal::Compacted.text()),
     });
-    let outcome = match (canceled, &history.operations[op.0 as usize].outcome, messages.next_back())
-    {
+    let outcome = match (canceled, &history.operation(op).outcome, messages.next_back()) {
         (Some(reason), ..) => Outcome::Fail(reason.to_owned()),
         (_, None | Some(Outcome::Ok(_)), None) => {
             Outcome::Fail("the watch was not created".to_owned())

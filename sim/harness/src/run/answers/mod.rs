@@ -38,8 +38,7 @@ pub fn require(
         _ => None,
     };
     let raw = || op.map(|op| runner.world.response(op)).unwrap_or_default();
-    let is_watch =
-        |op: &OpId| matches!(runner.history.operations[op.0 as usize].call, Call::Watch(_));
+    let is_watch = |op: &OpId| matches!(runner.history.operation(*op).call, Call::Watch(_));
     // A watch that has failed has fields too. They are compared only if the scenario allows the
     // failure, or a broken watch would pass as an idle one.
     let may_fail = operation.expect.iter().any(|answer| {

@@ -13,7 +13,8 @@ use detsim_record::{
     Blob, Body, Call, Facts, FaultKind, MemberIndex, Observed, Outcome, PerMember, Processes, Put,
     QuietPeriod, Range, Reply, Time,
 };
-use detsim_spec::outcomes::is_no_space_error;
+use detsim_spec::errors::NO_USER;
+use detsim_spec::outcomes::{DENIED, is_no_space_error};
 
 use super::quiesce::{await_service, recovery_bound, settle};
 use crate::cluster::active_faults::ActiveFault;
@@ -50,8 +51,7 @@ pub fn probe_read() -> Call {
 
 /// Whether a request was refused because the client is not logged in or lacks a permission.
 pub fn is_denial(outcome: &Outcome) -> bool {
-    const DENIALS: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user name is empty"];
-    matches!(outcome, Outcome::Fail(text) if DENIALS.contains(&text.as_str()))
+    matches!(outcome, Outcome::Fail(text) if text == DENIED || text == NO_USER)
 }
 
 /// Removes from `members` the hosts that were never added to the cluster, and that follow a leader

@@ -12,6 +12,7 @@ use detsim_record::{
     Policy, QuietPeriod, Reply, Time, Wait,
 };
 use detsim_spec::deadlines;
+use detsim_spec::errors::CORRUPT;
 use detsim_spec::outcomes::is_no_space_error;
 
 use super::apps::stop_apps;
@@ -30,8 +31,6 @@ const STARTUP: Duration = Duration::from_secs(1);
 /// The interval at which the runner checks watches and leases. etcd looks for expired leases at the
 /// same interval.
 const POLL: Duration = Duration::from_millis(500);
-/// The refusal of every read while a `CORRUPT` alarm is raised.
-const CORRUPT: &str = "etcdserver: corrupt cluster";
 
 /// Stops the workloads and the applications, and waits for their operations. Watches get time
 /// to deliver first.

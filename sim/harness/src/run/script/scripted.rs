@@ -27,7 +27,7 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
     } else if let Request::WatchEvents { watch, lasts } = &operation.request {
         let op = runner.watches.named(watch)?;
         runner.pass(*lasts)?;
-        let via = runner.history.operations[op.0 as usize].member;
+        let via = runner.history.operation(op).member;
         let ended = watches::result(&runner.history, op);
         return check(runner, via, operation, &ended).map(|()| operation.clone());
     }
@@ -174,7 +174,7 @@ fn watch(
     } else {
         let earlier = runner.history.watched.len();
         runner.pass_until(Time::NEVER, &mut |runner| {
-            runner.history.operations[op.0 as usize].outcome.is_some()
+            runner.history.operation(op).outcome.is_some()
                 || runner.history.watched[earlier..].iter().any(|it| it.op == op)
         })?;
     }

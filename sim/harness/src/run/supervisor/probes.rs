@@ -64,7 +64,7 @@ impl Probe {
         let progress = &mut self.progress;
         let now = runner.world.now();
         if let Some(op) = progress.pending {
-            match runner.history.operations[op.0 as usize].outcome.as_ref()? {
+            match runner.history.operation(op).outcome.as_ref()? {
                 Outcome::Ok(_) => (progress.failures, progress.has_succeeded) = (0, true),
                 Outcome::Fail(error) | Outcome::Unknown(error) => {
                     progress.failures += 1;

@@ -468,10 +468,7 @@ impl Traffic {
         // undo it.
         let is_scripted_login = |(op, owner): (&OpId, &Owner)| {
             *owner == Owner::Script
-                && matches!(
-                    context.history.operations[op.0 as usize].call,
-                    Call::Authenticate { .. }
-                )
+                && matches!(context.history.operation(*op).call, Call::Authenticate { .. })
         };
         if outcome.failed_with(LOGGED_OUT)
             && !self.client_table.pending.iter().any(is_scripted_login)
@@ -486,7 +483,7 @@ impl Traffic {
     /// A hint for error messages if the shared token is older than a restore, which makes requests
     /// hang. Otherwise the hint is empty.
     pub fn stale_token(&self, history: &History) -> &'static str {
-        let issued = self.login.as_ref().map(|it| history.operations[it.by.0 as usize].completed);
+        let issued = self.login.as_ref().map(|it| history.operation(it.by).completed);
         let restored = history.restored.last().and_then(|it| it.entered.first());
         if issued.zip(restored).is_none_or(|(issued, (_, at))| *at < issued) {
             return "";
@@ -689,7 +686,7 @@ enum Pacing {
 impl Session<'_, '_> {
     /// Makes another attempt at a slot's request.
     fn retry(&mut self, slot: usize, failed: OpId) {
-        let Operation { member, ref call, .. } = self.context.history.operations[failed.0 as usize];
+        let Operation { member, ref call, .. } = *self.context.history.operation(failed);
         let call = call.clone();
         self.context.history.load.retried.insert(failed);
         self.attempt(slot, member, call);

@@ -34,8 +34,16 @@ use crate::stop::Stop;
 /// The polling interval for conditions.
 const POLL: Duration = Duration::from_millis(20);
 
-/// The factor by which time limits are extended in real-time worlds.
+/// The factor by which time limits are extended in real-time worlds. It is a chosen margin for busy
+/// machines, and only makes a run that fails take longer.
 const STRETCH: u32 = 6;
+
+/// The time limit for an offline tool, which may have to write gigabytes to a slow disk.
+const TOOL_WITHIN: Duration = Duration::from_secs(1_800);
+
+/// A world must complete each operation by its timeout. One that is this much later counts as an
+/// error of the harness.
+pub const OVERDUE: Duration = Duration::from_secs(60);
 
 /// How an offline tool, such as a restore, has terminated.
 #[derive(Clone, Debug)]
@@ -84,8 +92,10 @@ pub struct Runner<'w> {
     pub named: BTreeMap<String, OpId>,
     /// The state of `option audit`, if the scenario has it.
     pub audits: Option<Audits>,
-    /// The host on which an offline tool runs, and the tool's result.
-    pub tool: Option<(MemberIndex, Option<ToolExit>)>,
+    /// The host on which an offline tool runs.
+    tool_host: Option<MemberIndex>,
+    /// How that tool has terminated, once it has.
+    tool_exit: Option<ToolExit>,
     pub history: History,
     pub omissions: Omissions,
     /// The results of the scenario's statements and expectations so far.
@@ -140,7 +150,8 @@ impl<'w> Runner<'w> {
             watches: Watches::default(),
             named: BTreeMap::new(),
             audits: options.audits().then(Audits::default),
-            tool: None,
+            tool_host: None,
+            tool_exit: None,
             history,
             omissions: Omissions::default(),
             execution: Execution::default(),
@@ -169,6 +180,17 @@ impl<'w> Runner<'w> {
     pub fn backups(&mut self) -> Result<&mut dyn Backups, WorldError> {
         let lacking = self.world.unsupported(Capability::Backups);
         self.world.backups().ok_or(lacking)
+    }
+
+    /// Waits for the end of the offline tool that was just started on a host.
+    pub fn await_tool(&mut self, host: MemberIndex) -> Result<ToolExit, Stop> {
+        self.tool_host = Some(host);
+        self.pass_until(self.world.now().after(TOOL_WITHIN), &mut |runner| {
+            runner.tool_exit.is_some()
+        })?;
+        self.tool_host = None;
+        let late = || Stop::Harness("an offline tool did not finish in time".to_owned());
+        self.tool_exit.take().ok_or_else(late)
     }
 
     /// The world's support for sidecars, which are applications on members' hosts.
@@ -262,18 +284,23 @@ impl<'w> Runner<'w> {
 
     /// Advances to the next world event or runner deadline, and handles it.
     fn step(&mut self, until: Time) -> Result<(), Stop> {
-        let back = self.cluster.returning.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
-        let next = until.min(self.traffic.next_timer()).min(self.schedule.next_at()).min(back);
         if self.ends_at <= self.world.now() {
             // Stop only once, so that operations in flight can still complete.
             self.ends_at = Time::NEVER;
             return Err(Stop::Ended);
         }
         let expiry = self.cluster.certificates.next_expiry();
-        let next = next.min(self.ends_at).min(self.watches.next_end()).min(expiry);
-        let audit = self.audits.as_mut().map_or(Time::NEVER, |it| it.next_at(&self.history));
-        let next = next.min(self.supervisors.next_at()).min(audit);
-        let event = self.advance(next);
+        let timers = [
+            self.ends_at,
+            self.traffic.next_timer(),
+            self.schedule.next_at(),
+            self.watches.next_end(),
+            self.supervisors.next_at(),
+            self.audits.as_mut().map_or(Time::NEVER, |audits| audits.next_at(&self.history)),
+            expiry,
+        ];
+        let restarts = self.cluster.returning.iter().map(|(at, _)| *at);
+        let event = self.advance(restarts.chain(timers).fold(until, Time::min));
         self.handle(event)?;
         self.kept.requested(&self.history.operations);
         if self.kept.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
@@ -296,7 +323,6 @@ impl<'w> Runner<'w> {
     }
 
     fn handle(&mut self, event: WorldEvent) -> Result<(), Stop> {
-        let tool_host = self.tool.as_ref().map(|(host, _)| *host);
         match event {
             WorldEvent::Completed { op, outcome } => {
                 self.kept.answered(&outcome);
@@ -320,12 +346,11 @@ impl<'w> Runner<'w> {
             }
             WorldEvent::App { host, event } => app_event(self, host, event)?,
             WorldEvent::Exited { member, exit } => self.control().exited(member, &exit)?,
-            WorldEvent::Restored { member, result } if tool_host == Some(member) => {
-                self.tool = Some((member, Some(ToolExit::Done(result))));
+            WorldEvent::Restored { member, result } if self.tool_host == Some(member) => {
+                self.tool_exit = Some(ToolExit::Done(result));
             }
-            WorldEvent::Crashed { member } if tool_host == Some(member) => {
-                let delay = tool_crashed(self.control(), member);
-                self.tool = Some((member, Some(ToolExit::Killed(delay))));
+            WorldEvent::Crashed { member } if self.tool_host == Some(member) => {
+                self.tool_exit = Some(ToolExit::Killed(tool_crashed(self.control(), member)));
             }
             WorldEvent::Crashed { member } => crashed(self.control(), member),
             WorldEvent::Asked(action) => do_asked(self, &action)?,
@@ -384,10 +409,10 @@ impl<'w> Runner<'w> {
     /// Records how busy the simulated hardware is, for a benchmark. Only the first `kept` earlier
     /// readings of `Load::usage` remain.
     pub fn read_usage(&mut self, kept: usize) {
-        let Some(simulation) = self.world.simulation().filter(|_| self.options.is_benchmark())
-        else {
+        if !self.options.is_benchmark() {
             return;
-        };
+        }
+        let Some(simulation) = self.world.simulation() else { return };
         let usage = Usage {
             at: self.world.now(),
             hosts: simulation.usage(),
@@ -452,14 +477,15 @@ impl<'w> Runner<'w> {
         self.world.keep_response(op, &self.history.operation(op).call, detail);
     }
 
+    /// Waits for the result of an operation that was sent with this timeout.
     pub fn await_end(&mut self, op: OpId, timeout: Duration) -> Result<Ended, Stop> {
-        let index = op.0 as usize;
-        let until = self.world.now().after(timeout + Duration::from_secs(60));
-        self.pass_until(until, &mut |runner| runner.history.operations[index].outcome.is_some())?;
-        match &self.history.operations[index].outcome {
+        let until = self.world.now().after(timeout + OVERDUE);
+        self.pass_until(until, &mut |runner| runner.history.operation(op).outcome.is_some())?;
+        match &self.history.operation(op).outcome {
             Some(outcome) => Ok(Ended { op: Some(op), outcome: outcome.clone() }),
             None => Err(Stop::Harness(format!(
-                "operation {index} was still open a minute after its timeout"
+                "operation {} was still open a minute after its timeout",
+                op.0
             ))),
         }
     }

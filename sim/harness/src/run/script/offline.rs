@@ -9,9 +9,8 @@ use detsim_language::value::{Settings, Value};
 use detsim_record::{Body, Call, Imported, MemberIndex, Outcome};
 use detsim_world::{Exit, IMPORTED_INDEX};
 
-use super::restores::{OPERATOR_DELAY, restore, tool_ends};
+use super::restores::{OPERATOR_DELAY, restore};
 use crate::cluster::active_faults::ActiveFault;
-
 use crate::run::actions::await_stopped;
 use crate::run::answers::compare;
 use crate::run::runner::{Runner, ToolExit};
@@ -95,6 +94,7 @@ pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
     let settings =
         [("from", Value::Text(PRELOADED.to_owned())), ("skip-hash-check", Value::Switch)];
     let settings = Settings(settings.map(|(name, value)| (name.to_owned(), value)).to_vec());
+    // The restore only prepares the run, and does not count as a check.
     let had_expectations = runner.execution.has_expectations;
     restore(runner, &Restore { targets: founders, wipe: false, settings, expect: Vec::new() })?;
     runner.execution.has_expectations = had_expectations;
@@ -146,13 +146,13 @@ pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<Mem
     }
 }
 
+/// Defragments one database, and retries once if the tool is killed.
 fn defragment_host(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Result<(), Exit>, Stop> {
     let launch = runner.default_launch(member);
     let dir = launch.flag("data-dir").expect("every member has a data directory");
     for _ in 0..2 {
-        runner.tool = Some((member, None));
         runner.backups()?.defragment_offline(member, dir)?;
-        match tool_ends(runner)? {
+        match runner.await_tool(member)? {
             ToolExit::Done(result) => return Ok(result),
             ToolExit::Killed(pause) => runner.pass(pause.unwrap_or(OPERATOR_DELAY))?,
         }

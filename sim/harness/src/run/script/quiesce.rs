@@ -18,7 +18,7 @@ use detsim_spec::outcomes::is_no_space_error;
 use super::apps::stop_apps;
 use super::converge::{is_caught_up, is_denial, probe_read, probe_timeout, survivors_of};
 use crate::cluster::hardware;
-use crate::run::runner::Runner;
+use crate::run::runner::{OVERDUE, Runner};
 use crate::run::script::pending;
 use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
@@ -31,6 +31,9 @@ const STARTUP: Duration = Duration::from_secs(1);
 /// The interval at which the runner checks watches and leases. etcd looks for expired leases at the
 /// same interval.
 const POLL: Duration = Duration::from_millis(500);
+/// The shortest period of steady service. With `option linger=0s`, time must still pass between
+/// two probes.
+const STRETCH_MIN: Duration = Duration::from_millis(50);
 
 /// Stops the workloads and the applications, and waits for their operations. Watches get time
 /// to deliver first.
@@ -39,9 +42,7 @@ pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     stop_apps(runner)?;
     runner.pass_until(Time::NEVER, &mut |runner| runner.watches.next_end() == Time::NEVER)?;
     runner.watches.forget_names();
-    // The world guarantees that every operation completes by its timeout.
-    let until =
-        runner.world.now().after(runner.traffic.longest_timeout() + Duration::from_secs(60));
+    let until = runner.world.now().after(runner.traffic.longest_timeout() + OVERDUE);
     if !runner.pass_until(until, &mut |runner| runner.traffic.is_quiet())? {
         return Err(Stop::Harness(
             "some operations were still open after their timeouts".to_owned(),
@@ -52,7 +53,7 @@ pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     }
     await_delivery(runner)?;
     runner.traffic.close_watches(&mut *runner.world);
-    let until = runner.world.now().after(Duration::from_secs(60));
+    let until = runner.world.now().after(OVERDUE);
     if runner.pass_until(until, &mut |runner| !runner.traffic.has_watches())? {
         return Ok(());
     }
@@ -66,10 +67,11 @@ pub fn await_starts(runner: &mut Runner<'_>) -> Result<(), Stop> {
     runner.pass_until(runner.world.now().after(within), &mut |runner| {
         runner.cluster.members.indices().all(|member| {
             let is_recent = runner.world.now() < runner.cluster[member].started.after(within);
-            !runner.cluster.is_awake(member) || {
-                let status = runner.world.status(member);
-                status.running && (status.ready || !is_recent)
+            if !runner.cluster.is_awake(member) {
+                return true;
             }
+            let status = runner.world.status(member);
+            status.running && (status.ready || !is_recent)
         })
     })?;
     Ok(())
@@ -94,11 +96,13 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     };
     let healed = undisturbed_since(runner);
     let due = runner.world.now().after(recovery_bound(runner));
-    for quorum in quorums.iter().filter(|_| policy.checks(Checker::Recovery.name())) {
-        if !await_service(runner, quorum, runner.election() * 2, due)? {
-            return Ok(());
+    if policy.checks(Checker::Recovery.name()) {
+        for quorum in &quorums {
+            if !await_service(runner, quorum, runner.election() * 2, due)? {
+                return Ok(());
+            }
+            runner.pass_until(due, &mut |runner| is_caught_up(runner, quorum))?;
         }
-        runner.pass_until(due, &mut |runner| is_caught_up(runner, quorum))?;
     }
     read_after_loss(runner, policy)?;
     if required_quorums(runner).is_ok_and(|now| now == quorums) {
@@ -170,9 +174,10 @@ fn may_be_misconfigured(runner: &Runner<'_>, member: MemberIndex) -> bool {
     let own = || runner.history.processes.iter().filter(|it| it.member == member);
     let Some((first, last)) = own().next().zip(own().next_back()) else { return true };
     let mut places =
-        last.flags.iter().filter(|it| it.0.ends_with("-dir") || it.0.ends_with("-urls"));
+        last.flags.iter().filter(|(name, _)| name.ends_with("-dir") || name.ends_with("-urls"));
     let joins = || own().any(|it| it.flag("initial-cluster-state") == Some("existing"));
-    places.any(|it| !first.flags.contains(it)) || runner.cluster[member].is_joining() && !joins()
+    let has_moved = places.any(|place| !first.flags.contains(place));
+    has_moved || runner.cluster[member].is_joining() && !joins()
 }
 
 /// Sends a final read, and lists the leases, if nothing else could reveal that a quorum has lost
@@ -186,8 +191,9 @@ fn read_after_loss(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop>
         // A lease list is served from local state, so the linearizable read comes first to bring
         // that up to date.
         let member = runner.control().any_ready(None);
-        for call in [probe_read()].into_iter().chain(lists.then_some(Call::LeaseLeases)) {
-            runner.ask(member, call, probe_timeout(runner))?;
+        runner.ask(member, probe_read(), probe_timeout(runner))?;
+        if lists {
+            runner.ask(member, Call::LeaseLeases, probe_timeout(runner))?;
         }
     }
     Ok(())
@@ -211,6 +217,7 @@ fn undisturbed_since(runner: &Runner<'_>) -> Time {
     history.healed.or_else(stopped).unwrap_or(runner.world.now()).max(last)
 }
 
+/// How long the cluster may take to recover from now on.
 pub fn recovery_bound(runner: &Runner<'_>) -> Duration {
     runner.history.recovery_within(runner.world.now())
 }
@@ -250,7 +257,7 @@ pub fn await_service(
                 Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
             }
         }
-        runner.pass(stretch.max(Duration::from_millis(50)))?;
+        runner.pass(stretch.max(STRETCH_MIN))?;
         if unanswered.is_none()
             && before == leadership(runner, &survivors)
             && !pending::has_failed_request(&runner.history, &survivors, from)

@@ -18,8 +18,6 @@ use crate::cluster::launch::{listed, set_flag};
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
 
-/// The time limit for an offline tool, which may have to write gigabytes to a slow disk.
-const WITHIN: Duration = Duration::from_secs(1_800);
 /// How long an operator takes to notice that a tool was killed.
 pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
 /// The tool's errors for a non-empty directory.
@@ -40,9 +38,8 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
     runner.execution.has_expectations = true;
     let members = idle_hosts(runner, &restore.targets)?;
     let concrete = ast::Restore { targets: runner.cluster.named(&members), ..restore.clone() };
-    let from = restore.settings.text("from").unwrap_or_default();
-    let saved = saved(runner, from)?;
-    note_content(runner, from, saved)?;
+    let from = restore.settings.text("from").expect("the parser requires `from=`");
+    let saved = load_snapshot(runner, from)?;
     for &member in &members {
         runner.control().begin_member_fault(ActiveFault::OPERATION, member);
         runner.cluster.faults.record(FaultEvent::Restored(member));
@@ -50,7 +47,7 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
     runner.control().nemesis_event(members.clone(), concrete.to_string());
     let mut done = Vec::new();
     for &member in &members {
-        let arguments = arguments(runner, member, &members, restore);
+        let arguments = arguments(runner, member, &members, from, restore);
         let result = restore_host(runner, member, &arguments)?;
         done.push((member, arguments, result));
     }
@@ -86,8 +83,7 @@ pub fn copy(
                 runner.sidecars()?.copy(path, source, host)
             }
             CopySource::Snapshot(name) => {
-                let saved = saved(runner, name)?;
-                note_content(runner, name, saved)?;
+                let saved = load_snapshot(runner, name)?;
                 if let Some(database) = runner.sidecars()?.saved_database(name) {
                     let known = &mut runner.cluster.generations.snapshots;
                     known
@@ -104,19 +100,26 @@ pub fn copy(
     Ok(())
 }
 
-/// The last successful operation that saved a snapshot under this name.
-fn saved(runner: &Runner<'_>, name: &str) -> Result<OpId, Stop> {
+/// The last successful operation that saved a snapshot under this name. Also reads the snapshot's
+/// content into the record, which the checkers need if they have no Raft log of the earlier cluster.
+fn load_snapshot(runner: &mut Runner<'_>, name: &str) -> Result<OpId, Stop> {
     let saves = runner.history.operations.iter().filter(|operation| {
         matches!(&operation.call, Call::Snapshot { into } if into == name)
             && operation.reply().is_some()
     });
-    let saved = saves.max_by_key(|it| it.completed);
-    let none = || {
-        Stop::Harness(format!(
+    let Some(saved) = saves.max_by_key(|save| save.completed).map(|save| save.id) else {
+        return Err(Stop::Harness(format!(
             "no snapshot named {name} was saved: an earlier `save {name}` must succeed"
-        ))
+        )));
     };
-    saved.map(|operation| operation.id).ok_or_else(none)
+    if !runner.cluster.generations.contents.contains_key(&saved)
+        && let Some(content) = runner.backups()?.backup_content(name)
+    {
+        let generations = &mut runner.cluster.generations;
+        let is_private = generations.has_private_data();
+        generations.contents.insert(saved, Imported { is_private, ..content });
+    }
+    Ok(saved)
 }
 
 /// The restore's arguments for one host.
@@ -124,6 +127,7 @@ fn arguments(
     runner: &Runner<'_>,
     member: MemberIndex,
     all: &[MemberIndex],
+    from: &str,
     restore: &ast::Restore,
 ) -> Restore {
     let start = runner.default_launch(member);
@@ -132,7 +136,6 @@ fn arguments(
         start.settings().iter().filter(|(name, _)| is_shared(name)).cloned().collect();
     let listed = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
     let listed = listed.collect::<Vec<String>>().join(",");
-
     set_flag(&mut flags, "initial-cluster", listed);
     for (name, value) in &restore.settings.0 {
         let name = if name == "token" { "initial-cluster-token" } else { name };
@@ -145,8 +148,7 @@ fn arguments(
             set_flag(&mut flags, name, value);
         }
     }
-    let from = restore.settings.text("from").unwrap_or_default().to_owned();
-    Restore { from, wipe: restore.wipe, flags }
+    Restore { from: from.to_owned(), wipe: restore.wipe, flags }
 }
 
 /// Restores one data directory, retrying if the tool is killed.
@@ -189,31 +191,6 @@ fn restore_once(
     member: MemberIndex,
     arguments: &Restore,
 ) -> Result<ToolExit, Stop> {
-    runner.tool = Some((member, None));
     runner.backups()?.restore(member, arguments)?;
-    tool_ends(runner)
-}
-
-/// Waits for the running tool to terminate.
-pub fn tool_ends(runner: &mut Runner<'_>) -> Result<ToolExit, Stop> {
-    let until = runner.world.now().after(WITHIN);
-    runner.pass_until(until, &mut |runner| matches!(runner.tool, Some((_, Some(_)))))?;
-    match runner.tool.take() {
-        Some((_, Some(ending))) => Ok(ending),
-        _ => Err(Stop::Harness("an offline tool did not finish in time".to_owned())),
-    }
-}
-
-/// Reads the content of a snapshot into the record. The checkers need it if they have no Raft log
-/// of the earlier cluster.
-fn note_content(runner: &mut Runner<'_>, backup: &str, saved: OpId) -> Result<(), Stop> {
-    if !runner.cluster.generations.contents.contains_key(&saved)
-        && let Some(content) = runner.backups()?.backup_content(backup)
-    {
-        let generations = &mut runner.cluster.generations;
-        generations
-            .contents
-            .insert(saved, Imported { is_private: generations.has_private_data(), ..content });
-    }
-    Ok(())
+    runner.await_tool(member)
 }

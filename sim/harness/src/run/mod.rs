@@ -11,7 +11,6 @@ mod app_calls;
 mod audit;
 mod calls;
 mod detached;
-
 pub mod measure;
 mod memory;
 mod obstacles;
@@ -40,6 +39,7 @@ use self::runner::Runner;
 use self::script::Interpreter;
 use self::script::apps::note_idle_apps;
 use self::script::quiesce::{await_starts, quiesce, settle};
+use self::traffic::Demand;
 use crate::stop::Stop;
 
 pub use answers::hints::HINTS;
@@ -102,10 +102,10 @@ pub fn record(
     };
     if let Some(Stop::Ended) = &stop
         && let Some(until) = options.until()
+        && let Some((_, unfinished)) = setup.script.statements().nth(executed)
     {
-        let rest = setup.script.statements().nth(executed).map(|(_, statement)| statement);
         let why = format!("did not finish: `until={}` ended the run", show_duration(until));
-        rest.into_iter().for_each(|rest| runner.omissions.leave_out(rest, &why));
+        runner.omissions.leave_out(unfinished, &why);
     }
 
     let Interpreter { scheduled, workloads, mut plan, .. } = interpreter;
@@ -117,8 +117,8 @@ pub fn record(
     let plan = plan.finish(setup, &options, rest);
     let policy = policy::of(setup.script, executed, &options);
     let stop = stop.map(|stop| match (stop, dropped(setup.script, rest)) {
-        (Stop::Ended, Some(it)) => {
-            Stop::CutShort(format!("the run was ended before `{it}` was done"))
+        (Stop::Ended, Some(skipped)) => {
+            Stop::CutShort(format!("the run was ended before `{skipped}` was done"))
         }
         (stop, _) => stop,
     });
@@ -217,8 +217,10 @@ fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
 /// skips none, because it only explores a few seconds of a run that was already executed in full.
 fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
     let is_branch = script.statements().any(|(_, it)| matches!(it, Statement::From(_)));
-    let mut rest = rest.iter().map(|step| step.statement).filter(|_| !is_branch);
-    rest.find(|statement| {
+    if is_branch {
+        return None;
+    }
+    rest.iter().map(|step| step.statement).find(|statement| {
         !is_for_judge(statement)
             && !matches!(statement, Statement::Run(_) | Statement::Wait(_) | Statement::WarmUp(_))
     })
@@ -269,7 +271,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     // The recovery period of a final `converge` lasts to the end of the run, so it needs no entry
     // of its own.
     let healed = runner.history.healed.filter(|_| !runner.history.survivors.is_empty());
-    runner.history.quiet_periods.retain(|quiet_periods| Some(quiet_periods.healed) != healed);
+    runner.history.quiet_periods.retain(|period| Some(period.healed) != healed);
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
     let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
     runner.world.conclude(&mut runner.history);
@@ -323,13 +325,13 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
         .map(|it| it.completed)
         .fold(served, Time::max);
     let has_cause = runner.history.facts().disturbances().next().is_some();
-    for ((kind, (made, asked)), (_, (_, due))) in
-        runner.traffic.turns(Time::ZERO).zip(runner.traffic.turns(started))
-    {
+    for Demand { kind, made, asked, asked_after_start: due } in runner.traffic.demands(started) {
         let what = format!(
             "made only {made} of {asked} requests, because each client waits for a response \
              before it sends again"
         );
+        // The shares are chosen margins. Lacking half of the requests without a cause earns a
+        // remark, and lacking a tenth only limits what the run has shown.
         if made + MISSING_MIN.max(due / 2) < due && !has_cause {
             runner
                 .omissions

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use detsim_record::{Call, MemberIndex, Outcome, Time};
-use detsim_spec::errors;
+use detsim_spec::errors::{CONNECTION_LOST, REFUSED, UNCONNECTED};
 use litemap::LiteMap;
 
 /// How long a client waits before it reconnects: gRPC's first backoff.
@@ -17,8 +17,7 @@ const RECONNECT: Duration = Duration::from_secs(1);
 pub const RETRY: Duration = Duration::from_millis(250);
 
 /// How the simulated client says that a request was never sent.
-const UNSENT: [&str; 2] = [errors::REFUSED, errors::UNCONNECTED];
-const LOST: &str = errors::CONNECTION_LOST;
+const UNSENT: [&str; 2] = [REFUSED, UNCONNECTED];
 /// The errors of a read that have the code `Unavailable`.
 const UNAVAILABLE: [&str; 4] =
     ["no leader", "leader changed", "request timed out", "server stopped"];
@@ -47,8 +46,12 @@ impl Failover {
     /// The members that are due for a reconnection attempt. The caller must call `reconnected` for
     /// each.
     pub fn reconnects(&mut self, now: Time) -> Vec<MemberIndex> {
-        let due = self.down.iter_mut().filter(|(_, at)| **at <= now);
-        due.map(|(member, at)| (*member, std::mem::replace(at, Time::NEVER)).0).collect()
+        let mut due = Vec::new();
+        for (member, at) in self.down.iter_mut().filter(|(_, at)| **at <= now) {
+            *at = Time::NEVER;
+            due.push(*member);
+        }
+        due
     }
 
     /// Handles the outcome of an attempt to reach a member that was down.
@@ -72,10 +75,11 @@ impl Failover {
             return false;
         };
         let is_unsent = UNSENT.iter().any(|it| text.contains(it));
-        if is_unsent || text == LOST {
+        if is_unsent || text == CONNECTION_LOST {
             self.down.entry(member).or_insert(now.after(RECONNECT));
         }
-        let is_unavailable = text == LOST || UNAVAILABLE.iter().any(|it| text.contains(it));
+        let is_unavailable =
+            text == CONNECTION_LOST || UNAVAILABLE.iter().any(|it| text.contains(it));
         !matches!(call, Call::Watch(_)) && (is_unsent || call.is_read() && is_unavailable)
     }
 }
@@ -92,9 +96,9 @@ mod tests {
         let [n1, n2] = [0, 1].map(MemberIndex);
         let put = Call::Put(Put::default());
         let get = Call::Range(Range::default());
-        let lost = Outcome::Unknown(LOST.to_owned());
+        let lost = Outcome::Unknown(CONNECTION_LOST.to_owned());
         assert!(!failover.ended(n1, &put, &lost, Time::ZERO), "it may have been applied");
-        assert!(failover.ended(n1, &get, &Outcome::Fail(LOST.to_owned()), Time::ZERO));
+        assert!(failover.ended(n1, &get, &Outcome::Fail(CONNECTION_LOST.to_owned()), Time::ZERO));
         assert_eq!((failover.route(n1, 2), failover.route(n1, 1)), (Some(n2), None));
         let later = Time::ZERO.after(RECONNECT);
         let reconnects = [Time::ZERO, later, later].map(|at| failover.reconnects(at).len());

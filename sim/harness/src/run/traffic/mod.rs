@@ -3,11 +3,10 @@
 //!
 //! Each attempt is an operation of its own, and is recorded as the client saw it. Only measured
 //! runs retry.
-//!
-//! Long because it follows a request all the way from its timer to its workload's reaction.
 
 mod failover;
 mod pacing;
+mod session;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -25,7 +24,7 @@ use detsim_world::{LoginScope, World};
 
 use self::failover::{Failover, RETRY};
 use self::pacing::{Schedule, Turns};
-use crate::workload::{Clients, Workload};
+use crate::workload::Workload;
 
 /// The issuer of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,11 +75,10 @@ struct Login {
 /// The error for an invalid token. Clients then log in again, as etcd's own clients do.
 pub const LOGGED_OUT: &str = "invalid auth token";
 
-/// With `option bursts`, one request in this many is sent between the bursts.
-const STRAGGLER_ONE_IN: u64 = 16;
 /// One slot in this many gets `Traffic::patient_timeout`.
 const PATIENT_ONE_IN: u64 = 4;
 
+/// A workload that has begun.
 struct Active {
     kind: String,
     /// Whether any operation of the workload has succeeded, or any of its watches has received a
@@ -104,6 +102,7 @@ struct OpenLoop {
 /// The slot number in the timer for the next request of an open loop, which has no slot yet.
 const ARRIVAL: usize = usize::MAX;
 
+/// One client session of a workload.
 struct Slot {
     stream: Stream,
     client: ClientId,
@@ -116,8 +115,10 @@ struct Slot {
     login: Option<(OpId, String)>,
     schedule: Schedule,
     turns: Turns,
-    /// When the current request was due, and when it times out.
-    request: (Time, Time),
+    /// When the current request was due.
+    due: Time,
+    /// When the current request times out, with all its attempts.
+    deadline: Time,
     /// The failed attempt that the slot repeats when its timer fires.
     retry: Option<OpId>,
 }
@@ -134,7 +135,8 @@ impl Slot {
             login: None,
             schedule: Schedule::default(),
             turns: Turns::default(),
-            request: Default::default(),
+            due: Time::ZERO,
+            deadline: Time::ZERO,
             retry: None,
         }
     }
@@ -145,6 +147,7 @@ impl Slot {
 struct ClientTable {
     clients: u32,
     pending: BTreeMap<OpId, Owner>,
+    /// Each timer with the indexes of its workload and its slot.
     timers: BTreeSet<(Time, usize, usize)>,
     /// `None` if clients do not fail over.
     failover: Option<Failover>,
@@ -155,6 +158,15 @@ impl ClientTable {
         self.clients += 1;
         ClientId(self.clients - 1)
     }
+}
+
+/// How many requests a workload has made, and how many its rate has asked for.
+pub struct Demand {
+    pub kind: String,
+    pub made: u64,
+    pub asked: u64,
+    /// The part of `asked` that was due after the cluster had begun to serve.
+    pub asked_after_start: u64,
 }
 
 /// The context needed to invoke and record operations.
@@ -218,7 +230,9 @@ impl Traffic {
         if self.is_measured {
             let load = &mut context.history.load;
             // The measurement begins now, unless an earlier workload is already being measured.
-            load.begins = if load.is_paced { load.begins } else { Some(now) };
+            if !load.is_paced {
+                load.begins = Some(now);
+            }
             (load.ends, load.is_paced) = (None, true);
         }
         let kind = name.to_owned();
@@ -272,7 +286,7 @@ impl Traffic {
             let last = active.slots.iter().find_map(|slot| slot.schedule.last)?;
             Some(
                 std::iter::repeat_with(move || (arrivals.next(|_| 0), last))
-                    .take_while(move |it| it.0 < now),
+                    .take_while(move |(due, _)| *due < now),
             )
         });
         slots.flat_map(move |slot| slot.schedule.unsent(now)).chain(late.flatten())
@@ -344,7 +358,7 @@ impl Traffic {
             let woken = &mut self.workloads[workload].slots[slot];
             woken.timer = None;
             if let Some(failed) = woken.retry.take() {
-                self.with_session(workload, context, |_, session| session.retry(slot, failed));
+                self.with_workload(workload, context, |_, session| session.retry(slot, failed));
                 continue;
             }
             if is_arrival {
@@ -391,13 +405,16 @@ impl Traffic {
                     .expect("only clients that fail over reconnect");
                 failover.reconnected(record.member, outcome, record.completed);
             }
-            Owner::Slot { workload, slot }
-                if self.plan_retry((workload, slot), record, context.members) => {}
             Owner::Slot { workload, slot } => {
-                let open_loop = self.workloads[workload].open_loop.as_mut();
-                open_loop.into_iter().for_each(|it| it.idle.push_back(slot));
-                self.workloads[workload].is_answered |= outcome.is_ok();
-                let ended = &mut self.workloads[workload].slots[slot];
+                if self.plan_retry(workload, slot, record, context.members) {
+                    return;
+                }
+                let active = &mut self.workloads[workload];
+                if let Some(open_loop) = &mut active.open_loop {
+                    open_loop.idle.push_back(slot);
+                }
+                active.is_answered |= outcome.is_ok();
+                let ended = &mut active.slots[slot];
                 (ended.is_busy, ended.watch) = (false, None);
                 ended.schedule.answered(record.completed);
                 if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome {
@@ -417,7 +434,8 @@ impl Traffic {
     /// did.
     fn plan_retry(
         &mut self,
-        (workload, slot): (usize, usize),
+        workload: usize,
+        slot: usize,
         ended: &Operation,
         members: usize,
     ) -> bool {
@@ -431,7 +449,7 @@ impl Traffic {
         let at =
             if failover.route(ended.member, members).is_some() { now } else { now.after(RETRY) };
         // A slot has only one timer.
-        let retries = at < own.request.1 && own.timer.is_none();
+        let retries = at < own.deadline && own.timer.is_none();
         if retries {
             (own.retry, own.timer) = (Some(ended.id), Some(at));
             self.client_table.timers.insert((at, workload, slot));
@@ -564,22 +582,29 @@ impl Traffic {
         silent.map(|active| active.kind.as_str()).collect()
     }
 
-    /// For each workload of a run that is not measured: its kind, the number of requests that it
-    /// has made, and the number that its rate has asked for from `since` on.
-    pub fn turns(&self, since: Time) -> impl Iterator<Item = (&str, (u64, u64))> {
-        let unmeasured = self.workloads.iter().filter(|_| !self.is_measured);
-        unmeasured.map(move |workload| {
-            (
-                workload.kind.as_str(),
-                Turns::sum(workload.slots.iter().map(|slot| &slot.turns), since),
-            )
-        })
+    /// Compares each workload's requests with its rate. `started` is when the cluster began to
+    /// serve. The result is empty for a measured run, which has its own figures.
+    pub fn demands(&self, started: Time) -> Vec<Demand> {
+        if self.is_measured {
+            return Vec::new();
+        }
+        let demand = |active: &Active| {
+            let turns = || active.slots.iter().map(|slot| &slot.turns);
+            Demand {
+                kind: active.kind.clone(),
+                made: turns().map(|turns| turns.made).sum(),
+                asked: Turns::asked(turns(), Time::ZERO),
+                asked_after_start: Turns::asked(turns(), started),
+            }
+        };
+        self.workloads.iter().map(demand).collect()
     }
 
     /// Whether no operation other than a watch is in flight or waiting for a retry.
     pub fn is_quiet(&self) -> bool {
-        let mut timers = self.client_table.timers.iter().filter(|_| self.is_settling);
-        timers.next().is_none()
+        // While the workloads settle, the only timers are those of retries.
+        let has_retries = self.is_settling && !self.client_table.timers.is_empty();
+        !has_retries
             && self.client_table.pending.iter().all(|(op, owner)| match *owner {
                 Owner::Slot { workload, slot } => {
                     self.workloads[workload].slots[slot].watch == Some(*op)
@@ -606,39 +631,9 @@ impl Traffic {
         let own = self.client_table.pending.iter().filter(|(_, owner)| **owner == Owner::Watch);
         slots.filter_map(|slot| slot.watch).chain(own.map(|(op, _)| *op))
     }
-
-    fn with_workload(
-        &mut self,
-        index: usize,
-        context: &mut ClientContext<'_>,
-        what: impl FnOnce(&mut dyn Workload, &mut dyn Clients),
-    ) {
-        self.with_session(index, context, |workload, session| what(workload, session));
-    }
-
-    fn with_session(
-        &mut self,
-        index: usize,
-        context: &mut ClientContext<'_>,
-        what: impl FnOnce(&mut dyn Workload, &mut Session<'_, '_>),
-    ) {
-        let Active { workload, slots, open_loop, .. } = &mut self.workloads[index];
-        let mut session = Session {
-            index,
-            slots,
-            client_table: &mut self.client_table,
-            context,
-            is_settling: self.is_settling,
-            pacing: match (open_loop, self.is_measured) {
-                (Some(_), _) => Pacing::Arrivals,
-                (None, true) => Pacing::Schedule,
-                (None, false) => self.bursts.map_or(Pacing::Pauses, Pacing::Bursts),
-            },
-        };
-        what(workload.as_mut(), &mut session);
-    }
 }
 
+/// Sends a call and adds it to the history.
 fn invoke(
     client_table: &mut ClientTable,
     context: &mut ClientContext<'_>,
@@ -657,154 +652,4 @@ fn invoke(
     let invoked = context.world.now();
     context.world.invoke(id, member, &call, timeout);
     context.history.invoke(client, member, call, invoked)
-}
-
-/// The implementation of [`Clients`] that one workload sees.
-struct Session<'a, 'w> {
-    index: usize,
-    slots: &'a mut Vec<Slot>,
-    client_table: &'a mut ClientTable,
-    context: &'a mut ClientContext<'w>,
-    is_settling: bool,
-    pacing: Pacing,
-}
-
-/// What decides when a workload's clients send.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Pacing {
-    /// Each client pauses after a response. This finds bugs cheaply, but hides stalls from a
-    /// measurement.
-    Pauses,
-    /// Like `Pauses`, but most pauses are extended to a multiple of this interval.
-    Bursts(Duration),
-    /// Each client keeps its own [`Schedule`].
-    Schedule,
-    /// The workload is an open loop.
-    Arrivals,
-}
-
-impl Session<'_, '_> {
-    /// Makes another attempt at a slot's request.
-    fn retry(&mut self, slot: usize, failed: OpId) {
-        let Operation { member, ref call, .. } = *self.context.history.operation(failed);
-        let call = call.clone();
-        self.context.history.load.retried.insert(failed);
-        self.attempt(slot, member, call);
-    }
-
-    /// The member that gets a request meant for `wanted`. Also starts the reconnection attempts
-    /// that are due.
-    fn route(&mut self, wanted: MemberIndex) -> MemberIndex {
-        let Some(failover) = &mut self.client_table.failover else { return wanted };
-        let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);
-        for member in failover.reconnects(self.context.world.now()) {
-            let client = self.client_table.new_client();
-            let timeout = Duration::from_secs(1);
-            invoke(
-                self.client_table,
-                self.context,
-                Owner::Reconnect,
-                client,
-                member,
-                Call::Status,
-                timeout,
-            );
-        }
-        routed
-    }
-
-    fn attempt(&mut self, slot: usize, member: MemberIndex, call: Call) {
-        // An HTTP request, such as a scrape of metrics, is about one member and must not fail over.
-        let member = if matches!(call, Call::Http { .. }) { member } else { self.route(member) };
-        let owner = Owner::Slot { workload: self.index, slot };
-        let now = self.now();
-        let is_watch = matches!(call, Call::Watch(_));
-        let Slot { client, request: (due, deadline), ref login, .. } = self.slots[slot];
-        let login = match (&call, login) {
-            (Call::Authenticate { .. }, _) => Some(self.context.history.next_op()),
-            (_, Some((login, token))) => {
-                self.context.world.log_in(token, LoginScope::NextOperation);
-                Some(*login)
-            }
-            (_, None) => None,
-        };
-        let op = invoke(
-            self.client_table,
-            self.context,
-            owner,
-            client,
-            member,
-            call,
-            deadline.since(now),
-        );
-        self.context.history.operations[op.0 as usize].login = login;
-        if due < now && self.pacing != Pacing::Pauses {
-            self.context.history.load.late.insert(op, due);
-        }
-        if is_watch {
-            self.slots[slot].watch = Some(op)
-        } else {
-            self.slots[slot].schedule.sent(op, now)
-        }
-    }
-}
-
-impl Clients for Session<'_, '_> {
-    fn now(&self) -> Time {
-        self.context.world.now()
-    }
-
-    fn members(&self) -> usize {
-        self.context.members
-    }
-
-    fn stream(&mut self, slot: usize) -> &mut Stream {
-        &mut self.slots[slot].stream
-    }
-
-    fn invoke(&mut self, slot: usize, member: MemberIndex, call: Call) {
-        if self.is_settling {
-            return;
-        }
-        let now = self.now();
-        let own = &mut self.slots[slot];
-        assert!(!std::mem::replace(&mut own.is_busy, true), "a slot does one operation at a time");
-        own.request = (own.schedule.due.take().unwrap_or(now).min(now), now.after(own.timeout));
-        self.attempt(slot, member, call);
-    }
-
-    fn rest(&mut self, slot: usize, mean: Duration) {
-        if self.pacing == Pacing::Arrivals {
-            return;
-        }
-        let now = self.now();
-        let own = &mut self.slots[slot];
-        let drawn = own.stream.duration(mean / 2, mean * 3 / 2);
-        let drawn = own.turns.rest(now, mean, drawn);
-        let at = match self.pacing {
-            Pacing::Schedule if !self.is_settling => own.schedule.rest(now, mean, drawn),
-            Pacing::Bursts(interval) if own.stream.below(STRAGGLER_ONE_IN) > 0 => {
-                Time(now.after(drawn).0.next_multiple_of(interval.as_nanos() as u64))
-            }
-            _ => now.after(drawn),
-        };
-        self.wake(slot, at);
-    }
-
-    fn close(&mut self, slot: usize) {
-        if let Some(op) = self.slots[slot].watch {
-            self.context.world.close(op);
-        }
-    }
-
-    fn wake(&mut self, slot: usize, at: Time) {
-        // A slot that is between two attempts needs its timer for the next attempt.
-        if self.is_settling || self.slots[slot].retry.is_some() {
-            return;
-        }
-        if let Some(old) = self.slots[slot].timer.replace(at) {
-            self.client_table.timers.remove(&(old, self.index, slot));
-        }
-        self.client_table.timers.insert((at, self.index, slot));
-    }
 }

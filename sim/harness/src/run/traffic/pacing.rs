@@ -28,7 +28,9 @@ impl Schedule {
     /// the client.
     pub fn rest(&mut self, now: Time, mean: Duration, drawn: Duration) -> Time {
         let due = now.after(drawn).before(self.behind);
-        (self.interval, self.behind, self.due) = (Some(mean), now.since(due), Some(due));
+        self.interval = Some(mean);
+        self.behind = now.since(due);
+        self.due = Some(due);
         due.max(now)
     }
 
@@ -61,7 +63,8 @@ impl Schedule {
 pub struct Turns {
     /// When the client began, and the mean time between its requests.
     pace: Option<(Time, Duration)>,
-    made: u64,
+    /// The number of requests that the client has completed.
+    pub made: u64,
     ended: Option<Time>,
 }
 
@@ -84,17 +87,14 @@ impl Turns {
         self.ended.get_or_insert(now);
     }
 
-    /// The number of requests that these clients have made, and the number that their rates have
-    /// asked for from `since` on.
-    pub fn sum<'a>(all: impl Iterator<Item = &'a Turns> + Clone, since: Time) -> (u64, u64) {
+    /// The number of requests that the rates of these clients have asked for from `since` on. The
+    /// sum is taken in thousandths, so that many slow clients do not each round down to nothing.
+    pub fn asked<'a>(all: impl Iterator<Item = &'a Turns>, since: Time) -> u64 {
         let thousandths = |turns: &Turns| {
             let (began, mean) = turns.pace?;
             (turns.ended?.since(began.max(since)).as_nanos() * 1_000).checked_div(mean.as_nanos())
         };
-        (
-            all.clone().map(|it| it.made).sum(),
-            (all.filter_map(thousandths).sum::<u128>() / 1_000) as u64,
-        )
+        (all.filter_map(thousandths).sum::<u128>() / 1_000) as u64
     }
 }
 

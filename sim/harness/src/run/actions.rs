@@ -31,11 +31,11 @@ pub fn act(
         runner.omissions.leave_out(given, &format!("did nothing: {why}"));
     }
     let Some(members) = inject(runner, &mut injection, source)? else {
-        if is_statement && !may_miss {
-            return Err(Stop::Impossible(format!(
-                "this statement is impossible now: {why_missed}"
-            )));
-        } else if is_statement {
+        if is_statement {
+            if !may_miss {
+                let what = format!("this statement is impossible now: {why_missed}");
+                return Err(Stop::Impossible(what));
+            }
             runner.omissions.leave_out(given, &format!("did nothing: {why_missed}"));
         }
         return Ok(None);
@@ -131,6 +131,7 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
     let mut within = deadlines::stop(runner.election());
     let until = runner.deadline(within);
     runner.pass_until(until, &mut |runner| stopping(runner).is_none())?;
+    // The limit is extended only if etcd has a known reason to be slow on every late member.
     let is_slow = |member: MemberIndex| deadlines::slow_stop(&runner.history, member);
     let late = members.iter().filter(|it| runner.cluster[**it].is_stopping());
     if let Some(slow) = stopping(runner)

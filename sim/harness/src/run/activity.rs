@@ -110,6 +110,7 @@ impl<'a> LastAttempt<'a> {
     }
 }
 
+/// The keys that an application has acquired during a period, or that have a lease it has renewed.
 fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet<Blob> {
     let is_within = |operation: &&Operation| period.contains(&operation.invoked);
     let renewed = BTreeSet::from_iter(
@@ -141,17 +142,20 @@ fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet
 /// Whether a watch has delivered events during a period, or would have if there had been any.
 fn works(history: &History, app: &App, watch: &AppWatch<'_>, period: &Range<Time>) -> bool {
     let open = watch.created.max(period.start)..watch.operation.completed.min(period.end);
-    watch.messages.iter().any(|it| period.contains(&it.at) && !it.message.events.is_empty())
-        || open.start.after(CANCELLED_WITHIN) <= open.end
-            && !is_half_open(history, app, watch.operation)
+    let mut received = watch.messages.iter().filter(|watched| period.contains(&watched.at));
+    let has_delivered = received.any(|watched| !watched.message.events.is_empty());
+    let has_stayed_open = open.start.after(CANCELLED_WITHIN) <= open.end;
+    has_delivered || has_stayed_open && !is_half_open(history, app, watch.operation)
 }
 
 /// Whether the member has lost an operation's connection without the application being notified.
 fn is_half_open(history: &History, app: &App, operation: &Operation) -> bool {
-    let (facts, open) = (history.facts(), operation.invoked..operation.completed);
+    let facts = history.facts();
+    let open = operation.invoked..operation.completed;
     let links = [app.host, None].map(|end| (end, Some(operation.member)));
     let mut dropped = facts.faults.instant.iter().filter(|it| it.fault.kind == FaultKind::HalfOpen);
-    dropped
-        .any(|it| open.contains(&it.at) && links.iter().any(|link| it.fault.links.contains(link)))
-        || facts.processes.lost_power(operation.member).any(|at| open.contains(&at))
+    let is_dropped = dropped.any(|drop| {
+        open.contains(&drop.at) && links.iter().any(|link| drop.fault.links.contains(link))
+    });
+    is_dropped || facts.processes.lost_power(operation.member).any(|at| open.contains(&at))
 }

@@ -30,11 +30,18 @@ pub struct AppCalls {
     /// The clients that have no operation, by their host and the number of its process. A client is
     /// sequential, and is retired after an unknown outcome.
     idle: BTreeMap<Option<(MemberIndex, u32)>, BTreeSet<ClientId>>,
-    /// For each application and call, how often it has failed since `counted_since`, and when last.
-    failures: BTreeMap<(usize, String), (u32, Time)>,
+    /// The failures since `counted_since`, by the index of the application and the text of the call.
+    failures: BTreeMap<(usize, String), Failures>,
     counted_since: Time,
     /// A retry storm has ended the run.
     pub has_stormed: bool,
+}
+
+/// How often one call has failed, and when it last did.
+#[derive(Debug, Default)]
+struct Failures {
+    count: u32,
+    last: Time,
 }
 
 /// Counts a failed call, and ends the run if it is part of a retry storm. Simulating a storm to its
@@ -51,13 +58,15 @@ fn note_failure(runner: &mut Runner<'_>, index: usize, op: OpId) -> Result<(), S
     }
     let history = &runner.history;
     let failed = history.operation(op);
-    let (count, last) = calls.failures.entry((index, words::call(&failed.call))).or_default();
+    let Failures { count, last } =
+        calls.failures.entry((index, words::call(&failed.call))).or_default();
     // Concurrent calls that fail together are no retries.
     *count += u32::from(*last <= failed.invoked);
     *last = now;
-    if *count < STORM_CALLS || std::mem::replace(&mut calls.has_stormed, true) {
+    if *count < STORM_CALLS || calls.has_stormed {
         return Ok(());
     }
+    calls.has_stormed = true;
     let app = &history.apps[index];
     let LastAttempt { cause, story, .. } = LastAttempt::of(history, app, failed);
     let what = format!("{} {story}. That has ended the run", history.app_name(app));
@@ -125,6 +134,7 @@ fn note_call(runner: &mut Runner<'_>, host: Option<MemberIndex>, event: &AppEven
     }
 }
 
+/// Handles an event of the application on a host. Fails if the event ends the run.
 pub fn app_event(
     runner: &mut Runner<'_>,
     host: Option<MemberIndex>,
@@ -133,7 +143,9 @@ pub fn app_event(
     note_call(runner, host, &event);
     let failed = match &event {
         AppEvent::Completed(name, Outcome::Fail(_) | Outcome::Unknown(_)) => Some(name),
-        AppEvent::Watched(name, it) if it.compact_revision > 0 || !it.cancel_reason.is_empty() => {
+        AppEvent::Watched(name, message)
+            if message.compact_revision > 0 || !message.cancel_reason.is_empty() =>
+        {
             Some(name)
         }
         _ => None,
@@ -200,7 +212,8 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
             app.claims.push(TimedClaim { earliest, latest: now, claim });
         }
         AppEvent::Commanded(id, line) => {
-            // Who restores a cluster knows that its revision goes back, so the clients are new.
+            // A script that restores a cluster expects its revision to go back, so its later calls
+            // count as those of new clients.
             idle.clear();
             systemctl::run(runner, host.expect("it is a sidecar"), id, &line)?;
         }

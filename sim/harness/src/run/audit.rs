@@ -28,6 +28,9 @@ const WATCH: Duration = Duration::from_millis(250);
 /// The interval at which the audit checks whether a restarted member serves. The audit needs its
 /// own timer, because the runner wakes at different moments when it replays a plan.
 const POLL: Duration = Duration::from_millis(50);
+/// Follow-up responses may be as large as the one before them, and share a connection. Their timeout
+/// is therefore at least this chosen multiple of that response's duration.
+const PATIENCE_FACTOR: u32 = 4;
 
 /// The audits that are due or under way.
 #[derive(Debug, Default)]
@@ -75,9 +78,9 @@ pub fn poll(runner: &mut Runner<'_>) {
             continue;
         }
         if runner.world.status(member).ready {
-            begin(runner, member)
+            begin(runner, member);
         } else {
-            _ = state(runner).due.insert((now.after(POLL), index))
+            state(runner).due.insert((now.after(POLL), index));
         }
     }
 }
@@ -90,14 +93,13 @@ pub fn begin(runner: &mut Runner<'_>, member: MemberIndex) {
 
 /// Continues the audit that a completed operation belongs to, if it belongs to one.
 pub fn answered(runner: &mut Runner<'_>, op: OpId) {
-    if !runner.audits.as_mut().is_some_and(|it| it.pending.remove(&op)) {
+    let Some(audits) = &mut runner.audits else { return };
+    if !audits.pending.remove(&op) {
         return;
     }
     let operation = runner.history.operation(op);
     let member = operation.member;
-    // The follow-up responses may be as large as this one and share a connection, so their timeout
-    // grows with its duration.
-    let patience = operation.completed.since(operation.invoked) * 4;
+    let patience = operation.completed.since(operation.invoked) * PATIENCE_FACTOR;
     let Some(reply) = operation.reply() else {
         let process = runner
             .history
@@ -105,10 +107,11 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
             .iter()
             .rposition(|it| it.member == member && it.started <= operation.invoked);
         let at = operation.completed.after(POLL);
-        if let Some(index) = process.filter(|_| operation.call == all_keys(0))
-            && state(runner).retried.insert(index)
+        if operation.call == all_keys(0)
+            && let Some(index) = process
+            && audits.retried.insert(index)
         {
-            state(runner).due.insert((at, index));
+            audits.due.insert((at, index));
         }
         return;
     };
@@ -119,8 +122,9 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
         let peers =
             runner.cluster.select(|it| it.is_voter() && it.membership.generation == generation);
         let peer = peers.into_iter().find(|it| *it != member && runner.cluster.is_healthy(*it));
-        for asked in [member].into_iter().chain(peer.filter(|_| is_hash)) {
-            ask(runner, asked, call.clone(), patience);
+        ask(runner, member, call.clone(), patience);
+        if is_hash && let Some(peer) = peer {
+            ask(runner, peer, call, patience);
         }
     }
 }

@@ -1,8 +1,7 @@
 //! Converts scripted requests to client calls. Some first need a lookup of member ids or of the
 //! latest revision.
 
-use detsim_language::ast;
-use detsim_language::ast::{Extent, Request, Revision, Target, WatchEnd};
+use detsim_language::ast::{self, Extent, Request, Revision, Target, WatchEnd};
 use detsim_language::value::{Settings, meant};
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, ConcurrencyCall, Contender, DeleteRange, MemberEntry, Outcome,
@@ -11,6 +10,9 @@ use detsim_record::{
 
 use super::runner::Runner;
 use crate::stop::Stop;
+
+/// The ID that is sent for a member whose ID is unknown. Real IDs are hashes, so none is this small.
+const UNKNOWN_ID: u64 = 1;
 
 /// The result of a lookup.
 #[derive(Clone, Copy, Debug, Default)]
@@ -117,9 +119,8 @@ pub fn call_with_lookup(
 /// has no response, the newest revision in any response is used instead.
 fn number_of(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 {
     let Some(name) = after else { return *offset };
-    let operations = &runner.history.operations;
-    let named = runner.named.get(name).and_then(|op| operations[op.0 as usize].reply());
-    let replies = operations.iter().filter_map(|operation| operation.reply());
+    let named = runner.named.get(name).and_then(|op| runner.history.operation(*op).reply());
+    let replies = runner.history.operations.iter().filter_map(|operation| operation.reply());
     let reply = named.or_else(|| replies.max_by_key(|reply| reply.header.revision));
     reply.map_or(1, |reply| reply.header.revision).saturating_add(*offset)
 }
@@ -158,9 +159,8 @@ fn identity(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result
     {
         runner.cluster[member].membership.identity = Some(entry.id);
     }
-    // If the member is not listed, its last known ID or an invalid one is sent, and the server
-    // decides.
-    Ok(runner.cluster[member].membership.identity.unwrap_or(1))
+    // If the member is not listed, the request is sent anyway, and the server decides.
+    Ok(runner.cluster[member].membership.identity.unwrap_or(UNKNOWN_ID))
 }
 
 /// The call of a request that needs no lookup.
@@ -175,7 +175,6 @@ fn plain_call(runner: &Runner<'_>, request: &Request) -> Call {
             TxnOp::DeleteRange(delete) => Call::DeleteRange(delete),
             TxnOp::Txn(txn) => txn.into(),
         },
-
         Request::LeaseGrant { id, ttl_s } => Call::LeaseGrant { id: *id, ttl_s: *ttl_s },
         Request::LeaseRevoke { id } => Call::LeaseRevoke { id: *id },
         Request::LeaseKeepAlive { id } => Call::LeaseKeepAlive { id: *id },

@@ -65,7 +65,9 @@ fn send(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
         runner.invoke_detached(via, call, timeout)
     };
     runner.keep_response(op, detail(&requested.operation));
-    runner.named.extend(requested.operation.name.clone().zip(Some(op)));
+    if let Some(name) = &requested.operation.name {
+        runner.named.insert(name.clone(), op);
+    }
     runner.requested.insert(op, requested);
 }
 
@@ -73,10 +75,13 @@ fn send(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
 /// stopped, because the scenario has moved on to another line.
 fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
     runner.execution.has_expectations |= !operation.expect.is_empty();
-    let _recorded = operation.expect.iter().try_for_each(|answer| {
+    for answer in &operation.expect {
         let alarm = if let Answer::Alarm(of) = answer { alarm_entry(runner, of) } else { None };
-        require(runner, operation, (answer, alarm), ended)
-    });
+        if require(runner, operation, answer, alarm, ended).is_err() {
+            // `require` has recorded the deviation.
+            return;
+        }
+    }
 }
 
 /// Records a failed expectation for a request that could not be sent. Returns false, and records
@@ -148,9 +153,8 @@ pub fn answered(
 fn note_added(runner: &mut Runner<'_>, via: MemberIndex, request: &Request, outcome: &Outcome) {
     match (request, outcome) {
         (Request::MemberAdd { member, .. }, Outcome::Ok(_)) => {
-            if let Ok(index) = runner.cluster.index_of(member) {
-                runner.cluster[index].restart = Restart::ByHeal;
-            }
+            let index = runner.cluster.index_of(member).expect("the request had its URLs");
+            runner.cluster[index].restart = Restart::ByHeal;
         }
         (Request::MemberList { serializable: false }, Outcome::Ok(reply)) => {
             if let Body::Members { members, .. } = &reply.body {

@@ -18,11 +18,18 @@ use super::script::converge::probe_read;
 /// The number of intervals in a timeline, and in a ramp.
 const TIMELINE_STEPS: u32 = 80;
 const RAMP_STEPS: u32 = 25;
+/// Even a short ramp gets this many intervals, so that it still shows a trend.
+const RAMP_STEPS_MIN: u32 = 8;
 /// The shortest interval of a ramp. A shorter one would mostly show individual commits of the
 /// database.
 const RAMP_STEP_MIN: Duration = Duration::from_millis(200);
 /// Clients that send no request of a class for this long are assumed to have stopped trying.
 const ABANDONED: Duration = Duration::from_secs(1);
+/// The number of first requests whose median is the idle latency. It is a chosen compromise: more
+/// would be steadier, but would include requests that already queue.
+const IDLE_SAMPLES: usize = 9;
+/// A write counts as typical if its latency differs from the median by at most one part in this many.
+const TYPICAL_WITHIN: u64 = 20;
 
 /// One request, with all the attempts that its client made.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +74,7 @@ fn is_served(outcome: &Outcome) -> bool {
 pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> Vec<Sample<'a>> {
     let load = &history.load;
     let probe = probe_read();
-    let sample = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
+    let latency = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
         Some(outcome) if !is_served(outcome) => NEVER,
         Some(_) => operation.completed.since(due).as_nanos() as u64,
         // A request that was never sent has waited only until the load ended.
@@ -82,11 +89,11 @@ pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> 
         load.unsent.iter().chain(unsent).map(|(due, like)| (history.operation(*like), *due, None));
     let all = sent
         .chain(unsent)
-        .filter(|it| RequestClass::All.contains(&it.0.call) && it.0.call != probe);
+        .filter(|(request, ..)| RequestClass::All.contains(&request.call) && request.call != probe);
     all.map(|(operation, due, outcome)| Sample {
         operation,
         due,
-        latency: sample(operation, due, outcome),
+        latency: latency(operation, due, outcome),
         outcome,
     })
     .collect()
@@ -124,35 +131,42 @@ pub fn requests(
     requests
 }
 
+/// Divides a period into `count` equal intervals, and measures those that have requests.
+fn intervals(
+    history: &History,
+    samples: &[Sample<'_>],
+    period: &Range<Time>,
+    count: u32,
+) -> Vec<Interval> {
+    let step = period.end.since(period.start) / count;
+    let number = |at: Time| (at.since(period.start).as_nanos() / step.as_nanos().max(1)) as usize;
+    // A sample matters only to the step in which it was due and to the step in which it ended.
+    let mut by_step = vec![Vec::new(); count as usize];
+    for sample in samples {
+        let due = number(sample.due);
+        let ended = number(sample.operation.completed);
+        for number in [due].into_iter().chain((ended != due).then_some(ended)) {
+            if let Some(own) = by_step.get_mut(number) {
+                own.push(*sample);
+            }
+        }
+    }
+    let interval = |number: u32| {
+        let begins = period.start.after(step * number);
+        let own = &by_step[number as usize];
+        let of = |class| requests(history, own, class, &(begins..begins.after(step)));
+        let all = Interval::of(begins.after(step / 2).0, &of(RequestClass::All))?;
+        // Quick reads must not hide writes that queue up.
+        let write_median = of(RequestClass::Write).latencies.median().unwrap_or(0);
+        Some(Interval { p50: all.p50.max(write_median), ..all })
+    };
+    (0..count).filter_map(interval).collect()
+}
+
 /// All figures of a run that has ended.
 pub fn measurement(history: &History) -> Measurement {
     let period = period(history, history.ended);
     let samples = samples(history, &[], history.ended);
-    let steps = |(from, to): (Time, Time), count: u32| {
-        let step = to.since(from) / count;
-        // A sample matters only to the step in which it was due and to the step in which it ended.
-        let mut by_step = vec![Vec::new(); count as usize];
-        for sample in &samples {
-            let number = |at: Time| at.since(from).as_nanos() / step.as_nanos().max(1);
-            let due = number(sample.due);
-            let ended = number(sample.operation.completed);
-            for number in [due].into_iter().chain((ended != due).then_some(ended)) {
-                by_step.get_mut(number as usize).into_iter().for_each(|own| own.push(*sample));
-            }
-        }
-        let interval = |number: u32| {
-            let begins = from.after(step * number);
-            let own = &by_step[number as usize];
-            let of = |class| requests(history, own, class, &(begins..begins.after(step)));
-            let all = Interval::of(begins.after(step / 2).0, &of(RequestClass::All))?;
-            // Quick reads must not hide writes that queue up.
-            Some(Interval {
-                p50: all.p50.max(of(RequestClass::Write).latencies.median().unwrap_or(0)),
-                ..all
-            })
-        };
-        (0..count).filter_map(interval).collect()
-    };
     let whole = |(name, class)| {
         let requests = requests(history, &samples, class, &period);
         // Requests that were due before the period could make it seem to serve more than it was
@@ -176,16 +190,16 @@ pub fn measurement(history: &History) -> Measurement {
         requests: RequestClass::WORDS
             .map(whole)
             .into_iter()
-            .filter(|it| it.1.count() > 0)
+            .filter(|(_, requests)| requests.count() > 0)
             .collect(),
         outage,
         outages,
         begins: period.start.0,
         ends: period.end.0,
-        timeline: steps((period.start, period.end), TIMELINE_STEPS),
+        timeline: intervals(history, &samples, &period, TIMELINE_STEPS),
         ramp: history.load.ramp.map_or_else(Vec::new, |(from, to)| {
             let count = to.since(from).div_duration_f64(RAMP_STEP_MIN) as u32;
-            steps((from, to), count.clamp(8, RAMP_STEPS))
+            intervals(history, &samples, &(from..to), count.clamp(RAMP_STEPS_MIN, RAMP_STEPS))
         }),
     }
 }
@@ -193,15 +207,15 @@ pub fn measurement(history: &History) -> Measurement {
 /// Splits the median write latency into the parts that [`resources::split`] defines, in
 /// nanoseconds.
 fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Option<[u64; 4]> {
-    let of = |class| samples.iter().filter(move |sample| sample.is_in(class, period));
-    let mut writes = Vec::from_iter(
-        of(RequestClass::Write).map(|write| (write.latency, write.operation.member)),
-    );
-    writes.sort_unstable();
-    let median =
-        Some(writes[writes.len().checked_sub(1)? / 2].0).filter(|median| *median != NEVER)?;
-    let near = writes.iter().filter(|write| write.0.abs_diff(median) <= median / 20);
-    let vias = Vec::from_iter(near.map(|write| write.1));
+    let mut writes =
+        Vec::from_iter(samples.iter().filter(|sample| sample.is_in(RequestClass::Write, period)));
+    writes.sort_unstable_by_key(|write| (write.latency, write.operation.member));
+    let median = writes[writes.len().checked_sub(1)? / 2].latency;
+    if median == NEVER {
+        return None;
+    }
+    writes.retain(|write| write.latency.abs_diff(median) <= median / TYPICAL_WITHIN);
+    let vias = Vec::from_iter(writes.iter().map(|write| write.operation.member));
     let served = samples.iter().filter(|sample| period.contains(&sample.operation.completed));
     resources::split(usage, median, &vias, served.count() as u64)
 }
@@ -210,7 +224,7 @@ fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Op
 /// ramp or the measured period.
 fn with_warm_up(history: &History, warm_up: Duration) -> (Vec<Sample<'_>>, Range<Time>) {
     let Range { start, end } = period(history, history.ended);
-    let period = history.load.ramp.map_or(start, |ramp| ramp.0).before(warm_up)..end;
+    let period = history.load.ramp.map_or(start, |(from, _)| from).before(warm_up)..end;
     let mut samples = samples(history, &[], history.ended);
     samples.retain(|sample| period.contains(&sample.due));
     (samples, period)
@@ -234,13 +248,13 @@ pub fn backlog(history: &History, warm_up: Duration) -> Backlog {
 }
 
 /// The latency of a load's first requests, before any backlog has built up. It is the median of the
-/// first nine writes or, without writes, of the first nine requests.
+/// first few writes or, without writes, of the first few requests.
 pub fn idle_latency(history: &History, warm_up: Duration) -> Duration {
     let (samples, period) = with_warm_up(history, warm_up);
     let of = |class| {
         let served =
             samples.iter().filter(|sample| sample.is_in(class, &period) && sample.latency != NEVER);
-        Latencies::from_iter(served.take(9).map(|sample| sample.latency)).median()
+        Latencies::from_iter(served.take(IDLE_SAMPLES).map(|sample| sample.latency)).median()
     };
     Duration::from_nanos(of(RequestClass::Write).or_else(|| of(RequestClass::All)).unwrap_or(0))
 }

@@ -35,9 +35,8 @@ fn located(statement: &Statement, line: u32, error: &WorldError) -> String {
 fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> Option<String> {
     let servers = servers(script, options);
     script.statements().find_map(|(line, statement)| {
-        let error = match statement {
-            Statement::Do(Action::Stall(_, Some(stall)))
-            | Statement::At(_, Action::Stall(_, Some(stall))) => world.check_stall(stall).err(),
+        let error = match statement.action() {
+            Some(Action::Stall(_, Some(stall))) => world.check_stall(stall).err(),
             _ => statement.flags().iter().find_map(|flag| refusal(world, &servers, flag)),
         };
         error.map(|error| located(statement, line, &error))
@@ -50,7 +49,9 @@ fn servers(script: &Script, options: &Options) -> Vec<Launch> {
     let flags = script.statements().flat_map(|(_, statement)| statement.flags());
     for flag in flags.filter(|it| [SERVER, "compat-version"].contains(&it.name.as_str())) {
         for launch in with_flag(&all, flag) {
-            all.extend((!all.contains(&launch)).then_some(launch));
+            if !all.contains(&launch) {
+                all.push(launch);
+            }
         }
     }
     all
@@ -69,6 +70,10 @@ fn with_flag(launches: &[Launch], flag: &Flag) -> Vec<Launch> {
 
 /// The first error, if every server refuses every value of a flag. `None` if any combination works.
 fn refusal(world: &dyn World, servers: &[Launch], flag: &Flag) -> Option<WorldError> {
-    let errors = with_flag(servers, flag).into_iter().map(|it| world.check_flags(&it).err());
-    errors.collect::<Option<Vec<_>>>()?.into_iter().next()
+    let mut first = None;
+    for launch in with_flag(servers, flag) {
+        let Err(error) = world.check_flags(&launch) else { return None };
+        first.get_or_insert(error);
+    }
+    first
 }

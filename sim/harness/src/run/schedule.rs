@@ -38,7 +38,9 @@ const FIRST_RETRY: Duration = Duration::from_millis(20);
 pub struct Schedule {
     began: Time,
     ends: Time,
+    /// What is due, by its time and then in the order in which it was added.
     pending: BTreeMap<(Time, u32), Pending>,
+    /// How many entries were ever added to `pending`.
     numbered: u32,
     nemeses: Vec<Running>,
     /// Whether the statement after this `run` is `heal`. If so, faults may outlast the `run`.
@@ -98,6 +100,7 @@ impl Schedule {
         }
     }
 
+    /// Adds an entry, unless it is due after the end of the `run`.
     fn push(&mut self, at: Time, pending: Pending) {
         assert!(self.began <= at, "no fault is due before its `run`");
         if at < self.ends {
@@ -110,6 +113,7 @@ impl Schedule {
         let nemesis = &mut self.nemeses[index];
         let (low, high) =
             nemesis.settings.span("every").expect("every nemesis has the parameter `every`");
+        // With `every=0s`, faults without a duration would keep time from passing.
         let wait = nemesis.stream.duration(low, high).max(Duration::from_millis(1));
         self.push(after.after(wait), Pending::Begin(index));
     }
@@ -193,10 +197,14 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
                 let is_done = do_fault(runner, at, &action, given)?;
                 runner.schedule.nemeses[nemesis].has_struck |= is_done;
             }
-            Pending::Begin(index) => match &mut runner.schedule.nemeses[index] {
-                it if it.own.is_none() && !awaited(&it.settings).is_empty() => it.is_waiting = true,
-                _ => begin_fault(runner, at, index, None),
-            },
+            Pending::Begin(index) => {
+                let nemesis = &mut runner.schedule.nemeses[index];
+                if nemesis.own.is_none() && !awaited(&nemesis.settings).is_empty() {
+                    nemesis.is_waiting = true;
+                } else {
+                    begin_fault(runner, at, index, None);
+                }
+            }
             Pending::Called(index, host) => begin_fault(runner, at, index, Some(host)),
         }
     }
@@ -225,16 +233,19 @@ fn do_fault(
     action: &Action,
     given: Statement,
 ) -> Result<bool, Stop> {
-    let done = act(runner, action, Source::Schedule);
-    // Whether a fault is possible at this moment depends on the seed, so an impossible one is only
-    // skipped.
-    let done = if matches!(done, Err(Stop::Impossible(_))) { None } else { done? };
-    let Some(done) = done else { return Ok(false) };
+    let done = match act(runner, action, Source::Schedule) {
+        Ok(Some(done)) => done,
+        // Whether a fault is possible at this moment depends on the seed, so an impossible one is
+        // only skipped.
+        Ok(None) | Err(Stop::Impossible(_)) => return Ok(false),
+        Err(stop) => return Err(stop),
+    };
     let after = at.since(runner.schedule.began);
     runner.schedule.done.push((Statement::At(after, done), given));
     Ok(true)
 }
 
+/// Draws a fault of the nemesis `index`, and schedules its actions and the next fault.
 fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<MemberIndex>) {
     let view = view(runner, caller);
     let nemesis = &mut runner.schedule.nemeses[index];

@@ -31,11 +31,7 @@ fn selects_nobody(target: &Target) -> Stop {
 impl Runner<'_> {
     /// Resolves a target to one member.
     pub fn one(&mut self, target: &Target) -> Result<MemberIndex, Stop> {
-        let members = self.indices_of(std::slice::from_ref(target))?;
-        match members.first() {
-            Some(member) => Ok(*member),
-            None => Err(selects_nobody(target)),
-        }
+        self.expand_target(target)?.first().copied().ok_or_else(|| selects_nobody(target))
     }
 
     /// Resolves targets to members, in order and without duplicates.
@@ -84,7 +80,7 @@ impl Runner<'_> {
                 self.drawn(followers, 1)
             }
             Target::Minority => {
-                let count = (inside.len().max(1) - 1) / 2;
+                let count = inside.len().saturating_sub(1) / 2;
                 self.drawn(inside, count)
             }
             Target::Majority => {
@@ -138,6 +134,8 @@ impl Runner<'_> {
         Ok((from_ends, to_ends))
     }
 
+    /// The ends of one side. `named` are the hosts that it selects by name or role, and `other` those
+    /// of the other side. `clients` includes the applications that have a host of their own.
     fn side_ends(&self, side: &[Target], named: &[MemberIndex], other: &[MemberIndex]) -> Vec<End> {
         let mut ends: Vec<End> = named.iter().map(|member| End::Member(*member)).collect();
         if side.contains(&Target::Rest) {

@@ -71,19 +71,23 @@ impl Workload for Monitor {
     }
 }
 
-/// A workload that scrapes every member's metrics once a second, for the alerts of a benchmark. The
-/// field is the number of members.
-pub struct Scraper(pub usize);
+/// A workload that scrapes every member's metrics once a second, for the alerts of a benchmark.
+pub struct Scraper {
+    /// The number of members. Each has a slot.
+    pub members: usize,
+}
 
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Workload for Scraper {
     fn slots(&self) -> usize {
-        self.0
+        self.members
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
-        (0..self.0).for_each(|slot| wake_within(slot, (Duration::ZERO, SCRAPE_INTERVAL), clients));
+        for slot in 0..self.members {
+            wake_within(slot, (Duration::ZERO, SCRAPE_INTERVAL), clients);
+        }
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {

@@ -16,9 +16,10 @@ pub fn compare(
     fields: &[(String, FieldValue)],
 ) -> Result<(), String> {
     let Comparison { subject, relation, operand } = comparison;
-    let mut named = Vec::from_iter(fields.iter().filter(|it| ends_with_words(&it.0, subject)));
-    if named.iter().any(|it| it.0 == *subject) {
-        named.retain(|it| it.0 == *subject);
+    let mut named =
+        Vec::from_iter(fields.iter().filter(|(path, _)| ends_with_words(path, subject)));
+    if named.iter().any(|(path, _)| path == subject) {
+        named.retain(|(path, _)| path == subject);
     }
     let (path, value) = match named[..] {
         [only] => only,
@@ -49,7 +50,7 @@ pub fn compare(
 
 fn paths<'a>(fields: impl ExactSizeIterator<Item = &'a (String, FieldValue)>) -> String {
     let more = if fields.len() > SHOWN { ", ..." } else { "" };
-    Vec::from_iter(fields.take(SHOWN).map(|it| it.0.as_str())).join(", ") + more
+    Vec::from_iter(fields.take(SHOWN).map(|(path, _)| path.as_str())).join(", ") + more
 }
 
 #[cfg(test)]

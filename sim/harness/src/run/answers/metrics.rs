@@ -35,8 +35,8 @@ fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
     if named.is_empty() {
         return Ok(None);
     }
-    let exists = |label| named.iter().flat_map(|it| &it.labels).any(|it| it.0 == label);
-    if let Some((label, _)) = wanted.labels.iter().find(|it| !exists(it.0)) {
+    let exists = |label| named.iter().flat_map(|it| &it.labels).any(|(name, _)| *name == label);
+    if let Some((label, _)) = wanted.labels.iter().find(|(label, _)| !exists(*label)) {
         return Err(format!("no label {label} in {}", wanted.name));
     }
     named.retain(|series| wanted.labels.iter().all(|it| series.labels.contains(it)));
@@ -51,6 +51,7 @@ pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
         let values = select(selector, page)?;
         let values =
             values.ok_or_else(|| format!("no metric {}", Series::new(selector, 0.0).name))?;
+        // `sum` would give -0 for no values, which a message would show with its sign.
         Ok(values.iter().fold(0.0, |sum, it| sum + it))
     };
     let value = sum(subject)?;

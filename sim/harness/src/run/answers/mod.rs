@@ -15,6 +15,9 @@ use self::hints::hint;
 use super::runner::{Ended, Runner};
 use crate::stop::Stop;
 
+/// The number of key-value pairs that an error message lists at most.
+const PAIRS_SHOWN: usize = 5;
+
 /// How much of the response must be kept to check an operation's expectations. For a watch that
 /// stays open everything is kept, because a later line may ask about any field.
 pub fn detail(operation: &Operation) -> Detail {
@@ -30,13 +33,15 @@ pub fn detail(operation: &Operation) -> Detail {
 pub fn require(
     runner: &mut Runner<'_>,
     operation: &Operation,
-    (answer, alarm): (&Answer, Option<AlarmEntry>),
+    answer: &Answer,
+    alarm: Option<AlarmEntry>,
     Ended { op, outcome }: &Ended,
 ) -> Result<(), Stop> {
     let member_id = match answer {
         Answer::Field(comparison) => member_id(runner, &comparison.operand),
         _ => None,
     };
+    // A request that was never sent has no response, and so an empty one.
     let raw = || op.map(|op| runner.world.response(op)).unwrap_or_default();
     let is_watch = |op: &OpId| matches!(runner.history.operation(*op).call, Call::Watch(_));
     // A watch that has failed has fields too. They are compared only if the scenario allows the
@@ -192,6 +197,7 @@ fn read_by(txn: &TxnReply) -> Vec<&KeyValue> {
     read.collect()
 }
 
+/// The number that `count=` is compared with.
 fn count(body: &Body) -> i64 {
     match body {
         Body::Range(range) => range.count,
@@ -219,7 +225,7 @@ fn show(expected: &Answer, outcome: &Outcome) -> String {
         }
         body @ (Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_)) => {
             let pair = |kv: &KeyValue| format!("{:?}={:?}", kv.key, kv.value);
-            let pairs = Vec::from_iter(keys(body).into_iter().take(5).map(pair));
+            let pairs = Vec::from_iter(keys(body).into_iter().take(PAIRS_SHOWN).map(pair));
             let branch = match body {
                 Body::Txn(txn) if txn.succeeded => "succeeded ",
                 Body::Txn(_) => "not-succeeded ",

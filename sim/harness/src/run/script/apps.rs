@@ -37,7 +37,7 @@ pub fn add_app(
     if runner.world.simulation().is_none() {
         // Only a simulation sees connections between applications. Elsewhere, an application is
         // assumed to call those that its command names.
-        let command = settings.text("cmd").unwrap_or_default();
+        let command = settings.text("cmd").expect("the parser requires `cmd=`");
         let mut callees = runner.cluster.apps();
         let is_named =
             |member: MemberIndex| command.contains(&format!("${{{}.", runner.cluster[member].name));
@@ -51,7 +51,7 @@ pub fn add_app(
 pub fn declaration(runner: &Runner<'_>, host: MemberIndex) -> (Statement, u32) {
     let Member { name, app, .. } = &runner.cluster[host];
     let name = name.clone();
-    let settings = app.clone().unwrap_or_default();
+    let settings = app.clone().expect("the host runs an application");
     (Statement::App { name, settings }, runner.history.app_on(host).map_or(0, |app| app.line))
 }
 
@@ -106,10 +106,12 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
             || runner.history.apps.iter().any(|it| it.callees.contains(&host));
         // An application may serve or call other applications, and a sidecar may use only files.
         let has_other_work = is_called || !app.callees.is_empty() || member.on.is_some();
+        let may_have_called =
+            app.unread.is_some() || !app.clients.is_empty() || !app.claims.is_empty();
+        if may_have_called || member.launch.is_some() && has_other_work {
+            continue;
+        }
         let why = match runner.history.own_exits().rfind(|exit| exit.member == host) {
-            _ if app.unread.is_some() => continue,
-            _ if member.launch.is_some() && has_other_work => continue,
-            _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
             // The scenario expected this exit.
             Some(exit) if exit.expected && member.restart_delay().is_none() => continue,
             _ if member.launch.is_none() => {

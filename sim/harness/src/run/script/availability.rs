@@ -1,7 +1,7 @@
 //! `expect reads-succeed`: a linearizable read fails only around an election, or around a restart
 //! of the member it was sent to. This is not guaranteed under faults, so it is not a checker.
 
-use detsim_record::{History, Operation, Outcome};
+use detsim_record::{History, Operation};
 use detsim_spec::describe;
 use detsim_spec::outcomes::{Completion, completion};
 
@@ -12,14 +12,12 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
     let reads = || history.operations.iter().filter(|it| it.call.is_linearizable_read());
     let is_explained = |failed: &Operation| {
         let served = || {
-            reads().filter(|it| it.member == failed.member).filter_map(|it| match &it.outcome {
-                Some(Outcome::Ok(reply)) => Some((it, reply.header.raft_term)),
-                _ => None,
-            })
+            let own = reads().filter(|read| read.member == failed.member);
+            own.filter_map(|read| Some((read, read.reply()?.header.raft_term)))
         };
-        let before = served().rfind(|(it, _)| it.completed <= failed.invoked);
+        let before = served().rfind(|(read, _)| read.completed <= failed.invoked);
         let Some((before, old_term)) = before else { return true };
-        let after = served().find(|(it, _)| it.invoked >= failed.completed);
+        let after = served().find(|(read, _)| read.invoked >= failed.completed);
         let Some((after, new_term)) = after else { return false };
         let outage = before.invoked..=after.completed;
         let mut starts = history.facts().processes.starts(failed.member);
@@ -30,12 +28,13 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
             && matches!(completion(operation), Completion::Failed | Completion::Unknown)
     };
     let failed = reads().filter(has_failed).find(|it| !is_explained(it))?;
-    let (read, member) = (failed, describe::member(history, failed.member));
-    Some(format!("{read} failed, though there was no election and {member} did not restart"))
+    let member = describe::member(history, failed.member);
+    Some(format!("{failed} failed, though there was no election and {member} did not restart"))
 }
 
 #[cfg(test)]
 mod tests {
+    use detsim_record::Outcome;
     use detsim_record::{
         Body, Call, ClientId, FaultEvent, Header, MemberIndex, NemesisEvent, Range, RangeReply,
         Reply, Time,

@@ -232,11 +232,11 @@ fn has_yet_to_join(member: &Member) -> bool {
 /// A new voter that is down and has yet to join, if the running voters are not a quorum without it.
 fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberIndex> {
     let voters = || cluster.iter().copied().filter(|it| runner.cluster[*it].is_voter());
-    let running = voters().filter(|it| runner.cluster[*it].is_up()).count();
-
-    voters()
-        .find(|it| has_yet_to_join(&runner.cluster[*it]))
-        .filter(|_| running * 2 <= voters().count())
+    let running = voters().filter(|voter| runner.cluster[*voter].is_up()).count();
+    if running * 2 > voters().count() {
+        return None;
+    }
+    voters().find(|voter| has_yet_to_join(&runner.cluster[*voter]))
 }
 
 /// Describes a voter that the probes cannot reach, if a fault blocks a link between the clients and
@@ -302,8 +302,12 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
     let is_idle =
         runner.traffic.is_settling() && runner.world.capabilities().has(Capability::RealProcesses);
     let linger = runner.options.linger().or(is_idle.then(|| runner.election() * 2));
-    if let Some(linger) = linger.filter(|linger| *linger < left) {
-        return await_service(runner, &runner.history.survivors.clone(), linger, due).map(drop);
+    if let Some(linger) = linger
+        && linger < left
+    {
+        // The run goes on even if the probes prove nothing, which `await_service` records.
+        await_service(runner, &runner.history.survivors.clone(), linger, due)?;
+        return Ok(());
     }
     // Even with a distant deadline, running the clients longer shows nothing new.
     runner.pass(left.min(OBSERVATION_MAX))?;
@@ -312,6 +316,7 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
         runner.pass(left - OBSERVATION_MAX)?;
     }
     if !left.is_zero() {
+        // The checkers evaluate these probes from the history, so their result is not needed.
         for cluster in clusters {
             probe(runner, cluster, until.after(PROBE_GRACE))?;
         }
@@ -375,7 +380,8 @@ pub fn survivors_of(
 }
 
 /// How long a probe waits for its response before it is sent again. A timeout is needed because a
-/// member that loses power never responds.
+/// member that loses power never responds. The limit is a chosen margin: it covers a few elections,
+/// and leaves half of a long recovery period for a second attempt.
 pub fn probe_timeout(runner: &Runner<'_>) -> Duration {
     runner.time_limit((PROBE_GRACE + runner.election() * 3).max(recovery_bound(runner) / 2))
 }

@@ -9,7 +9,6 @@ use detsim_record::{Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember,
 
 use super::performance::expect_performance;
 use super::resumption::expect_resumption;
-
 use crate::cluster::member::Member;
 use crate::run::runner::Runner;
 use crate::run::script::availability::unexplained_failure;
@@ -23,7 +22,18 @@ const LASTS: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(200);
 
 /// A member's revision and all its keys.
-type Contents = (i64, Vec<KeyValue>);
+#[derive(PartialEq)]
+struct Contents {
+    revision: i64,
+    kvs: Vec<KeyValue>,
+}
+
+/// Whether members must report one cluster ID, or several.
+#[derive(PartialEq)]
+enum Clusters {
+    Same,
+    Different,
+}
 
 /// Waits for a condition. Returns it with targets resolved.
 #[allow(clippy::too_many_lines, reason = "one arm for each kind of expectation")]
@@ -90,11 +100,11 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         }
         Expect::SameCluster { targets, within } => {
             let members = name_targets(runner, targets)?;
-            expect_clusters(runner, &members, within.unwrap_or(WITHIN), true, &what)?;
+            expect_clusters(runner, &members, within.unwrap_or(WITHIN), Clusters::Same, &what)?;
         }
         Expect::DifferentCluster { targets } => {
             let members = name_targets(runner, targets)?;
-            expect_clusters(runner, &members, WITHIN, false, &what)?;
+            expect_clusters(runner, &members, WITHIN, Clusters::Different, &what)?;
         }
         Expect::Members { names, via, within } => {
             let member = runner.one(via.as_ref().unwrap_or(&Target::Leader))?;
@@ -132,10 +142,10 @@ fn why_vacuous(runner: &mut Runner<'_>, expect: &Expect) -> Result<Option<&'stat
             .any(|member| predicate(&runner.cluster[member])))
     };
     Ok(match expect {
-        Expect::NoLeader { among, .. } if has_none(among, |it| it.is_up())? => {
+        Expect::NoLeader { among, .. } if has_none(among, Member::is_up)? => {
             Some("none of these members was running")
         }
-        Expect::TermBelow(_) if has_none(&[Target::All], |it| it.is_up())? => Some("no member ran"),
+        Expect::TermBelow(_) if has_none(&[Target::All], Member::is_up)? => Some("no member ran"),
         Expect::NoLog { targets, .. } if has_none(targets, |it| it.launch.is_some())? => {
             Some("none of these members was started")
         }
@@ -276,7 +286,7 @@ fn data(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Option<Contents>
     let ended = runner.ask(member, Call::Range(everything), runner.traffic.timeout())?;
     Ok(match ended.outcome {
         Outcome::Ok(Reply { header, body: Body::Range(range) }) => {
-            Some((header.revision, range.kvs))
+            Some(Contents { revision: header.revision, kvs: range.kvs })
         }
         _ => None,
     })
@@ -327,7 +337,7 @@ fn show_data(runner: &Runner<'_>, members: &[MemberIndex], all: &[Option<Content
     let shown = members.iter().zip(all).map(|(member, data)| {
         let name = &runner.cluster[*member].name;
         match data {
-            Some((revision, kvs)) => {
+            Some(Contents { revision, kvs }) => {
                 let keys = detsim_record::words::counted(kvs.len(), "keys");
                 format!("{name} holds {keys} at revision {revision}")
             }
@@ -341,7 +351,7 @@ fn expect_clusters(
     runner: &mut Runner<'_>,
     members: &[MemberIndex],
     within: Duration,
-    are_same: bool,
+    expected: Clusters,
     what: &str,
 ) -> Result<(), Stop> {
     let until = runner.deadline(within);
@@ -354,10 +364,11 @@ fn expect_clusters(
             });
         }
         let all_known = ids.iter().all(Option::is_some);
-        let same = ids.iter().all(|id| *id == ids[0]);
-        if all_known && same == are_same {
+        let are_same = ids.iter().all(|id| *id == ids[0]);
+        if all_known && are_same == (expected == Clusters::Same) {
             return Ok(());
         }
+        // A process keeps its cluster ID, so only a missing response is worth waiting for.
         if all_known || runner.world.now() >= until {
             let shown = members.iter().zip(&ids).map(|(member, id)| {
                 let id = id.map_or("no answer".to_owned(), |id| format!("{id:x}"));
@@ -384,8 +395,8 @@ fn expect_members(
     loop {
         let timeout = runner.traffic.timeout();
         let ended = runner.ask(via, Call::MemberList { linearizable: true }, timeout)?;
-        let found = match &ended.outcome {
-            Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) => members.clone(),
+        let found = match ended.outcome {
+            Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) => members,
             _ => Vec::new(),
         };
         let is_there = |member: &MemberIndex| {

@@ -66,22 +66,27 @@ fn inline(content: &mut Content) -> Result<(), Stop> {
 /// Applies a configuration change to the runner's state of one host, or of the clients. Returns
 /// what the world must install for it.
 fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<Installed>, Stop> {
+    // The parser requires the paths of hosts. The clients have no files, so theirs are empty.
     let text = |settings: &Settings, name| settings.text(name).unwrap_or_default().to_owned();
     Ok(match (what, end) {
-        (Configuration::Certificate(it), _) => {
-            let path = text(it, "file");
-            let key_path = text(it, "key");
-            vec![Installed::Certificate { path, key_path, certificate: issue(runner, end, it) }]
+        (Configuration::Certificate(settings), _) => {
+            let path = text(settings, "file");
+            let key_path = text(settings, "key");
+            vec![Installed::Certificate {
+                path,
+                key_path,
+                certificate: issue(runner, end, settings),
+            }]
         }
-        (Configuration::Trust(it), _) => {
-            let path = text(it, "file");
+        (Configuration::Trust(settings), _) => {
+            let path = text(settings, "file");
             let known = &runner.cluster.certificates.authorities;
             let authorities =
-                text(it, "authorities").split(',').map(|it| known[it].clone()).collect();
+                text(settings, "authorities").split(',').map(|name| known[name].clone()).collect();
             vec![Installed::Trust { path, authorities }]
         }
         (_, End::Clients) => unreachable!("the parser allows clients only certificates"),
-        (Configuration::Host(it), End::Member(member)) => host(runner, member, it)?,
+        (Configuration::Host(settings), End::Member(member)) => host(runner, member, settings)?,
         (Configuration::Endpoint(url), _) => vec![Installed::Endpoint(url.clone())],
         (Configuration::Supervisor(settings), End::Member(member)) => {
             supervisor::supervise(runner, member, settings)?;
@@ -124,10 +129,11 @@ fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<
     })
 }
 
+/// Implements the statement `host`.
 fn host(
     runner: &mut Runner<'_>,
     member: MemberIndex,
-    it: &Settings,
+    settings: &Settings,
 ) -> Result<Vec<Installed>, Stop> {
     if runner.cluster[member].is_up() {
         return Err(Stop::Harness(
@@ -135,14 +141,14 @@ fn host(
                 .to_owned(),
         ));
     }
-    let addresses = it.text("address").map(|all| {
+    let addresses = settings.text("address").map(|all| {
         all.split(',')
             .map(|it| it.parse().expect("the parser has read it"))
             .collect::<Vec<Ipv4Addr>>()
     });
     let host = &mut runner.cluster[member];
     host.address = addresses.as_ref().map(|all| all[0].into()).or(host.address);
-    let name = it.text("hostname").map(|name| Installed::Hostname(name.to_owned()));
+    let name = settings.text("hostname").map(|name| Installed::Hostname(name.to_owned()));
     Ok(addresses.map(Installed::Addresses).into_iter().chain(name).collect())
 }
 
@@ -158,7 +164,7 @@ pub fn declare_authority(runner: &mut Runner<'_>, name: &str, expires: Option<Du
 }
 
 /// The certificate of a `certificate` statement. By default it is valid for its host's address.
-fn issue(runner: &Runner<'_>, end: End, it: &Settings) -> Certificate {
+fn issue(runner: &Runner<'_>, end: End, settings: &Settings) -> Certificate {
     let world = &*runner.world;
     let members = &runner.cluster.members;
     let (holder, address) = match end {
@@ -171,14 +177,14 @@ fn issue(runner: &Runner<'_>, end: End, it: &Settings) -> Certificate {
         End::Member(member) => expand_for(world, members, member, text),
         End::Clients => expand(world, members, text),
     };
-    let names = it.text("names").map_or(address, expanded);
-    let authority = it.text("by").expect("the parser requires it");
+    let names = settings.text("names").map_or(address, expanded);
+    let authority = settings.text("by").expect("the parser requires it");
     Certificate {
-        common_name: expanded(it.text("cn").unwrap_or_default()),
+        common_name: expanded(settings.text("cn").unwrap_or_default()),
         names: names.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect(),
-        usages: it.words("usages").to_vec(),
-        valid: validity(world.now(), it.duration("expires").unwrap_or(YEAR)),
-        key: key(runner, &format!("{holder}/{}", it.text("key").unwrap_or_default())),
+        usages: settings.words("usages").to_vec(),
+        valid: validity(world.now(), settings.duration("expires").unwrap_or(YEAR)),
+        key: key(runner, &format!("{holder}/{}", settings.text("key").unwrap_or_default())),
         issuer: Some(Box::new(runner.cluster.certificates.authorities[authority].clone())),
     }
 }

@@ -2,7 +2,6 @@
 //! resolved. The modules below implement the statements as functions of a [`Runner`].
 
 pub mod apps;
-
 mod availability;
 pub mod converge;
 mod expectations;
@@ -24,8 +23,7 @@ use detsim_language::ast::{Flag, Origin, Statement, Target};
 use detsim_language::capability::Capability;
 use detsim_language::steps::Step;
 use detsim_language::{Script, needs};
-use detsim_record::MemberName;
-use detsim_record::PerMember;
+use detsim_record::{MemberName, PerMember};
 
 use self::apps::add_app;
 use self::converge::converge;
@@ -60,8 +58,13 @@ impl Interpreter {
     pub fn new(registry: Registry, script: &Script) -> Interpreter {
         let mut needs = needs(script, registry.vocabulary());
         let streams_ranges = needs.any(|it| it.capability == Capability::RangeStream);
-        let (scheduled, workloads, plan) = Default::default();
-        Interpreter { registry, streams_ranges, scheduled, workloads, plan }
+        Interpreter {
+            registry,
+            streams_ranges,
+            scheduled: Vec::new(),
+            workloads: Workloads::default(),
+            plan: Plan::default(),
+        }
     }
 
     /// Executes a statement, and adds it to the plan. A statement that fails is not added here; the
@@ -74,12 +77,14 @@ impl Interpreter {
         runner.execution.has_expectations |=
             matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
         match &mut statement {
-            // These go in the plan's header.
-            Statement::Option(it) if it.words("database").iter().any(|kind| kind != "pages") => {
+            Statement::Option(options)
+                if options.words("database").iter().any(|kind| kind != "pages") =>
+            {
                 let why = "has no effect: members always have a bbolt database";
                 runner.omissions.leave_out(&"option database", why);
                 return Ok(());
             }
+            // These go in the plan's header.
             Statement::Seed(_) | Statement::Option(_) => return Ok(()),
             Statement::At(..) | Statement::Nemesis(_) => {
                 self.schedule(statement);
@@ -152,9 +157,8 @@ impl Interpreter {
 
     /// Keeps an `at` line or a nemesis for the next `run`.
     fn schedule(&mut self, statement: Statement) {
-        let is_at = |statement: &Statement| matches!(statement, Statement::At(..));
-        let place = self.scheduled.partition_point(|it| is_at(it) || !is_at(&statement));
-        self.scheduled.insert(place, statement);
+        self.scheduled.push(statement);
+        self.scheduled.sort_by_key(|statement| matches!(statement, Statement::Nemesis(_)));
     }
 
     /// Creates the initial members, and resolves the random choices in their flags.

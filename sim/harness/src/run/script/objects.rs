@@ -15,6 +15,10 @@ use crate::stop::Stop;
 const PATIENCE: Duration = Duration::from_secs(180);
 /// The interval between reads. The objects must be as expected in two consecutive reads.
 const POLL: Duration = Duration::from_secs(4);
+/// The number of differences that a message lists at most.
+const SHOWN: usize = 3;
+/// The length to which a message shortens the content of an object.
+const CONTENT_SHOWN: usize = 120;
 
 /// How a stored object differs from the expected ones. The variants are sorted so that a flaw that
 /// probably causes others comes first.
@@ -64,8 +68,8 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
     };
     let has_fault = runner.history.facts().faults.lasting.iter().any(|it| it.to == Time::NEVER);
     if has_fault || runner.cluster.members.iter().any(is_stopped) {
-        let why = "a fault is still active, or a controller is down: add `heal` and `start` before this \
-             line";
+        let why = "a fault is still active, or a controller is down: add `heal` and `start` \
+             before this line";
         return Err(Stop::Impossible(why.to_owned()));
     }
     let until = runner.world.now().after(PATIENCE);
@@ -81,12 +85,20 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
         }
         was_right = found.is_empty();
     };
+    runner.execution.deviations.push(deviation(runner, &found, until));
+    Err(Stop::Failed)
+}
+
+/// The deviation for the differences that were left at the time `until`. There must be at least one.
+fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviation {
     let history = &runner.history;
     let Difference { flaw, object, .. } = &found[0];
     let kind = object.split(' ').next().unwrap_or_default();
     let mut clauses =
-        Vec::from_iter(found.iter().take(3).map(|it| format!("{} {}", it.object, it.what)));
-    clauses.extend((found.len() > 3).then(|| format!("{} more differ", found.len() - 3)));
+        Vec::from_iter(found.iter().take(SHOWN).map(|it| format!("{} {}", it.object, it.what)));
+    if found.len() > SHOWN {
+        clauses.push(format!("{} more differ", found.len() - SHOWN));
+    }
     let requests = history.api_server().into_iter().flat_map(|it| it.api_requests());
     let mut writes = requests.rev().filter(|(_, it)| it.kind() == "write");
     let is_running =
@@ -94,7 +106,7 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
     let last = writes.find_map(|(at, request)| Some((at, is_running(&request.user)?)));
     // The HTML report opens at this time, which is just after the last fault or write.
     let at = history.facts().disturbances().chain(last.map(|(at, _)| at)).max();
-    let deviation = Deviation {
+    Deviation {
         apps: Vec::from_iter(last.map(|(_, host)| host)),
         detail: Some(format!("{} {kind}", format!("{flaw:?}").to_lowercase())),
         ..Deviation::new(
@@ -102,9 +114,7 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
             Observed::OtherObjects,
             clauses.join("; "),
         )
-    };
-    runner.execution.deviations.push(deviation);
-    Err(Stop::Failed)
+    }
 }
 
 fn differences(stored: &[Object], expected: &[String]) -> Vec<Difference> {
@@ -130,7 +140,7 @@ fn differences(stored: &[Object], expected: &[String]) -> Vec<Difference> {
         } else if let Some(index) = others.iter().position(|it| covers(name, it)) {
             let object = others.remove(index);
             if !digest.is_empty() && digest != object.digest() {
-                let content = words::cut(&object.content(), 120);
+                let content = words::cut(&object.content(), CONTENT_SHOWN);
                 add(Flaw::Outdated, name, format!("has another content: {content}"));
             }
         } else {

@@ -34,8 +34,8 @@ pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: T
 /// Whether an open watch on one of the `survivors` lacks an acknowledged change, or has got no
 /// response to its progress requests since `since`.
 pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
-    // The revision of the last acknowledged put and of the last deletion (`true`) of each key.
-    let mut newest: BTreeMap<(&Blob, bool), i64> = BTreeMap::new();
+    // The revision of the last acknowledged put and of the last deletion of each key.
+    let mut newest: BTreeMap<Change<'_>, i64> = BTreeMap::new();
     let mut acknowledged = 1;
     for operation in &history.operations {
         let Some(reply) = operation.reply() else { continue };
@@ -58,10 +58,14 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
         };
         let span = Span::new(&watch.key, &watch.range_end);
         let reached = position(watch, received);
-        let lacks_change = newest.iter().any(|(&(key, is_delete), &revision)| {
-            let is_filtered = if is_delete { watch.no_delete } else { watch.no_put };
-            reached < revision && !is_filtered && span.holds(key)
+        let lacks_change = newest.iter().any(|(change, &revision)| {
+            reached < revision
+                && match change {
+                    Change::Put(key) => !watch.no_put && span.holds(key),
+                    Change::Delete(key) => !watch.no_delete && span.holds(key),
+                }
         });
+        // A watch that asks only rarely may not even ask before the deadline.
         let awaits_progress = (1..=history.settings.recovery_within_ms / 2)
             .contains(&watch.request_progress_ms)
             && received.iter().all(|it| it.at < since)
@@ -79,15 +83,24 @@ fn may_be_disconnected(history: &History, watch: &Operation) -> bool {
     losses.any(|(at, member)| member == watch.member && watch.invoked <= at)
 }
 
-/// The keys that a reply shows to be changed, and whether each was deleted.
-fn changes<'a>(operation: &'a Operation, reply: &'a Reply) -> Vec<(&'a Blob, bool)> {
+/// A change of a key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Change<'a> {
+    Put(&'a Blob),
+    Delete(&'a Blob),
+}
+
+/// The changes that a reply shows.
+fn changes<'a>(operation: &'a Operation, reply: &'a Reply) -> Vec<Change<'a>> {
     let mut all = Vec::new();
     for step in taken(&operation.call, reply).steps {
         match step {
-            Step::Put { put, .. } => all.push((&put.key, false)),
+            Step::Put { put, .. } => all.push(Change::Put(&put.key)),
             Step::Delete { delete, deleted: 1.., prev_kvs } => {
-                all.extend(delete.range_end.is_empty().then_some((&delete.key, true)));
-                all.extend(prev_kvs.iter().map(|it| (&it.key, true)));
+                if delete.range_end.is_empty() {
+                    all.push(Change::Delete(&delete.key));
+                }
+                all.extend(prev_kvs.iter().map(|kv| Change::Delete(&kv.key)));
             }
             Step::Delete { .. } | Step::Range { .. } => {}
         }

@@ -14,6 +14,10 @@ use crate::stop::Stop;
 /// How long an application may take to recover after the cluster has. This is gRPC's longest
 /// reconnection backoff.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// The longest TTL that is added to `PATIENCE`. This chosen bound keeps one long lease from making
+/// a failing run take hours.
+const TTL_AWAITED_MAX: Duration = Duration::from_secs(600);
+/// The interval at which the applications' calls are examined.
 const POLL: Duration = Duration::from_secs(2);
 
 /// Records a deviation if more than `except` of the applications fail to show an activity in time.
@@ -31,7 +35,7 @@ pub fn expect_resumption(
     let history = &runner.history;
     // The lease of a process that was killed may be in the way until it expires.
     let ttl = history.apps.iter().filter_map(|app| history.ttl_of(app, Time::NEVER)).max();
-    let patience = PATIENCE + ttl.unwrap_or_default().min(5 * PATIENCE);
+    let patience = PATIENCE + ttl.unwrap_or_default().min(TTL_AWAITED_MAX);
     let until = since.after(patience);
     let start = prefix.unwrap_or_default();
     let common = start.split(OWN_NAME).next().unwrap_or_default();
@@ -83,13 +87,13 @@ fn lapse(
         LastAttempt::at(history, history.app_on(host).expect("it is an application"), activity)
     };
     apps.sort_by_cached_key(|host| std::cmp::Reverse(attempt(*host).call.map(|it| it.invoked)));
-    let copy = &runner.cluster[apps[0]];
+    let host = &runner.cluster[apps[0]];
     let LastAttempt { call, mut cause, mut story } = attempt(apps[0]);
-    if !copy.is_up() {
+    if !host.is_up() {
         cause = "exited";
         story = "has exited".to_owned();
     }
-    let what = format!("{} does not {expected} of the cluster's recovery. It {story}", copy.name);
+    let what = format!("{} does not {expected} of the cluster's recovery. It {story}", host.name);
     Deviation {
         operations: call.iter().map(|it| it.id).collect(),
         apps,
@@ -112,11 +116,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
             )));
         }
     }
-    if history
-        .apps
-        .iter()
-        .any(|it| it.unread.is_some() && it.host.is_some_and(|it| hosts.contains(&it)))
-    {
+    if hosts.iter().filter_map(|host| history.app_on(*host)).any(|app| app.unread.is_some()) {
         return Err(Stop::CutShort(
             "the application's activity cannot be checked, because detsim cannot decode its calls"
                 .to_owned(),
@@ -125,14 +125,13 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
     let matters = |host: MemberIndex| cluster[host].is_in_configuration();
     let facts = history.facts();
     let now = runner.world.now().after(Duration::from_nanos(1));
-    let calm = facts
-        .undisturbed_since(now, matters)
-        .filter(|_| cluster.select(|it| it.is_in_configuration() && !it.is_up()).is_empty());
-    let calm = calm.ok_or_else(|| {
-        Stop::Impossible(
+    let is_member_down =
+        cluster.members.iter().any(|host| host.is_in_configuration() && !host.is_up());
+    let (Some(calm), false) = (facts.undisturbed_since(now, matters), is_member_down) else {
+        return Err(Stop::Impossible(
             "a fault is still active, or a member is down: add `heal` before this line".to_owned(),
-        )
-    })?;
+        ));
+    };
     // Only the first start and the restarts that faults have imposed count. An application that
     // keeps exiting and restarting has not recovered.
     let stops = history.imposed_restarts();
@@ -140,7 +139,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
     Ok(facts
         .faults
         .all()
-        .map(|it| it.0)
+        .map(|(at, _)| at)
         .chain(stops.map(|it| it.to))
         .chain(starts)
         .fold(calm, Time::max))

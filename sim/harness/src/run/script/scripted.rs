@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use detsim_language::ast;
-use detsim_language::ast::{Answer, Operation, Request, Target, WatchEnd};
+use detsim_language::ast::{self, Answer, Operation, Request, Target, WatchEnd};
 use detsim_record::{AlarmEntry, Body, Call, MemberIndex, Outcome, Reply, Time};
 use detsim_world::Detail;
 
@@ -18,18 +17,23 @@ use crate::stop::Stop;
 
 /// The error before the cluster version is decided. The request has no effect.
 const NOT_CAPABLE: &str = "etcdserver: not capable";
+/// The pause before a request that was refused with `NOT_CAPABLE` is sent again.
+const RETRY: Duration = Duration::from_millis(50);
 
 /// Performs an operation and checks its response. Returns it with targets resolved.
 pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Result<Operation, Stop> {
     runner.execution.has_expectations = true;
     if let Request::WatchCancel { watch } = &operation.request {
-        return watches::cancel(runner, watch).map(|_| operation.clone());
-    } else if let Request::WatchEvents { watch, lasts } = &operation.request {
+        watches::cancel(runner, watch)?;
+        return Ok(operation.clone());
+    }
+    if let Request::WatchEvents { watch, lasts } = &operation.request {
         let op = runner.watches.named(watch)?;
         runner.pass(*lasts)?;
         let via = runner.history.operation(op).member;
         let ended = watches::result(&runner.history, op);
-        return check(runner, via, operation, &ended).map(|()| operation.clone());
+        check(runner, via, operation, &ended)?;
+        return Ok(operation.clone());
     }
     let via = match (&operation.via, &operation.request) {
         (Some(target), _) => runner.one(target)?,
@@ -52,8 +56,10 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
         Ok(call) => {
             runner.cluster.note_leaving(&concrete.request)?;
             match &concrete.request {
-                Request::Watch { end, .. } => watch(runner, via, call, (end, operation), timeout)?,
-                _ => ask_capable(runner, via, (&call, detail(operation)), timeout)?,
+                Request::Watch { end, .. } => {
+                    watch(runner, via, call, end, detail(operation), timeout)?
+                }
+                _ => ask_capable(runner, via, &call, detail(operation), timeout)?,
             }
         }
         Err(ended) => ended,
@@ -81,7 +87,7 @@ fn check(
             Answer::Alarm(alarm) => resolve_alarm(runner, via, alarm, timeout)?,
             _ => None,
         };
-        require(runner, operation, (answer, alarm), ended)?;
+        require(runner, operation, answer, alarm, ended)?;
     }
     Ok(())
 }
@@ -128,7 +134,8 @@ fn resolve_alarm(
 fn ask_capable(
     runner: &mut Runner<'_>,
     via: MemberIndex,
-    (call, detail): (&Call, Detail),
+    call: &Call,
+    detail: Detail,
     timeout: Duration,
 ) -> Result<Ended, Stop> {
     let until = runner.world.now().after(timeout);
@@ -143,7 +150,7 @@ fn ask_capable(
         if !is_early || runner.world.now() >= until {
             return Ok(ended);
         }
-        runner.pass(Duration::from_millis(50))?;
+        runner.pass(RETRY)?;
     }
 }
 
@@ -152,7 +159,8 @@ fn watch(
     runner: &mut Runner<'_>,
     via: MemberIndex,
     call: Call,
-    (end, operation): (&WatchEnd, &Operation),
+    end: &WatchEnd,
+    detail: Detail,
     timeout: Duration,
 ) -> Result<Ended, Stop> {
     let sent = match end {
@@ -166,7 +174,7 @@ fn watch(
         Ok(op) => op,
         Err(unsent) => return Ok(unsent),
     };
-    runner.keep_response(op, detail(operation));
+    runner.keep_response(op, detail);
     if let WatchEnd::After(lasts) = end {
         runner.pass(*lasts)?;
         runner.world.close(op);

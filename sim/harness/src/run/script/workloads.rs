@@ -7,15 +7,15 @@ use detsim_language::ast::{Named, Target};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
 use detsim_spec::defects::{NEWEST_MINOR, Workaround};
-use detsim_world::options::KV;
-use detsim_world::options::Options;
+use detsim_world::options::{KV, MONITOR, Options};
 use litemap::LiteMap;
 
 use crate::run::registry::Registry;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
-use crate::workload::Scraper;
+use crate::workload::{ROUND, Scraper, VIA_INDEX};
 
+/// The parameter with which a workload leaves out certain requests.
 const AVOID: &str = "avoid";
 
 /// What the runner remembers of the workloads that have begun.
@@ -45,7 +45,7 @@ impl Workloads {
         let resolved =
             if named.kind == KV { resolve_kv(runner, named, &mut settings)? } else { None };
         let earlier = self.rounds.entry(named.kind.clone()).or_default();
-        let round = (crate::workload::ROUND.to_owned(), Value::Count(*earlier));
+        let round = (ROUND.to_owned(), Value::Count(*earlier));
         *earlier += 1;
         let workload = build(&Settings([&settings.0[..], &[round], resolved.as_slice()].concat()));
         // Expectations before the first workload only prepare the test, and do not count as checks.
@@ -56,7 +56,7 @@ impl Workloads {
             runner.options.is_benchmark() && runner.world.capabilities().has(Capability::Http);
         // `detsim bench` explains the limits of a closed loop itself, so no remark is needed.
         let is_explained = named.kind == KV && runner.options.is_benchmark();
-        if !settings.has("rate") && named.kind != "monitor" && !is_explained {
+        if !settings.has("rate") && named.kind != MONITOR && !is_explained {
             runner.omissions.unpaced.push(named.kind.clone());
         }
         if runner.options.is_benchmark() {
@@ -69,7 +69,12 @@ impl Workloads {
         let (traffic, mut context) = runner.traffic();
         traffic.add(&named.kind, workload, &streams, &mut context);
         if scrapes && is_first {
-            traffic.add("monitor", Box::new(Scraper(context.members)), &streams, &mut context);
+            traffic.add(
+                MONITOR,
+                Box::new(Scraper { members: context.members }),
+                &streams,
+                &mut context,
+            );
         }
         named.settings = settings;
         Ok(())
@@ -168,5 +173,5 @@ fn resolve_kv(
         Some("follower") => Target::Follower,
         Some(name) => Target::Name(name.to_owned()),
     })?;
-    Ok(Some((crate::workload::VIA_INDEX.to_owned(), Value::Count(member.0 as u64))))
+    Ok(Some((VIA_INDEX.to_owned(), Value::Count(member.0 as u64))))
 }

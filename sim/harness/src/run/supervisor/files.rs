@@ -92,7 +92,7 @@ fn manifest(
     files.retain(|(path, text)| {
         !path.contains("/.") && !path.contains("/sed") && text.contains("etcd")
     });
-    files.dedup_by(|one, other| one.1 == other.1);
+    files.dedup_by(|(_, one), (_, other)| one == other);
     if let [(one, _), (other, _), ..] = &files[..] {
         let what = format!(
             "tell whether the kubelet runs {one} or {other}: keep copies in another directory"
@@ -111,16 +111,16 @@ pub fn apply(runner: &mut Runner<'_>, member: MemberIndex) -> Result<(), Stop> {
     for file in environment.clone() {
         texts.extend(runner.sidecars()?.read_files(&file, member));
     }
-    let read = runner
-        .supervisors
-        .read_launcher
-        .ok_or_else(|| "this program has registered no reader of units and manifests".to_owned());
-    let flags = read
-        .and_then(|read| read(&path, &texts))
-        .map_err(|why| cannot(runner, format!("start etcd from {path}: {why}")))?;
+    let flags = match runner.supervisors.read_launcher {
+        Some(read) => read(&path, &texts),
+        None => Err("this program has registered no reader of units and manifests".to_owned()),
+    };
+    let flags = flags.map_err(|why| cannot(runner, format!("start etcd from {path}: {why}")))?;
     let host = &mut runner.cluster[member];
     host.new_flags.clear();
-    host.launch.iter_mut().for_each(|launch| launch.flags.clone_from(&flags));
+    if let Some(launch) = &mut host.launch {
+        launch.flags.clone_from(&flags);
+    }
     host.flags = flags;
     Ok(())
 }

@@ -29,13 +29,10 @@ pub enum Verb {
     Restart,
 }
 
-/// The starts and stops that are under way.
-#[derive(Debug, Default)]
-pub struct Jobs(Vec<Job>);
-
+/// A start or a stop that is under way.
 #[derive(Debug)]
-struct Job {
-    member: MemberIndex,
+pub struct Job {
+    pub member: MemberIndex,
     /// The `systemctl` command that waits for this job. `None` with `--no-block`.
     command: Option<CallId>,
     /// The process that must end, by its number in `Member::starts`.
@@ -43,36 +40,35 @@ struct Job {
     /// The process that must then become ready.
     starts: Option<u32>,
     deadline: Time,
-    next_at: Time,
+    /// When [`poll`] checks the job next.
+    pub next_at: Time,
 }
 
-impl Jobs {
-    pub fn has(&self, member: MemberIndex) -> bool {
-        self.0.iter().any(|job| job.member == member)
-    }
-
-    /// When [`poll`] is due.
-    pub fn next_at(&self) -> Time {
-        self.0.iter().map(|job| job.next_at).min().unwrap_or(Time::NEVER)
-    }
+/// systemd's `ActiveState` of a unit. `systemctl` prints a variant's name in lower case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Active,
+    Activating,
+    Deactivating,
+    Failed,
+    Inactive,
 }
 
-/// The unit's `ActiveState`.
-pub fn state(runner: &mut Runner<'_>, member: MemberIndex) -> &'static str {
+/// The state of a member's unit.
+pub fn state(runner: &mut Runner<'_>, member: MemberIndex) -> State {
+    let awaits_readiness = runner.supervisors.policy(member).awaits_readiness;
     match runner.cluster[member].process {
-        Process::Running
-            if !runner.supervisors.policy(member).awaits_readiness
-                || runner.world.status(member).ready =>
-        {
-            "active"
+        Process::Running if awaits_readiness && !runner.world.status(member).ready => {
+            State::Activating
         }
-        Process::Running => "activating",
-        Process::Stopping(_) => "deactivating",
-        Process::Exited(exit) if runner.history.exits[exit].code != 0 => "failed",
-        _ => "inactive",
+        Process::Running => State::Active,
+        Process::Stopping(_) => State::Deactivating,
+        Process::Exited(exit) if runner.history.exits[exit].code != 0 => State::Failed,
+        _ => State::Inactive,
     }
 }
 
+/// Starts, stops or restarts a member. `command` gets its answer when the job is over.
 pub fn begin(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -95,7 +91,7 @@ pub fn begin(
     let action = match verb {
         Verb::Stop => Action::Stop(targets),
         Verb::Restart => Action::Restart(StartAction::plain(targets)),
-        _ => Action::Start(StartAction::plain(targets)),
+        Verb::Start => Action::Start(StartAction::plain(targets)),
     };
     act(runner, &action, Source::Supervisor)?;
     let now = runner.world.now();
@@ -103,25 +99,24 @@ pub fn begin(
     let same = runner
         .supervisors
         .jobs
-        .0
         .iter()
         .find(|it| (it.member, it.stops, it.starts) == (member, stops, starts));
     let timeout = if stops.is_some() { policy.stop_timeout } else { policy.start_timeout };
     let (deadline, next_at) =
         same.map_or((now.after(timeout), now.after(POLL)), |it| (it.deadline, it.next_at));
-    runner.supervisors.jobs.0.push(Job { member, command, stops, starts, deadline, next_at });
+    runner.supervisors.jobs.push(Job { member, command, stops, starts, deadline, next_at });
     Ok(())
 }
 
 /// Advances the jobs that are due, and answers the commands of those that are over.
 pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
     while let Some(at) =
-        runner.supervisors.jobs.0.iter().position(|it| it.next_at <= runner.world.now())
+        runner.supervisors.jobs.iter().position(|it| it.next_at <= runner.world.now())
     {
-        let mut job = runner.supervisors.jobs.0.remove(at);
+        let mut job = runner.supervisors.jobs.remove(at);
         match (advance(runner, &mut job)?, job.command) {
             (None, _) => {
-                runner.supervisors.jobs.0.push(Job { next_at: job.next_at.after(POLL), ..job })
+                runner.supervisors.jobs.push(Job { next_at: job.next_at.after(POLL), ..job })
             }
             (Some(Ok(())), Some(id)) => runner.sidecars()?.answer(id, 0, ""),
             (Some(Err(why)), Some(id)) => runner.sidecars()?.answer(id, 1, why),
@@ -139,7 +134,9 @@ fn advance(
     let host = &runner.cluster[job.member];
     let now = runner.world.now();
     let process = host.is_up().then_some(host.starts);
-    if job.stops.take_if(|it| Some(*it) != process).is_some() {
+    if job.stops.is_some() && job.stops != process {
+        // The old process has ended, so the start gets its own time limit.
+        job.stops = None;
         job.deadline = now.after(runner.supervisors.policy(job.member).start_timeout);
     }
     let is_late = now >= job.deadline;
@@ -156,14 +153,14 @@ fn advance(
     let is_awaited = job.starts == process;
     Ok(match state(runner, job.member) {
         _ if job.starts.is_none() => Some(Ok(())),
-        "active" if is_awaited => Some(Ok(())),
-        "activating" if is_awaited && is_late => {
+        State::Active if is_awaited => Some(Ok(())),
+        State::Activating if is_awaited && is_late => {
             begin(runner, job.member, Verb::Stop, None)?;
             Some(Err(TIMED_OUT))
         }
-        "activating" if is_awaited => None,
+        State::Activating if is_awaited => None,
         _ if is_late => Some(Err(TIMED_OUT)),
-        "failed" => Some(Err(FAILED)),
+        State::Failed => Some(Err(FAILED)),
         _ => Some(Err(CANCELED)),
     })
 }

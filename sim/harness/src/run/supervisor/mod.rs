@@ -22,7 +22,7 @@ use litemap::LiteMap;
 
 use self::files::Loaded;
 pub use self::files::ReadLauncher;
-use self::jobs::{Jobs, Verb};
+use self::jobs::{Job, Verb};
 use self::policy::{Kind, Policy};
 use self::probes::Probe;
 use super::runner::Runner;
@@ -45,7 +45,7 @@ const POLL_FILES: Duration = Duration::from_millis(5);
 pub struct Supervisors {
     pub read_launcher: Option<ReadLauncher>,
     services: LiteMap<MemberIndex, Service>,
-    jobs: Jobs,
+    jobs: Vec<Job>,
     /// The units other than etcd's that scripts have stopped, with their hosts.
     stopped_units: BTreeSet<(MemberIndex, String)>,
 }
@@ -67,7 +67,8 @@ struct Service {
 impl Supervisors {
     /// When [`poll`] is due.
     pub fn next_at(&self) -> Time {
-        self.services.values().map(|service| service.next_at).fold(self.jobs.next_at(), Time::min)
+        let services = self.services.values().map(|service| service.next_at);
+        services.chain(self.jobs.iter().map(|job| job.next_at)).min().unwrap_or(Time::NEVER)
     }
 
     fn policy(&self, member: MemberIndex) -> Policy {
@@ -132,7 +133,8 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
         }
         let is_stopped = is_kubelet
             && KUBELET_UNITS.iter().any(|unit| runner.supervisors.is_stopped(member, unit));
-        if is_stopped || runner.cluster[member].is_off || runner.supervisors.jobs.has(member) {
+        let has_job = runner.supervisors.jobs.iter().any(|job| job.member == member);
+        if is_stopped || has_job || runner.cluster[member].is_off {
             continue;
         }
         if is_kubelet && files::reload(runner, member)? {

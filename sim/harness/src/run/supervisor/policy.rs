@@ -7,7 +7,16 @@ use detsim_language::value::Settings;
 use detsim_record::Time;
 
 /// systemd's `StartLimitBurst` and `StartLimitIntervalSec`.
-const START_LIMIT: (usize, Duration) = (5, Duration::from_secs(10));
+const START_LIMIT_BURST: usize = 5;
+const START_LIMIT_INTERVAL: Duration = Duration::from_secs(10);
+/// Each restart within this time doubles the back-off. The value is the kubelet's, and is also used
+/// for Docker.
+const BACKOFF_MEMORY: Duration = Duration::from_secs(600);
+const DOCKER_BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The kubelet's first restart has no back-off, and only waits for the kubelet to notice the exit.
+const KUBELET_FIRST_DELAY: Duration = Duration::from_secs(1);
+const KUBELET_BACKOFF: Duration = Duration::from_secs(10);
+const KUBELET_BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -21,6 +30,7 @@ pub struct Policy {
     pub kind: Kind,
     restarts_after_failure: bool,
     restarts_after_success: bool,
+    /// systemd's `RestartSec`, or Docker's first back-off.
     delay: Duration,
     /// Whether a start is complete only when the member serves, as with `Type=notify`.
     pub awaits_readiness: bool,
@@ -35,6 +45,7 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// The policy of a `supervise` statement. Without settings, it is that of a systemd unit.
     pub fn of(settings: &Settings) -> Policy {
         let word = |name| settings.words(name).first().map(String::as_str);
         let (kind, restart, stop_s) = match word("by") {
@@ -58,17 +69,20 @@ impl Policy {
     /// `Time::NEVER` if it is not restarted.
     pub fn restart_at(&self, now: Time, has_failed: bool, earlier: &[Time]) -> Time {
         let within = |span| earlier.iter().filter(|at| now.since(**at) < span).count();
-        let backoff = 1 << within(Duration::from_secs(600)).min(10);
-        match self.kind {
-            _ if !(self.restarts_after_success || has_failed && self.restarts_after_failure) => {
-                Time::NEVER
-            }
-            Kind::Systemd if within(START_LIMIT.1) >= START_LIMIT.0 => Time::NEVER,
-            Kind::Systemd => now.after(self.delay),
-            Kind::Docker => now.after((self.delay * backoff).min(Duration::from_secs(60))),
-            Kind::Kubelet => {
-                now.after(Duration::from_secs((10 * (backoff / 2)).clamp(1, 300).into()))
-            }
+        let is_restarted = self.restarts_after_success || has_failed && self.restarts_after_failure;
+        if !is_restarted {
+            return Time::NEVER;
         }
+        // Ten doublings exceed both limits with the default delays.
+        let factor: u32 = 1 << within(BACKOFF_MEMORY).min(10);
+        now.after(match self.kind {
+            Kind::Systemd if within(START_LIMIT_INTERVAL) >= START_LIMIT_BURST => {
+                return Time::NEVER;
+            }
+            Kind::Systemd => self.delay,
+            Kind::Docker => (self.delay * factor).min(DOCKER_BACKOFF_MAX),
+            Kind::Kubelet if factor == 1 => KUBELET_FIRST_DELAY,
+            Kind::Kubelet => (KUBELET_BACKOFF * (factor / 2)).min(KUBELET_BACKOFF_MAX),
+        })
     }
 }

@@ -4,7 +4,7 @@
 use detsim_record::MemberIndex;
 use detsim_world::{CallId, WorldError};
 
-use super::jobs::{self, Verb};
+use super::jobs::{self, State, Verb};
 use super::policy::Kind;
 use super::{KUBELET_UNITS, files, kubectl};
 use crate::run::runner::Runner;
@@ -87,24 +87,30 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
     let listed = format!("{}.service", if is_pod { "kubelet" } else { own.unwrap_or("etcd") });
     let state = match is_of_etcd {
         true if !is_pod => jobs::state(runner, member),
-        false if units.iter().any(|unit| !runner.supervisors.is_stopped(member, unit)) => "active",
-        _ => "inactive",
+        false if units.iter().any(|unit| !runner.supervisors.is_stopped(member, unit)) => {
+            State::Active
+        }
+        _ => State::Inactive,
     };
     if let Command::Job(verb) = command {
-        units.iter().for_each(|unit| change_other(runner, member, verb, unit));
+        for unit in units {
+            change_other(runner, member, verb, unit);
+        }
     }
-    let code = if state == "active" { 0 } else { INACTIVE };
+    let code = if state == State::Active { 0 } else { INACTIVE };
+    let state = format!("{state:?}").to_lowercase();
     let (code, output) = match command {
         Command::IsActive if options.iter().any(|it| matches!(*it, "-q" | "--quiet")) => {
             (code, String::new())
         }
-        Command::IsActive => (code, state.to_owned()),
+        Command::IsActive => (code, state),
         Command::Status if code == 0 => (code, "     Active: active (running)".to_owned()),
         Command::Status => (code, format!("     Active: {state}")),
         Command::List => (0, listed),
         _ if is_of_etcd && is_pod => (NOT_FOUND, "Unit etcd.service not found.".to_owned()),
         Command::DaemonReload if !is_pod => {
-            files::reload(runner, member).map(|_| (0, String::new()))?
+            files::reload(runner, member)?;
+            (0, String::new())
         }
         Command::Job(verb) if is_of_etcd && options.contains(&"--no-block") => {
             jobs::begin(runner, member, verb, None)?;

@@ -51,6 +51,8 @@ const KEYS: u64 = 6;
 /// The limit on a role's grants. Go's sort is unstable for more than twelve elements, which would
 /// make etcd's responses unpredictable.
 const GRANTS_MAX: usize = 8;
+/// A worker takes the long pause of `idle=` after one request in this many.
+const IDLE_ONE_IN: u64 = 60;
 /// How long a watch stays open.
 const OPEN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
@@ -113,7 +115,7 @@ fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
     let (key, range_end) = span(stream);
     let compare =
         Compare { key, range_end, operator: Operator::Greater, target: Target::Version(0) };
-    Txn { compare: Vec::from_iter((stream.one_in(2)).then_some(compare)), success, failure }
+    Txn { compare: if stream.one_in(2) { vec![compare] } else { Vec::new() }, success, failure }
 }
 
 impl AuthWorkload {
@@ -155,7 +157,8 @@ impl AuthWorkload {
                 let (key, end) = span(stream);
                 let range_end = if stream.one_in(12) { Blob::UNBOUNDED } else { end };
                 grants.push((key.clone(), range_end.clone()));
-                AuthCall::RoleGrant { role, right: stream.pick(&Right::WORDS).1, key, range_end }
+                let (_, right) = *stream.pick(&Right::WORDS);
+                AuthCall::RoleGrant { role, right, key, range_end }
             }
             0..52 => {
                 let (key, range_end) = match grants.len() as u64 {
@@ -265,23 +268,27 @@ impl Workload for AuthWorkload {
                 && let AuthCall::RoleRevoke { role: name, key, range_end } = &**change
                 && let Some(number) = (0..NAMES).find(|number| role(*number) == *name)
             {
-                self.grants[number as usize].retain(|it| (&it.0, &it.1) != (key, range_end));
+                self.grants[number as usize]
+                    .retain(|(start, end)| start != key || end != range_end);
             }
             return self.administrator_pace.rest(slot, clients);
         };
         let worker = &mut self.workers[index];
         worker.has_watch = false;
-
         worker.needs_login = match operation.call {
             Call::Authenticate { .. } => !outcome.is_ok() && !outcome.failed_with("is not enabled"),
             // After a rejected token, a worker often tries it again first, because another member
             // may still accept it.
             _ => outcome.failed_with("invalid auth token") && clients.stream(slot).one_in(3),
         };
-        match clients.stream(slot).below(60) {
-            _ if worker.needs_login => self.administrator_pace.rest(slot, clients),
-            0 => wake_within(slot, self.idle, clients),
-            _ => self.worker_pace.rest(slot, clients),
+        let goes_idle = clients.stream(slot).one_in(IDLE_ONE_IN);
+        if worker.needs_login {
+            // Checking a password is expensive, so logins come at the administrators' pace.
+            self.administrator_pace.rest(slot, clients);
+        } else if goes_idle {
+            wake_within(slot, self.idle, clients);
+        } else {
+            self.worker_pace.rest(slot, clients);
         }
     }
 }

@@ -8,6 +8,9 @@ use super::parameter;
 
 /// The size of the range of lease IDs that each prefix has.
 const LEASES_PER_PREFIX: i64 = 1_000_000_000_000;
+/// The number of such ranges, among which a hash of the prefix chooses. Two prefixes can get the same
+/// range, which is unlikely with the few workloads of one run.
+const PREFIX_RANGES: i64 = 9_000;
 /// The size of the range of lease IDs that each slot has.
 const LEASES_PER_SLOT: i64 = 1_000_000;
 
@@ -38,7 +41,8 @@ pub struct ValueGenerator {
 impl ValueGenerator {
     /// The generator for a slot of the workload with this prefix.
     pub fn new(prefix: &str, slot: usize) -> ValueGenerator {
-        let hash = prefix.bytes().fold(0, |hash, byte| (hash * 31 + i64::from(byte)) % 9_000);
+        let hash =
+            prefix.bytes().fold(0, |hash, byte| (hash * 31 + i64::from(byte)) % PREFIX_RANGES);
         let next_lease = (hash + 1) * LEASES_PER_PREFIX + slot as i64 * LEASES_PER_SLOT + 1;
         let name = format!("{prefix}c{slot}");
         ValueGenerator { name, values: 0, next_lease, padding_bytes: usize::MAX }

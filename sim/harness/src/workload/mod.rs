@@ -51,19 +51,19 @@ pub type Build = fn(&Settings) -> Box<dyn Workload>;
 
 /// The built-in workloads.
 pub const BUILT_IN: &[(Entry, Build)] = &[
-    (transactions::APPEND, |it| Box::new(transactions::Transactions::append(it))),
-    (auth::ENTRY, |it| Box::new(auth::AuthWorkload::new(it))),
-    (concurrency::ELECTION, |it| Box::new(concurrency::ConcurrencyWorkload::elections(it))),
-    (kubernetes::ENTRY, |it| Box::new(kubernetes::Kubernetes::new(it))),
-    (kv::ENTRY, |it| Box::new(kv::Kv::new(it))),
-    (lease::ENTRY, |it| Box::new(lease::LeaseWorkload::new(it))),
-    (concurrency::LOCK, |it| Box::new(concurrency::ConcurrencyWorkload::locks(it))),
-    (mixed::ENTRY, |it| Box::new(mixed::Mixed::new(it))),
-    (monitor::ENTRY, |it| Box::new(monitor::Monitor::new(it))),
-    (register::ENTRY, |it| Box::new(register::Register::new(it))),
-    (set::ENTRY, |it| Box::new(set::Sets::new(it))),
-    (watch::ENTRY, |it| Box::new(watch::WatchWorkload::new(it))),
-    (transactions::WR, |it| Box::new(transactions::Transactions::wr(it))),
+    (transactions::APPEND, |given| Box::new(transactions::Transactions::append(given))),
+    (auth::ENTRY, |given| Box::new(auth::AuthWorkload::new(given))),
+    (concurrency::ELECTION, |given| Box::new(concurrency::ConcurrencyWorkload::elections(given))),
+    (kubernetes::ENTRY, |given| Box::new(kubernetes::Kubernetes::new(given))),
+    (kv::ENTRY, |given| Box::new(kv::Kv::new(given))),
+    (lease::ENTRY, |given| Box::new(lease::LeaseWorkload::new(given))),
+    (concurrency::LOCK, |given| Box::new(concurrency::ConcurrencyWorkload::locks(given))),
+    (mixed::ENTRY, |given| Box::new(mixed::Mixed::new(given))),
+    (monitor::ENTRY, |given| Box::new(monitor::Monitor::new(given))),
+    (register::ENTRY, |given| Box::new(register::Register::new(given))),
+    (set::ENTRY, |given| Box::new(set::Sets::new(given))),
+    (watch::ENTRY, |given| Box::new(watch::WatchWorkload::new(given))),
+    (transactions::WR, |given| Box::new(transactions::Transactions::wr(given))),
 ];
 
 /// The names and parameters of the built-in workloads, for the parser.
@@ -188,6 +188,7 @@ impl Pace {
     /// The pace of one of `clients` clients that together send `per_second` requests per second.
     pub fn new(per_second: u64, clients: usize) -> Pace {
         let nanos = 1_000_000_000 * clients.max(1) as u64 / per_second.max(1);
+        // Half of the mean is the shortest pause, which must let time pass.
         Pace { mean: Duration::from_nanos(nanos.max(2)) }
     }
 
@@ -197,8 +198,24 @@ impl Pace {
     }
 }
 
-/// Wakes the slot after a random delay within `bounds`.
-fn wake_within(slot: usize, bounds: (Duration, Duration), clients: &mut dyn Clients) {
-    let after = clients.stream(slot).duration(bounds.0, bounds.1);
+/// The bounds of a workload's `ttl=`, in whole seconds.
+fn ttl_s(settings: &Settings) -> (u64, u64) {
+    let (low, high) = settings.span("ttl").expect("every parameter is set");
+    (low.as_secs(), high.as_secs())
+}
+
+/// Draws one of these lease IDs. It takes a random number even if there is none.
+fn pick_any(leases: &[i64], stream: &mut Stream) -> Option<i64> {
+    leases.get(stream.below(leases.len().max(1) as u64) as usize).copied()
+}
+
+/// Draws a TTL within such bounds.
+fn draw_ttl_s((low, high): (u64, u64), stream: &mut Stream) -> i64 {
+    stream.within(low..=high) as i64
+}
+
+/// Wakes the slot after a random delay from `low` to `high`.
+fn wake_within(slot: usize, (low, high): (Duration, Duration), clients: &mut dyn Clients) {
+    let after = clients.stream(slot).duration(low, high);
     clients.wake(slot, clients.now().after(after));
 }

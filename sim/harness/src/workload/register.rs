@@ -53,7 +53,6 @@ pub struct Register {
     rates: (u64, u64),
     value_bytes: usize,
     timeout: Option<Duration>,
-
     /// The source of each slot's unique values.
     values: Vec<ValueGenerator>,
     /// For each slot, the value of each key when the slot last read it.
@@ -65,11 +64,11 @@ impl Register {
     pub fn new(settings: &Settings) -> Register {
         let number = |name| settings.number(name).expect("every parameter is set");
         let clients = number("clients") as usize;
-        let rates = settings.ramp("rate").expect("every parameter is set");
+        let rates @ (first_rate, _) = settings.ramp("rate").expect("every parameter is set");
         Register {
             clients,
             keys: Pool::new("r", number("keys")).with_zipf(settings),
-            pace: Pace::new(rates.0, clients),
+            pace: Pace::new(first_rate, clients),
             rates,
             value_bytes: settings.number(SIZE.name).unwrap_or(0) as usize,
             timeout: settings.duration("timeout"),

@@ -35,6 +35,7 @@ impl Seen {
 
     /// The key's last observed list with `elements` appended.
     pub fn extended(&self, key: &Blob, elements: &[u64]) -> Blob {
+        // A value that is no list was written by another client, and is replaced by a new list.
         let held = self.value(key).and_then(|value| std::str::from_utf8(&value.0).ok());
         let held = held.and_then(|text| text.strip_prefix('[')?.strip_suffix(']')).unwrap_or("");
         let added: Vec<String> = elements.iter().map(u64::to_string).collect();

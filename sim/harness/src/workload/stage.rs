@@ -19,7 +19,8 @@ use super::{BUILT_IN, Clients, Workload};
 
 const MEMBERS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(1);
-const LATENCY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(10));
+const LATENCY_MIN: Duration = Duration::from_millis(1);
+const LATENCY_MAX: Duration = Duration::from_millis(10);
 /// The delivery delay of watch messages; constant, to preserve their order.
 const WATCH_DELAY: Duration = Duration::from_millis(2);
 
@@ -33,6 +34,14 @@ enum Due {
     Break(OpId),
 }
 
+/// How a call fails, if it does.
+#[derive(Clone, Copy, PartialEq)]
+enum Trouble {
+    ResponseLost,
+    RequestLost,
+    Refused,
+}
+
 /// An open watch. `next` is the first revision that it has not processed.
 struct Open {
     watch: Watch,
@@ -43,6 +52,7 @@ struct Open {
 struct Fixture {
     now: Time,
     due: BTreeMap<(Time, u64), Due>,
+    /// How many events were ever scheduled, which orders those of the same time.
     placed: u64,
     streams: Vec<Stream>,
     clients: Vec<ClientId>,
@@ -51,6 +61,7 @@ struct Fixture {
     open: BTreeMap<OpId, Open>,
     model: Model,
     leases: BTreeMap<i64, Time>,
+    /// The last ID that the cluster has chosen for a lease.
     automatic: i64,
     network: Stream,
     trouble_per_10k: u32,
@@ -168,13 +179,14 @@ impl Fixture {
     }
 
     fn latency(&mut self) -> Duration {
-        self.network.duration(LATENCY.0, LATENCY.1)
+        self.network.duration(LATENCY_MIN, LATENCY_MAX)
     }
 
     fn arrive(&mut self, op: OpId) {
         let call = self.history.operations[op.0 as usize].call.clone();
         let fails = self.network.chance_per_10k(self.trouble_per_10k);
-        let completion = self.network.below(3);
+        let trouble =
+            *self.network.pick(&[Trouble::ResponseLost, Trouble::RequestLost, Trouble::Refused]);
         if let Call::Watch(watch) = call {
             if fails {
                 let broken_after = self.network.duration(Duration::ZERO, TIMEOUT);
@@ -183,14 +195,14 @@ impl Fixture {
             return self.open_watch(op, &watch);
         }
         let after = self.latency();
-        if !fails || completion == 0 {
+        if !fails || trouble == Trouble::ResponseLost {
             let outcome = self.apply(&call);
             if !fails {
                 return self.schedule(after, Due::Complete(op, outcome));
             }
         }
-        let outcome = match completion {
-            2 => Outcome::Fail("etcdserver: no leader".to_owned()),
+        let outcome = match trouble {
+            Trouble::Refused => Outcome::Fail("etcdserver: no leader".to_owned()),
             _ if call.is_read() => Outcome::Fail("timed out".to_owned()),
             _ => Outcome::Unknown("timed out".to_owned()),
         };
@@ -350,7 +362,9 @@ impl Clients for Fixture {
 
     fn close(&mut self, slot: usize) {
         let owned = self.owners.iter().find(|(_, owner)| **owner == slot).map(|(op, _)| *op);
-        if let Some(op) = owned.filter(|op| self.open.remove(op).is_some()) {
+        if let Some(op) = owned
+            && self.open.remove(&op).is_some()
+        {
             self.end_watch(op);
         }
     }

@@ -17,7 +17,7 @@ use detsim_record::{
 use super::recipe::{self, Recipe, Token};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::lease::{Held, granted, is_missing};
-use crate::workload::{Clients, choose_member, wake_within};
+use crate::workload::{Clients, choose_member, draw_ttl_s, wake_within};
 
 /// Retries of an operation before the contender abandons its session.
 const REPEATS_MAX: u32 = 5;
@@ -50,6 +50,11 @@ pub struct ContenderConfig {
 }
 
 impl ContenderConfig {
+    /// Draws the name of one of the locks or elections.
+    pub fn draw_name(&self, stream: &mut Stream) -> String {
+        format!("{}{}", self.prefix, stream.below(self.contests.max(1)))
+    }
+
     /// Decides at random whether a session uses etcd's service. With `service=0%` this uses no
     /// random number.
     pub fn calls_service(&self, stream: &mut Stream) -> bool {
@@ -162,7 +167,7 @@ impl Contender {
             }
         }
         let is_watching = matches!(self.step, Step::Wait { watches: true, .. });
-        let (low, high) = match self.lease {
+        let pause = match self.lease {
             _ if !is_settled => AFTER_FAILURE,
             Some(held) if self.is_careless && matches!(self.step, Step::Hold { left: 1 }) => {
                 let ttl = Duration::from_secs(held.ttl_s as u64);
@@ -171,13 +176,16 @@ impl Contender {
             _ if is_watching => (Duration::ZERO, Duration::from_millis(1)),
             _ => config.pause,
         };
-        wake_within(slot, (low, high), clients);
+        wake_within(slot, pause, clients);
     }
 
     fn begin_again(&mut self) {
         self.step = Step::Grant;
-        (self.token, self.lease, self.is_lost) = (None, None, false);
-        (self.repeats, self.has_given_up) = (0, false);
+        self.token = None;
+        self.lease = None;
+        self.is_lost = false;
+        self.repeats = 0;
+        self.has_given_up = false;
     }
 
     /// The request of the current step, if the service has one for it.
@@ -231,14 +239,14 @@ impl Contender {
 
     fn grant(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
         self.begin_again();
-        self.name = format!("{}{}", config.prefix, stream.below(config.contests.max(1)));
+        self.name = config.draw_name(stream);
         self.is_careless = stream.chance_per_10k(config.careless_per_10k);
         self.calls_service = config.calls_service(stream);
         self.value = match config.recipe {
             Recipe::Lock => Blob::default(),
             Recipe::Election => self.generator.value(0),
         };
-        let ttl_s = stream.within(config.ttl_s.0..=config.ttl_s.1) as i64;
+        let ttl_s = draw_ttl_s(config.ttl_s, stream);
         Call::LeaseGrant { id: self.generator.lease(), ttl_s }
     }
 
@@ -277,11 +285,12 @@ impl Contender {
         };
         match (self.step, body) {
             (Step::Grant, _) => {
-                self.lease = granted(call, outcome).filter(|_| body.is_some());
-                if self.lease.is_some() {
-                    self.step = Step::Enter;
+                // A lease that may not exist is not used, so the contender grants another.
+                if !outcome.is_ok() {
+                    return false;
                 }
-                return self.lease.is_some();
+                self.lease = granted(call, outcome);
+                self.step = Step::Enter;
             }
             (Step::Enter, Some((Body::Txn(reply), revision))) => {
                 self.entered(reply, revision, config, stream);

@@ -131,13 +131,12 @@ impl ConcurrencyWorkload {
     ) -> ConcurrencyWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
         let span = |name| settings.span(name).expect("every parameter is set");
-        let ttl = span("ttl");
         let config = ContenderConfig {
             recipe,
             prefix: settings.text("prefix").expect("every parameter is set").to_owned(),
             first_author: settings.number(super::ROUND).unwrap_or(0) as usize * AUTHORS_PER_ROUND,
             contests: number(contests),
-            ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
+            ttl_s: super::ttl_s(settings),
             pause: span("pause"),
             wait_timeout: span("patience"),
             writes: number("writes"),
@@ -154,10 +153,12 @@ impl ConcurrencyWorkload {
 
     fn role(&self, slot: usize) -> Role {
         let clients = self.contenders.len();
-        match slot / clients.max(1) {
-            0 if clients > 0 => Role::Contender(slot),
-            1 if clients > 0 => Role::SessionRenewer(slot - clients),
-            _ => Role::Observer(slot - 2 * clients),
+        if slot < clients {
+            Role::Contender(slot)
+        } else if slot < 2 * clients {
+            Role::SessionRenewer(slot - clients)
+        } else {
+            Role::Observer(slot - 2 * clients)
         }
     }
 }
@@ -201,13 +202,14 @@ impl Workload for ConcurrencyWorkload {
                 {
                     self.contenders[at].lose(id);
                 }
-                let third = match (self.contenders[at].lease_to_renew(), outcome) {
+                // As in etcd's client, a lease is renewed after a third of its TTL.
+                let pause = match (self.contenders[at].lease_to_renew(), outcome) {
                     (Some(held), Outcome::Ok(_)) => {
                         Duration::from_millis(held.ttl_s as u64 * 1_000 / 3)
                     }
                     _ => IDLE,
                 };
-                clients.wake(slot, clients.now().after(third));
+                clients.wake(slot, clients.now().after(pause));
             }
             Role::Observer(at) => {
                 self.observers[at].completed(slot, outcome, &self.config, clients);

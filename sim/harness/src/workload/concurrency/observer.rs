@@ -16,8 +16,9 @@ const OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_s
 /// A slot that observes.
 #[derive(Debug, Default)]
 pub struct Observer {
-    /// The election to watch next, and the revision at which it was read.
-    seen: Option<(String, i64)>,
+    /// The revision at which the election was read, if the slot watches it next.
+    seen: Option<i64>,
+    /// The name of the election that the slot has read last.
     requested: String,
     has_watch: bool,
 }
@@ -30,8 +31,8 @@ impl Observer {
             return;
         }
         let call = match self.seen.take() {
-            Some((name, revision)) => {
-                let range = recipe::contenders(&name, 0);
+            Some(revision) => {
+                let range = recipe::contenders(&self.requested, 0);
                 self.has_watch = true;
                 wake_within(slot, OPEN, clients);
                 Call::Watch(Watch {
@@ -44,13 +45,14 @@ impl Observer {
             }
             None => {
                 let stream = clients.stream(slot);
-                self.requested =
-                    format!("{}{}", config.prefix, stream.below(config.contests.max(1)));
+                self.requested = config.draw_name(stream);
                 let name = Blob::text(&self.requested);
-                match config.calls_service(stream).then(|| stream.below(4)) {
-                    None => Call::Range(recipe::contenders(&self.requested, 1)),
-                    Some(0) => Call::Concurrency(Box::new(ConcurrencyCall::Observe { name })),
-                    Some(_) => Call::Concurrency(Box::new(ConcurrencyCall::Leader { name })),
+                if !config.calls_service(stream) {
+                    Call::Range(recipe::contenders(&self.requested, 1))
+                } else if stream.one_in(4) {
+                    Call::Concurrency(Box::new(ConcurrencyCall::Observe { name }))
+                } else {
+                    Call::Concurrency(Box::new(ConcurrencyCall::Leader { name }))
                 }
             }
         };
@@ -69,7 +71,7 @@ impl Observer {
             && let Outcome::Ok(reply) = outcome
             && clients.stream(slot).one_in(2)
         {
-            self.seen = Some((self.requested.clone(), reply.header.revision));
+            self.seen = Some(reply.header.revision);
         }
         wake_within(slot, config.pause, clients);
     }

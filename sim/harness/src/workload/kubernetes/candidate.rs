@@ -21,9 +21,11 @@ pub struct Candidate {
     record: Blob,
     /// The last value that this candidate has written, or may have written.
     own: Option<Blob>,
+    /// The value of the write in flight.
     writes: Option<Blob>,
     /// The record as last seen, and when that version was first seen.
     seen: Option<(KeyValue, Time)>,
+    /// Whether the last read has found no record.
     is_missing: bool,
 }
 
@@ -64,30 +66,30 @@ impl Candidate {
 
     /// Processes an operation's outcome.
     pub fn completed(&mut self, outcome: &Outcome, now: Time) {
-        let found = match self.writes.take() {
-            Some(value) => match requests::wrote(outcome) {
-                WriteOutcome::Done(mod_revision) => {
-                    self.own = Some(value.clone());
-                    Some(Some(KeyValue { value, mod_revision, ..KeyValue::default() }))
-                }
-                WriteOutcome::Conflict(found, _) => found.map(Some),
-                // The write may have taken effect, so read the record again.
-                WriteOutcome::Lost => {
-                    (self.own, self.seen) = (Some(value), None);
-                    None
-                }
-            },
-            None => {
-                let found = requests::found(outcome);
-                self.is_missing = found == Some(None);
-                found
+        let Some(value) = self.writes.take() else {
+            match requests::found(outcome) {
+                Some([current, ..]) => self.see(current.clone(), now),
+                Some([]) => (self.seen, self.is_missing) = (None, true),
+                None => {}
             }
+            return;
         };
-        let Some(found) = found else { return };
-        let is_same = matches!((&self.seen, &found), (Some((seen, _)), Some(kv))
-            if seen.mod_revision == kv.mod_revision);
-        if !is_same {
-            self.seen = found.map(|kv| (kv, now));
+        match requests::wrote(outcome) {
+            WriteOutcome::Done(mod_revision) => {
+                self.own = Some(value.clone());
+                self.see(KeyValue { value, mod_revision, ..KeyValue::default() }, now);
+            }
+            WriteOutcome::Conflict(Some(current), _) => self.see(current, now),
+            WriteOutcome::Conflict(None, _) => {}
+            // The write may have taken effect, so read the record again.
+            WriteOutcome::Lost => (self.own, self.seen) = (Some(value), None),
+        }
+    }
+
+    /// Notes the record's current version. Its lifetime starts again only if it has changed.
+    fn see(&mut self, current: KeyValue, now: Time) {
+        if self.seen.as_ref().is_none_or(|(seen, _)| seen.mod_revision != current.mod_revision) {
+            self.seen = Some((current, now));
         }
     }
 }

@@ -40,7 +40,7 @@ impl Compactor {
         match requests::wrote(outcome) {
             WriteOutcome::Done(revision) => {
                 self.version += 1;
-                self.due = Some(self.seen).filter(|seen| *seen > 0);
+                self.due = (self.seen > 0).then_some(self.seen);
                 self.seen = revision;
             }
             WriteOutcome::Conflict(found, revision) => {

@@ -29,6 +29,7 @@ enum Phase {
 pub struct Informer {
     resource: Blob,
     phase: Phase,
+    /// Whether the slot's watch is open.
     pub is_open: bool,
     /// Whether the watch was canceled because its revision is compacted.
     is_expired: bool,
@@ -103,9 +104,9 @@ impl Informer {
                     _ => reply.header.revision,
                 };
                 self.lists_whole = false;
-                self.phase = match body.kvs.last().filter(|_| body.more) {
-                    Some(last) => Phase::List(Some((last.key.clone(), revision))),
-                    None => Phase::Watch(revision),
+                self.phase = match body.kvs.last() {
+                    Some(last) if body.more => Phase::List(Some((last.key.clone(), revision))),
+                    _ => Phase::Watch(revision),
                 };
                 AT_ONCE
             }

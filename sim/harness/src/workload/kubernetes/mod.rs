@@ -101,13 +101,12 @@ impl Kubernetes {
         let number = |name| settings.number(name).expect("every parameter is set");
         let span = |name| settings.span(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
-        let ttl = span("ttl");
         let config = KubernetesConfig {
             prefix: prefix.to_owned(),
             resources: number("resources").max(1),
             objects: number("objects"),
             page: number("page").max(1) as i64,
-            ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
+            ttl_s: super::ttl_s(settings),
             object_bytes: settings.number(SIZE.name).unwrap_or(0) as usize,
         };
         let writers = number("writers") as usize;

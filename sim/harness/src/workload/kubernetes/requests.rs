@@ -75,8 +75,8 @@ pub fn wrote(outcome: &Outcome) -> WriteOutcome {
     }
 }
 
-/// The key that a get has found, or `Some(None)` if it is absent. `None` if the get failed.
-pub fn found(outcome: &Outcome) -> Option<Option<KeyValue>> {
+/// The keys that a read has found. `None` if the read failed.
+pub fn found(outcome: &Outcome) -> Option<&[KeyValue]> {
     let Outcome::Ok(Reply { body: Body::Range(range), .. }) = outcome else { return None };
-    Some(range.kvs.first().cloned())
+    Some(&range.kvs)
 }

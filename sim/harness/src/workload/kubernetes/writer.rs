@@ -9,6 +9,7 @@ use detsim_record::{Blob, Body, Call, Outcome, Range, Time, TxnOp};
 
 use super::KubernetesConfig;
 use super::requests::{self, WriteOutcome};
+use crate::workload::draw_ttl_s;
 use crate::workload::generator::ValueGenerator;
 use crate::workload::lease::is_missing;
 
@@ -75,9 +76,8 @@ impl Writer {
 
     /// Creates an event, or first grants a lease for it.
     fn event(&mut self, config: &KubernetesConfig, now: Time, stream: &mut Stream) -> Call {
-        let is_open = |lease: &EventLease| lease.until > now && lease.events < EVENTS_PER_LEASE;
-        match self.lease.as_mut().filter(|lease| is_open(lease)) {
-            Some(lease) => {
+        match &mut self.lease {
+            Some(lease) if lease.until > now && lease.events < EVENTS_PER_LEASE => {
                 lease.events += 1;
                 let lease = lease.id;
                 self.events += 1;
@@ -88,10 +88,7 @@ impl Writer {
                     lease,
                 )
             }
-            None => {
-                let ttl_s = stream.within(config.ttl_s.0..=config.ttl_s.1);
-                Call::LeaseGrant { id: 0, ttl_s: ttl_s as i64 }
-            }
+            _ => Call::LeaseGrant { id: 0, ttl_s: draw_ttl_s(config.ttl_s, stream) },
         }
     }
 
@@ -107,7 +104,7 @@ impl Writer {
         let Some(object) = self.object.take() else { return };
         if let Call::Range(_) = call {
             if let Some(found) = requests::found(outcome) {
-                self.learn(object, found.map(|kv| kv.mod_revision));
+                self.learn(object, found.first().map(|kv| kv.mod_revision));
             }
             return;
         }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::Blob;
 
+use crate::workload::draw_ttl_s;
 use crate::workload::pool::Pool;
 
 /// How long a slot waits before a step.
@@ -101,10 +102,9 @@ impl Lifecycle<'_> {
     /// A random TTL. The lower of two is used, so that a run has more lifecycles. Sometimes it is
     /// below etcd's minimum.
     fn ttl_s(&mut self) -> i64 {
-        let (low, high) = self.ttl_s;
-        let shorter = self.stream.within(low..=high).min(self.stream.within(low..=high));
+        let shorter = draw_ttl_s(self.ttl_s, self.stream).min(draw_ttl_s(self.ttl_s, self.stream));
         let is_too_short = self.stream.one_in(12);
-        if is_too_short { self.stream.below(2) as i64 } else { shorter as i64 }
+        if is_too_short { self.stream.below(2) as i64 } else { shorter }
     }
 
     /// Grants the lease and attaches keys. Returns whether there is a second lease.
@@ -166,6 +166,7 @@ impl Lifecycle<'_> {
                 Pause::Short
             }
             4..9 => Pause::PastExpiry,
+            // The lease is abandoned, and expires during a later lifecycle.
             _ => Pause::Short,
         }
     }

@@ -14,8 +14,7 @@ use std::time::Duration;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::value::ValueType::{Count, Span, Text};
 use detsim_language::value::{Entry, Settings};
-use detsim_record::TxnOp;
-use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put};
+use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put, TxnOp};
 use detsim_spec::model::Refusal;
 
 use self::lifecycle::{Act, Pause, Step};
@@ -92,18 +91,16 @@ impl LeaseWorkload {
     /// Creates the workload. `settings` must include the defaults.
     pub fn new(settings: &Settings) -> LeaseWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
-        let span = |name| settings.span(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
         let slot = |slot| Slot {
             generator: ValueGenerator::new(prefix, slot),
             keys: Pool::new(&format!("{prefix}{slot}-"), number("keys")),
             ..Slot::default()
         };
-        let ttl = span("ttl");
         LeaseWorkload {
-            ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
+            ttl_s: super::ttl_s(settings),
             renewals: number("renewals"),
-            pause: span("pause"),
+            pause: settings.span("pause").expect("every parameter is set"),
             slots: (0..number("clients") as usize).map(slot).collect(),
         }
     }
@@ -124,6 +121,7 @@ impl LeaseWorkload {
         let ttl = Duration::from_secs(ttl_s);
         let (low, high) = match step.pause {
             Pause::Short => self.pause,
+            // A third of the TTL, give or take a fifth of that.
             Pause::Third => (ttl * 4 / 15, ttl * 6 / 15),
             Pause::NearExpiry => (ttl.saturating_sub(NEAR_EXPIRY), ttl + NEAR_EXPIRY),
             Pause::PastExpiry => (ttl, ttl + LATE),
@@ -147,6 +145,7 @@ impl LeaseWorkload {
             Act::Grant { ttl_s, is_automatic: true } => Call::LeaseGrant { id: 0, ttl_s: *ttl_s },
             Act::Grant { ttl_s, .. } | Act::GrantSecond { ttl_s } => {
                 let id = state.generator.lease();
+                // etcd accepts negative IDs too.
                 let id = if stream.one_in(10) { -id } else { id };
                 Call::LeaseGrant { id, ttl_s: *ttl_s }
             }
@@ -158,8 +157,7 @@ impl LeaseWorkload {
             }
             Act::Detach(key) => Call::Put(put(key, 0)),
             Act::Move(key) => {
-                let other = others.get(stream.below(others.len().max(1) as u64) as usize);
-                let other = other.copied().unwrap_or(own);
+                let other = super::pick_any(&others, stream).unwrap_or(own);
                 Call::Put(put(key, state.second.map_or(other, |second| second.id)))
             }
             Act::Retain(key) => Call::Put(Put { ignore_lease: true, ..put(key, 0) }),

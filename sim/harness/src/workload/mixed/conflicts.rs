@@ -18,8 +18,8 @@ impl Draft<'_> {
         match call {
             Call::Range(range) => self.change(&range.key, &range.range_end),
             Call::Txn(txn) if call.is_read() => match (txn.compare.first(), txn.success.first()) {
-                (Some(it), _) => self.change(&it.key, &it.range_end),
-                (_, Some(TxnOp::Range(it))) => self.change(&it.key, &it.range_end),
+                (Some(compare), _) => self.change(&compare.key, &compare.range_end),
+                (_, Some(TxnOp::Range(range))) => self.change(&range.key, &range.range_end),
                 _ => Call::Put(self.plain_put()),
             },
             &Call::LeaseKeepAlive { id } | &Call::LeaseTimeToLive { id, .. } => {
@@ -42,9 +42,13 @@ impl Draft<'_> {
 
     /// Puts or deletes one of the workload's keys, within a range if possible.
     fn change(&mut self, start: &Blob, end: &Blob) -> Call {
-        let own = self.observed.get(start).filter(|_| end.is_empty()).map(|_| start.clone());
-        let mut drawn = (0..TRIES).map(|_| self.pool.key(self.stream));
-        let key = own.or_else(|| drawn.find(|key| Span::new(start, end).holds(key)));
+        let key = if end.is_empty() && self.observed.get(start).is_some() {
+            Some(start.clone())
+        } else {
+            (0..TRIES)
+                .map(|_| self.pool.key(self.stream))
+                .find(|key| Span::new(start, end).holds(key))
+        };
         match (key, self.stream.below(4)) {
             (Some(key), 0) => Call::DeleteRange(DeleteRange { key, ..self.delete() }),
             (Some(key), _) => Call::Put(Put { key, ..self.plain_put() }),

@@ -2,16 +2,17 @@
 //! happens to allow it.
 
 use detsim_kernel::seed::Draw;
-use detsim_record::{Blob, Call, Compare, DeleteRange, Put, Range, Target};
-use detsim_record::{Txn, TxnOp};
+use detsim_record::{Blob, Call, Compare, DeleteRange, Put, Range, Target, Txn, TxnOp};
 
 use super::draft::Draft;
-use super::writes::TTL_S;
+use super::writes::TTL_MIN_S;
 
 /// More operations than a transaction may have by default.
 const TOO_MANY: usize = 129;
 /// One second more than etcd's maximum TTL.
 const TTL_TOO_LARGE_S: i64 = 9_000_000_001;
+/// More revisions than other clients can add while a request is in flight.
+const FAR_AHEAD: i64 = 100_000;
 
 impl Draft<'_> {
     /// A request that a server must refuse.
@@ -31,11 +32,11 @@ impl Draft<'_> {
             11 => self.unknown_lease_in_txn(),
             12 => Call::LeaseGrant { id: self.generator.lease(), ttl_s: TTL_TOO_LARGE_S },
             13 => match self.held() {
-                Some(id) => Call::LeaseGrant { id, ttl_s: TTL_S.0 as i64 },
+                Some(id) => Call::LeaseGrant { id, ttl_s: TTL_MIN_S as i64 },
                 None => Call::LeaseRevoke { id: self.generator.lease() },
             },
             14 => Call::LeaseRevoke { id: self.generator.lease() },
-            _ => Call::Compact { revision: self.observed.newest + 100_000, physical: false },
+            _ => Call::Compact { revision: self.observed.newest + FAR_AHEAD, physical: false },
         }
     }
 

@@ -193,7 +193,7 @@ impl Mixed {
         // Keep the deletion within the prefix. Only an open-ended range can leave it, and
         // transactions never delete such a range.
         if let Call::DeleteRange(delete) = &mut call
-            && *delete.range_end.0 == [0]
+            && delete.range_end == Blob::UNBOUNDED
         {
             delete.key = (&delete.key).max(&self.own).clone();
             delete.range_end = self.own.prefix_end();
@@ -236,8 +236,11 @@ impl Mixed {
         let (Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id }) = done.call else {
             return None;
         };
-        let calls = [Call::LeaseKeepAlive { id }, Call::LeaseTimeToLive { id, keys: true }];
-        let call = calls.into_iter().nth(clients.stream(slot).below(4) as usize)?;
+        let call = match clients.stream(slot).below(4) {
+            0 => Call::LeaseKeepAlive { id },
+            1 => Call::LeaseTimeToLive { id, keys: true },
+            _ => return None,
+        };
         Some((clients.member(done.member.0 + 1), call))
     }
 
@@ -294,7 +297,8 @@ impl Workload for Mixed {
             let is_free =
                 |slot: &Slot| !slot.is_busy && !slot.must_read_all && slot.again.is_none();
             let Some(free) = self.slots.iter().position(is_free) else { return };
-            let Some((_, held)) = self.slots[slow].unopposed.take_if(|it| it.0 == member) else {
+            let Some((_, held)) = self.slots[slow].unopposed.take_if(|(via, _)| *via == member)
+            else {
                 continue;
             };
             let Slot { generator, observed, compacts_at, .. } = &mut self.slots[free];
@@ -339,9 +343,10 @@ impl Workload for Mixed {
             state.repeats = 0;
             state.must_read_all = matches!(outcome, Outcome::Unknown(_));
         }
-        match self.follow_up(slot, operation, clients).filter(|_| is_ok) {
-            Some((member, call)) => self.send(slot, member, call, clients),
-            None => self.pace.rest(slot, clients),
+        // `follow_up` is called after a failure too, because it clears a planned compaction.
+        match self.follow_up(slot, operation, clients) {
+            Some((member, call)) if is_ok => self.send(slot, member, call, clients),
+            _ => self.pace.rest(slot, clients),
         }
     }
 }

@@ -128,6 +128,7 @@ impl Draft<'_> {
         ops
     }
 
+    /// A put, a delete or a read. A write that conflicts with the claims becomes a read.
     fn op(&mut self, claims: &mut Claims) -> TxnOp {
         match self.stream.below(100) {
             0..50 => {
@@ -136,14 +137,8 @@ impl Draft<'_> {
                     return TxnOp::Put(put);
                 }
             }
-            50..60 => {
-                let delete = self.delete();
-                if claims.delete(&delete.key, &delete.range_end) {
-                    return TxnOp::DeleteRange(delete);
-                }
-            }
-            60..66 => {
-                let delete = self.delete_several();
+            drawn @ 50..66 => {
+                let delete = if drawn < 60 { self.delete() } else { self.delete_several() };
                 if claims.delete(&delete.key, &delete.range_end) {
                     return TxnOp::DeleteRange(delete);
                 }
@@ -179,6 +174,7 @@ impl Draft<'_> {
         }
         let (key, range_end) = self.pool.span(self.stream);
         let (operator, target) = match self.stream.below(6) {
+            // The offsets are chosen so that each of these comparisons can go either way.
             0 => (Operator::Less, Target::Mod(self.observed.recent(self.stream) + 5)),
             1 => (Operator::Greater, Target::Create(self.observed.recent(self.stream) - 40)),
             2 => (Operator::Greater, Target::Version(0)),

@@ -4,11 +4,13 @@ use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Call, DeleteRange, Put};
 
 use super::draft::Draft;
+use crate::workload::{draw_ttl_s, pick_any};
 
 /// The most leases that the workload holds at a time. Beyond that, a grant becomes a revocation.
 const LEASES_HELD_MAX: usize = 8;
 /// TTL bounds in seconds: longer than any run, so that no lease expires.
-pub const TTL_S: (u64, u64) = (100_000, 200_000);
+pub const TTL_MIN_S: u64 = 100_000;
+const TTL_MAX_S: u64 = 200_000;
 
 impl Draft<'_> {
     /// A put without a lease or `ignore_` options, which etcd never refuses.
@@ -79,7 +81,7 @@ impl Draft<'_> {
         if self.leases.len() >= LEASES_HELD_MAX {
             return self.revoke();
         }
-        let ttl_s = self.stream.within(TTL_S.0..=TTL_S.1) as i64;
+        let ttl_s = draw_ttl_s((TTL_MIN_S, TTL_MAX_S), self.stream);
         Call::LeaseGrant { id: self.generator.lease(), ttl_s }
     }
 
@@ -104,10 +106,10 @@ impl Draft<'_> {
 
     /// A random lease held by any slot.
     pub fn held(&mut self) -> Option<i64> {
-        let index = self.stream.below(self.leases.len().max(1) as u64);
-        self.leases.get(index as usize).copied()
+        pick_any(self.leases, self.stream)
     }
 
+    /// Like [`Self::held`], but returns 0, which means no lease, if none is held.
     pub fn held_or_none(&mut self) -> i64 {
         self.held().unwrap_or(0)
     }
@@ -127,6 +129,7 @@ impl Draft<'_> {
         }
     }
 
+    /// A value that no other put has.
     pub fn value(&mut self) -> Blob {
         self.generator.value(self.value_bytes)
     }

@@ -191,7 +191,8 @@ impl Workload for WatchWorkload {
             Role::Watcher(watcher) => {
                 let call = watcher.call(&pool, &config, clients.stream(slot));
                 let long = if clients.stream(slot).one_in(8) { 4 } else { 1 };
-                wake_within(slot, (config.open.0 * long, config.open.1 * long), clients);
+                let (low, high) = config.open;
+                wake_within(slot, (low * long, high * long), clients);
                 call
             }
         };
@@ -208,9 +209,8 @@ impl Workload for WatchWorkload {
         match self.role(slot) {
             Role::Writer(_) => self.pace.rest(slot, clients),
             Role::Watcher(watcher) => {
-                let is_ok = outcome.is_ok();
-                watcher.ended(is_ok);
-                wake_within(slot, if is_ok { BETWEEN } else { AFTER_FAILURE }, clients);
+                watcher.ended(outcome);
+                wake_within(slot, if outcome.is_ok() { BETWEEN } else { AFTER_FAILURE }, clients);
             }
             Role::Compactor(compactor) => {
                 let pause = compactor.completed(operation, outcome);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_record::{Blob, Call, Watch, WatchMessage};
+use detsim_record::{Blob, Call, Outcome, Watch, WatchMessage};
 
 use crate::workload::pool::Pool;
 
@@ -27,7 +27,7 @@ pub struct WatcherConfig {
     pub open: (Duration, Duration),
     /// The read rate of a slow watch, in bytes per second.
     pub slow: u64,
-    /// The share of new watches that start at revision 1.
+    /// The share of new watches that start at revision 1, rounded down to whole percent.
     pub whole_percent: u64,
     /// The share of deliberately invalid watches.
     pub invalid_per_10k: u32,
@@ -94,22 +94,22 @@ impl Watcher {
     pub fn call(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Call {
         let watch = self.next(pool, config, stream);
         self.is_open = true;
-        self.delivered = Some(watch.start_revision - 1).filter(|before| *before >= 0);
+        self.delivered = (watch.start_revision > 0).then(|| watch.start_revision - 1);
         self.last = watch.clone();
         Call::Watch(watch)
     }
 
     /// Notes that the watch has ended.
-    pub fn ended(&mut self, is_ok: bool) {
+    pub fn ended(&mut self, outcome: &Outcome) {
         self.is_open = false;
-        self.is_broken = !is_ok && !self.is_invalid;
+        self.is_broken = !outcome.is_ok() && !self.is_invalid;
     }
 
     /// Processes a watch message.
     pub fn watched(&mut self, message: &WatchMessage) {
         self.newest = self.newest.max(message.revision);
         if message.canceled {
-            self.compacted = Some(message.compact_revision).filter(|revision| *revision > 0);
+            self.compacted = (message.compact_revision > 0).then_some(message.compact_revision);
             return;
         }
         if message.progress || (message.created && self.last.start_revision == 0) {

@@ -283,7 +283,7 @@ impl Workload for AuthWorkload {
         };
         let goes_idle = clients.stream(slot).one_in(IDLE_ONE_IN);
         if worker.needs_login {
-            // Checking a password is expensive, so logins come at the administrators' pace.
+            // Logins come at the administrators' pace, which is slower by default.
             self.administrator_pace.rest(slot, clients);
         } else if goes_idle {
             wake_within(slot, self.idle, clients);

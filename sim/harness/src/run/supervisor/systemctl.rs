@@ -10,8 +10,9 @@ use super::{KUBELET_UNITS, files, kubectl};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-const SUPPORTED: &str = "only these commands are simulated: `systemctl start`, `stop`, `restart`, `is-active`, \
-     `status`, `enable`, `cat`, `list-units`, `reset-failed` and `daemon-reload`";
+/// The list includes `cat`, which the script that stands in for `systemctl` answers by itself.
+const SUPPORTED: &str = "only these commands are simulated: `systemctl start`, `stop`, `restart`, \
+     `is-active`, `status`, `enable`, `cat`, `list-units`, `reset-failed` and `daemon-reload`";
 const NO_SSH: &str = "give each host an `app` of its own, and move files with `copy`";
 
 /// systemctl's exit codes for a unit that is not active, and for one that does not exist.

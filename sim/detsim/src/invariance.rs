@@ -58,7 +58,7 @@ fn after_first_start(history: &mut History, events: fn(MemberIndex) -> Vec<Fault
         ..NemesisEvent::plain(first.started, vec![member], "added")
     });
     let mut all = history.nemesis_events.iter();
-    let start = all.position(|it| it.fault_events.contains(&FaultEvent::Started(member)));
+    let start = all.position(|event| event.fault_events.contains(&FaultEvent::Started(member)));
     let after = start.map_or(0, |start| start + 1);
     history.nemesis_events.splice(after..after, events);
 }
@@ -100,13 +100,13 @@ fn restart(run: &mut RunRecord) {
 /// because the added calls are in no Raft log, which would stop other checkers from using the log's
 /// order.
 fn reuse_lease_ids(run: &mut RunRecord) {
-    if !run.primary().is_some_and(|it| it.is_named(Checker::Leases.name())) {
+    if !run.primary().is_some_and(|finding| finding.is_named(Checker::Leases.name())) {
         return;
     }
     let history = &mut run.history;
-    let granted = history.operations.iter().filter_map(|it| match *it.reply()? {
+    let granted = history.operations.iter().filter_map(|grant| match *grant.reply()? {
         Reply { header, body: Body::LeaseGrant { id, ttl_s } } => {
-            Some((it.member, header, id, ttl_s))
+            Some((grant.member, header, id, ttl_s))
         }
         _ => None,
     });
@@ -124,8 +124,8 @@ fn reuse_lease_ids(run: &mut RunRecord) {
 /// fault between the two could change their order.
 fn close_gaps(run: &mut RunRecord) {
     let History { operations, nemesis_events, .. } = &mut run.history;
-    let invocations: Vec<Time> = operations.iter().map(|it| it.invoked).collect();
-    for operation in operations.iter_mut().filter(|it| it.reply().is_some()) {
+    let invocations: Vec<Time> = operations.iter().map(|operation| operation.invoked).collect();
+    for operation in operations.iter_mut().filter(|operation| operation.reply().is_some()) {
         let is_of_keys = matches!(
             operation.call,
             Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
@@ -133,7 +133,7 @@ fn close_gaps(run: &mut RunRecord) {
         // The second sequence number counts the invocations before the completion.
         if let Some(&next) = invocations.get(operation.sequence.1 as usize)
             && is_of_keys
-            && !nemesis_events.iter().any(|it| (operation.completed..=next).contains(&it.at))
+            && !nemesis_events.iter().any(|event| (operation.completed..=next).contains(&event.at))
         {
             operation.completed = next;
         }

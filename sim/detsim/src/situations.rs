@@ -37,8 +37,10 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
             continue;
         }
         let subject = Subject { history, internals, app, host, election_lease };
-        let met = Vec::from_iter(Situation::ALL.iter().copied().filter(|it| subject.has_met(*it)));
-        if met.iter().all(|it| *it == Situation::AnyFault) {
+        let met = Vec::from_iter(
+            Situation::ALL.iter().copied().filter(|situation| subject.has_met(*situation)),
+        );
+        if met.iter().all(|situation| *situation == Situation::AnyFault) {
             unreached.push(history.app_name(app).to_owned());
         }
         all.extend(met);
@@ -71,8 +73,10 @@ impl Subject<'_> {
         let Subject { history, app, host, .. } = *self;
         let facts = history.facts();
         let mut calls = history.calls_of(app);
-        let mut pauses =
-            facts.faults.of_kind(FaultKind::Pause).filter(|it| it.fault.members.contains(&host));
+        let mut pauses = facts
+            .faults
+            .of_kind(FaultKind::Pause)
+            .filter(|pause| pause.fault.members.contains(&host));
         // Whether a call has completed while the process that made it was still running.
         let is_outlived = |call: &Operation| {
             let process_end = facts.processes.ends(host).find(|at| call.invoked <= *at);
@@ -82,8 +86,9 @@ impl Subject<'_> {
             _ if self.has_met_in_kubernetes(situation) => true,
             Situation::AnyFault => self.has_met_fault() || self.has_met(Situation::OwnRestart),
             Situation::LostAnswer => {
-                let committed =
-                    BTreeSet::from_iter(self.internals.committed.iter().filter_map(|it| it.op));
+                let committed = BTreeSet::from_iter(
+                    self.internals.committed.iter().filter_map(|entry| entry.op),
+                );
                 calls.any(|other| {
                     other.call.is_mutation()
                         && matches!(other.outcome, Some(Outcome::Unknown(_)))
@@ -119,17 +124,22 @@ impl Subject<'_> {
             Situation::SilentConnection => facts.faults.all().any(|(at, fault)| {
                 fault.kind == FaultKind::HalfOpen
                     && fault.links.iter().any(|(from, to)| {
-                        from.is_none_or(|it| it == host) && to.is_some_and(|to| self.uses(to, at))
+                        from.is_none_or(|sender| sender == host)
+                            && to.is_some_and(|to| self.uses(to, at))
                     })
             }),
             Situation::ExpiredToken => self.has_expired_token(),
-            Situation::MemberRestart => {
-                facts.processes.downtimes.iter().any(|it| self.uses(it.host, it.from))
-            }
-            Situation::OwnRestart => history.imposed_restarts().any(|it| it.host == host),
-            Situation::Restore => {
-                history.restored.iter().flat_map(|it| &it.entered).any(|(_, at)| self.runs(*at))
-            }
+            Situation::MemberRestart => facts
+                .processes
+                .downtimes
+                .iter()
+                .any(|downtime| self.uses(downtime.host, downtime.from)),
+            Situation::OwnRestart => history.imposed_restarts().any(|restart| restart.host == host),
+            Situation::Restore => history
+                .restored
+                .iter()
+                .flat_map(|restored| &restored.entered)
+                .any(|(_, at)| self.runs(*at)),
         }
     }
 
@@ -140,19 +150,19 @@ impl Subject<'_> {
         let faults = &history.facts().faults;
         let mut cuts = faults.of_kind(FaultKind::Partition).filter(|cut| {
             cut.fault.links.iter().any(|(_, to)| *to == Some(host))
-                && requests.clone().any(|(at, it)| at < cut.from && it.verb == "watch")
+                && requests.clone().any(|(at, request)| at < cut.from && request.verb == "watch")
         });
-        let compactions =
-            history.own_operations().filter(|it| matches!(it.call, Call::Compact { .. }));
+        let compactions = history
+            .own_operations()
+            .filter(|operation| matches!(operation.call, Call::Compact { .. }));
         match situation {
             Situation::LostAnswer => cuts.any(|cut| {
-                let mut writes = requests.clone().filter(|(_, it)| it.kind() == "write");
-                writes.any(|(at, it)| it.has_succeeded() && cut.is_active(at))
+                let mut writes = requests.clone().filter(|(_, request)| request.kind() == "write");
+                writes.any(|(at, request)| request.has_succeeded() && cut.is_active(at))
             }),
             Situation::BrokenWatch => cuts.next().is_some(),
-            Situation::CompactedWatch => {
-                cuts.any(|cut| compactions.clone().any(|it| cut.is_active(it.invoked)))
-            }
+            Situation::CompactedWatch => cuts
+                .any(|cut| compactions.clone().any(|compaction| cut.is_active(compaction.invoked))),
             _ => false,
         }
     }
@@ -161,16 +171,22 @@ impl Subject<'_> {
         let history = self.history;
         let facts = history.facts();
         let faults = facts.faults.all().filter(|(_, fault)| fault.kind != FaultKind::Operation);
-        let stops = facts.processes.downtimes.iter().filter(|it| history.app_on(it.host).is_none());
+        let stops = facts
+            .processes
+            .downtimes
+            .iter()
+            .filter(|downtime| history.app_on(downtime.host).is_none());
         faults.map(|(at, _)| at).chain(stops.map(|stop| stop.from)).any(|at| self.runs(at))
     }
 
     fn has_expired_token(&self) -> bool {
         let Subject { history, app, .. } = *self;
-        let mut cancelled =
-            history.watched.iter().filter(|it| it.message.cancel_reason.contains(INVALID_TOKEN));
-        history.calls_of(app).filter_map(error_of).any(|it| it.contains(INVALID_TOKEN))
-            || cancelled.any(|it| app.clients.contains(&history.operation(it.op).client))
+        let mut cancelled = history
+            .watched
+            .iter()
+            .filter(|watched| watched.message.cancel_reason.contains(INVALID_TOKEN));
+        history.calls_of(app).filter_map(error_of).any(|error| error.contains(INVALID_TOKEN))
+            || cancelled.any(|watched| app.clients.contains(&history.operation(watched.op).client))
     }
 
     fn runs(&self, at: Time) -> bool {
@@ -179,11 +195,11 @@ impl Subject<'_> {
 
     /// Whether its last call before a time went to a member, or one is open there.
     fn uses(&self, member: MemberIndex, at: Time) -> bool {
-        let earlier = self.history.calls_of(self.app).rev().filter(|it| it.invoked <= at);
+        let earlier = self.history.calls_of(self.app).rev().filter(|call| call.invoked <= at);
         self.runs(at)
             && earlier
                 .enumerate()
-                .any(|(age, it)| it.member == member && (age == 0 || at <= it.completed))
+                .any(|(age, call)| call.member == member && (age == 0 || at <= call.completed))
     }
 
     /// The partitions in which a host hears from no running member.
@@ -191,9 +207,9 @@ impl Subject<'_> {
         let facts = self.history.facts();
         facts.faults.of_kind(FaultKind::Partition).filter(move |cut| {
             let mut others = facts.processes.running(cut.from);
-            others.retain(|it| *it != host && self.history.app_on(*it).is_none());
+            others.retain(|other| *other != host && self.history.app_on(*other).is_none());
             !others.is_empty()
-                && others.iter().all(|it| cut.fault.links.contains(&(Some(*it), Some(host))))
+                && others.iter().all(|other| cut.fault.links.contains(&(Some(*other), Some(host))))
         })
     }
 
@@ -210,15 +226,13 @@ impl Subject<'_> {
 
     /// An application that reads again, or gives up, never hears of the compaction.
     fn has_compacted_watch(&self) -> bool {
-        let compactions = self
-            .history
-            .operations
-            .iter()
-            .filter(|it| matches!(it.call, Call::Compact { .. }) && it.reply().is_some());
-        let cuts = Vec::from_iter(
-            self.isolations(self.host)
-                .filter(|cut| compactions.clone().any(|it| cut.is_active(it.invoked))),
-        );
+        let compactions = self.history.operations.iter().filter(|operation| {
+            matches!(operation.call, Call::Compact { .. }) && operation.reply().is_some()
+        });
+        let cuts =
+            Vec::from_iter(self.isolations(self.host).filter(|cut| {
+                compactions.clone().any(|compaction| cut.is_active(compaction.invoked))
+            }));
         watches_of(self.history, self.app).iter().any(|watch| {
             watch.is_compacted()
                 || cuts

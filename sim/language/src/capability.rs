@@ -84,7 +84,7 @@ impl Capabilities {
 
     /// Removes a capability. `explain` appends the reason to the capability's phrase.
     pub fn deny(&mut self, capability: Capability, reason: impl Into<Cow<'static, str>>) {
-        self.present.retain(|it| *it != capability);
+        self.present.retain(|present| *present != capability);
         self.reasons.insert(0, (capability, reason.into()));
     }
 
@@ -95,7 +95,7 @@ impl Capabilities {
 
     /// What the world cannot do for lack of a capability, as a verb phrase with its reason.
     pub fn explain(&self, capability: Capability) -> String {
-        match self.reasons.iter().find(|(it, _)| *it == capability) {
+        match self.reasons.iter().find(|(denied, _)| *denied == capability) {
             Some((_, reason)) => format!("{}: {reason}", capability.phrase()),
             None => capability.phrase().to_owned(),
         }

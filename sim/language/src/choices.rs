@@ -123,9 +123,9 @@ impl Template {
             });
             let words = lines
                 .iter()
-                .filter(|it| is_cluster(&it.text))
-                .flat_map(|it| it.text.split_whitespace());
-            sizes.push(words.skip(1).take_while(|it| !it.contains(['=', '#'])).count());
+                .filter(|line| is_cluster(&line.text))
+                .flat_map(|line| line.text.split_whitespace());
+            sizes.push(words.skip(1).take_while(|word| !word.contains(['=', '#'])).count());
         }
         sizes
     }
@@ -182,7 +182,7 @@ impl Template {
     fn admits(&self, script: &Script) -> bool {
         // Callers rely on `needs` to learn whether a file can start programs.
         let hides_app = !self.needs.contains(&Capability::Apps)
-            && needs(script, self.vocabulary).any(|it| it.capability == Capability::Apps);
+            && needs(script, self.vocabulary).any(|need| need.capability == Capability::Apps);
         !hides_app && (self.profile().is_some() || refuse_idle("", script, self.vocabulary).is_ok())
     }
 
@@ -237,7 +237,8 @@ impl Template {
             let rounds = if let Mark::Times(count) = first.mark { count } else { 1 };
             for _ in 0..rounds {
                 let mut lines = self.choose(group, pick);
-                for line in lines.iter_mut().filter(|it| needs_members && is_cluster(&it.text)) {
+                for line in lines.iter_mut().filter(|line| needs_members && is_cluster(&line.text))
+                {
                     members = resize(&mut line.text, pick);
                 }
                 let all = members.join(" ");
@@ -308,11 +309,11 @@ fn resize(line: &mut String, pick: Pick<'_>) -> Vec<String> {
     let names: Vec<usize> = (1..end).filter(|at| !words[*at].is_empty()).collect();
     let legal = |size: &str| size.parse().ok().filter(|size| (1..=names.len()).contains(size));
     let sizes = words.get(end).and_then(|word| word.strip_prefix("size="));
-    let sizes: Option<Vec<usize>> = sizes.and_then(|it| it.split('|').map(legal).collect());
+    let sizes: Option<Vec<usize>> = sizes.and_then(|list| list.split('|').map(legal).collect());
     let mut size = names.len();
     if let Some(sizes) = sizes {
         size = sizes[pick(Decision::Size, sizes.len())];
-        words[names[size - 1] + 1..=end].iter_mut().for_each(|it| *it = " ".repeat(it.len()));
+        words[names[size - 1] + 1..=end].iter_mut().for_each(|word| *word = " ".repeat(word.len()));
         *line = words.join(" ");
     }
     names[..size].iter().map(|at| words[*at].clone()).collect()
@@ -323,7 +324,8 @@ impl fmt::Display for Template {
     /// written.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let samples = self.samples().expect("`read` has parsed them");
-        let parsed = samples.iter().flat_map(|it| &it.lines).filter(|it| it.repeat.is_none());
+        let parsed =
+            samples.iter().flat_map(|sample| &sample.lines).filter(|line| line.repeat.is_none());
         let parsed: BTreeMap<_, _> =
             parsed.filter_map(|line| Some((line.number, line.statement.as_ref()?))).collect();
         let mut lines = Vec::new();

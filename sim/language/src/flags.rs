@@ -36,7 +36,7 @@ pub fn host_name(url: &str) -> Option<String> {
     let (host, _) =
         url.strip_prefix("http://").or(url.strip_prefix("https://"))?.rsplit_once(':')?;
     let is_name = !["", "localhost"].contains(&host)
-        && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
+        && host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter))
         && host.parse::<IpAddr>().is_err();
     is_name.then(|| host.trim_end_matches('.').to_ascii_lowercase())
 }
@@ -44,13 +44,15 @@ pub fn host_name(url: &str) -> Option<String> {
 /// Whether the harness or any version of etcd has this flag.
 pub fn is_flag(name: &str) -> bool {
     let is_ours = matches!(name, "compat-version" | SERVER);
-    names().any(|it| it == name) || name.starts_with("experimental-") || is_ours
+    names().any(|known| known == name) || name.starts_with("experimental-") || is_ours
 }
 
 /// Whether a name among a member's flags is that of an environment variable: `ETCD_VERIFY`.
 pub fn is_variable(name: &str) -> bool {
     name.starts_with(|character: char| character.is_ascii_uppercase())
-        && name.chars().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit() || it == '_')
+        && name
+            .chars()
+            .all(|letter| letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == '_')
 }
 
 /// The flag that etcd would set from an environment variable: `data-dir` for `ETCD_DATA_DIR`.

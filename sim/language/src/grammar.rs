@@ -21,8 +21,10 @@ const PREFIX: &str = r"^\s*(?:(?:\?|\d+x|either|or|and)\s+)*[{|]*";
 /// The grammar, as the content of a `.tmLanguage.json` file.
 pub fn textmate_grammar(vocabulary: Vocabulary) -> Value {
     let entries = || vocabulary.workloads.iter().chain(vocabulary.nemeses);
-    let kinds = any_of(entries().map(|it| it.name).chain(vocabulary.checkers.iter().copied()));
-    let values = entries().flat_map(|it| it.parameters.words()).chain(vocabulary.options.words());
+    let kinds =
+        any_of(entries().map(|entry| entry.name).chain(vocabulary.checkers.iter().copied()));
+    let values =
+        entries().flat_map(|entry| entry.parameters.words()).chain(vocabulary.options.words());
     let words = any_of(forms().flat_map(|form| (form.words)()).chain(values));
     let keyword = any_of(keywords().chain(["profile"]));
 
@@ -62,7 +64,8 @@ pub fn textmate_grammar(vocabulary: Vocabulary) -> Value {
 
 /// A regular expression for any of these words. It leaves out operators, which have their own rule.
 fn any_of(words: impl Iterator<Item = &'static str>) -> String {
-    let is_word = |word: &&str| word.chars().all(|it| it.is_alphanumeric() || "-_".contains(it));
+    let is_word =
+        |word: &&str| word.chars().all(|letter| letter.is_alphanumeric() || "-_".contains(letter));
     let words: BTreeSet<&str> = words.filter(is_word).collect();
     format!("{START}(?:{}){END}", Vec::from_iter(words).join("|"))
 }

@@ -68,7 +68,9 @@ impl Relation {
 
     /// The relation with which a text begins, and the rest of the text.
     pub(crate) fn split(text: &str) -> Option<(Relation, &str)> {
-        Relation::SIGNS.iter().find_map(|(sign, it)| Some((*it, text.strip_prefix(sign)?)))
+        Relation::SIGNS
+            .iter()
+            .find_map(|(sign, relation)| Some((*relation, text.strip_prefix(sign)?)))
     }
 
     /// Whether the relation holds, given how the value compares with the operand.
@@ -102,7 +104,8 @@ pub struct Comparison {
 
 /// Reads a whole number, a size such as `2GB`, or whole seconds such as `10s`.
 pub fn integer(text: &str) -> Option<i128> {
-    let seconds = || duration(text).filter(|it| it.subsec_nanos() == 0).map(|it| it.as_secs());
+    let seconds =
+        || duration(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs());
     text.parse().ok().or_else(|| size(text).or_else(seconds).map(i128::from))
 }
 

@@ -377,7 +377,7 @@ pub(crate) fn size(text: &str) -> Option<u64> {
 /// The names and numbers of a text like `a=4,b=64KB`, or `None` if it has another form.
 pub fn assignments(text: &str) -> Option<Vec<(String, u64)>> {
     let read = |(name, value): (&str, &str)| Some((name.to_owned(), size(value)?));
-    text.split(',').map(|it| read(it.split_once('=')?)).collect()
+    text.split(',').map(|assignment| read(assignment.split_once('=')?)).collect()
 }
 
 /// The canonical form of a number of bytes.

@@ -138,8 +138,8 @@ impl ActiveFaults {
         &self,
         predicate: impl Fn(ActiveFault) -> bool,
     ) -> impl Iterator<Item = FaultTarget> {
-        let lasting = self.lasting.iter().filter(move |it| predicate(it.what));
-        lasting.flat_map(|it| &it.left).map(|(target, _)| *target)
+        let lasting = self.lasting.iter().filter(move |lasting| predicate(lasting.what));
+        lasting.flat_map(|lasting| &lasting.left).map(|(target, _)| *target)
     }
 
     /// Whether a member has a matching fault.
@@ -149,12 +149,12 @@ impl ActiveFaults {
 
     /// Whether a member has this fault.
     pub fn has(&self, member: MemberIndex, what: ActiveFault) -> bool {
-        self.has_any(member, |it| it == what)
+        self.has_any(member, |fault| fault == what)
     }
 
     /// The directed links that are partitioned or degraded.
     pub fn impaired_links(&self) -> impl Iterator<Item = (End, End)> {
-        self.links(|it| it.impairs == Impairs::Link)
+        self.links(|fault| fault.impairs == Impairs::Link)
     }
 
     /// The directed links that have a matching fault.
@@ -170,7 +170,7 @@ impl ActiveFaults {
 
     /// Whether any active fault exempts the cluster from recovering.
     pub fn need_healing(&self) -> bool {
-        self.fault_targets(|it| it.impairs != Impairs::Nothing).next().is_some()
+        self.fault_targets(|fault| fault.impairs != Impairs::Nothing).next().is_some()
     }
 
     /// Begins a fault on a target, whose effect counters are `before`. If the same fault begins on
@@ -201,27 +201,29 @@ impl ActiveFaults {
 
     /// Ends the matching faults of one target.
     pub fn end(&mut self, target: FaultTarget, predicate: impl Fn(ActiveFault) -> bool) {
-        self.end_where(|what, it| it == target && predicate(what));
+        self.end_where(|what, hit| hit == target && predicate(what));
     }
 
     /// Ends the matching faults of all targets.
     pub fn end_where(&mut self, predicate: impl Fn(ActiveFault, FaultTarget) -> bool) {
         for lasting in &mut self.lasting {
             let what = lasting.what;
-            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| predicate(what, *it)));
+            lasting.over.extend(lasting.left.extract_if(.., |(hit, _)| predicate(what, *hit)));
         }
     }
 
     /// Ends the newest fault of a target that equals `what`.
     pub fn end_last(&mut self, target: FaultTarget, what: ActiveFault) {
-        if let Some(last) = self.lasting.iter_mut().rfind(|it| it.what == what && it.hits(target)) {
-            last.over.extend(last.left.extract_if(.., |(it, _)| *it == target));
+        if let Some(last) =
+            self.lasting.iter_mut().rfind(|lasting| lasting.what == what && lasting.hits(target))
+        {
+            last.over.extend(last.left.extract_if(.., |(hit, _)| *hit == target));
         }
     }
 
     /// The faults of a target, oldest first.
     pub fn of(&self, target: FaultTarget) -> impl Iterator<Item = ActiveFault> {
-        self.lasting.iter().filter(move |it| it.hits(target)).map(|it| it.what)
+        self.lasting.iter().filter(move |lasting| lasting.hits(target)).map(|lasting| lasting.what)
     }
 
     /// Ends the injected I/O errors of a member whose process has failed, except those that are
@@ -229,7 +231,7 @@ impl ActiveFaults {
     /// process.
     pub fn failed(&mut self, member: MemberIndex, pending: &[DiskFault]) {
         use DiskFault::{ReadError, SyncError, WriteError};
-        self.end(FaultTarget::Member(member), |it| match it.detail {
+        self.end(FaultTarget::Member(member), |fault| match fault.detail {
             Detail::Disk(error @ (ReadError | WriteError | SyncError)) => !pending.contains(error),
             _ => false,
         });
@@ -242,7 +244,7 @@ impl ActiveFaults {
 
     /// Records that a process terminated, which also ends its pause.
     pub fn ended(&mut self, member: MemberIndex) {
-        self.end(FaultTarget::Member(member), |it| it.kind == FaultKind::Pause);
+        self.end(FaultTarget::Member(member), |fault| fault.kind == FaultKind::Pause);
         self.fault_events.push(FaultEvent::Ended(member));
     }
 
@@ -318,7 +320,9 @@ impl Lasting {
             [FaultEffect::OperationSlowed | FaultEffect::OperationHung]
         );
         let busy = self.over.iter().filter(|_| is_disk).filter_map(|(target, _)| match target {
-            FaultTarget::Member(member) => world.simulation().map(|it| it.disk(*member).busy_until),
+            FaultTarget::Member(member) => {
+                world.simulation().map(|simulation| simulation.disk(*member).busy_until)
+            }
             FaultTarget::Link(..) => None,
         });
         busy.max().filter(|until| *until > world.now())

@@ -113,8 +113,8 @@ impl Control<'_> {
         if self.cluster.certificates.issued.is_empty() {
             return;
         }
-        let started = self.cluster.select(|it| it.launch.is_some() && !it.is_app());
-        let ends = || started.iter().map(|it| End::Member(*it)).chain([End::Clients]);
+        let started = self.cluster.select(|host| host.launch.is_some() && !host.is_app());
+        let ends = || started.iter().map(|member| End::Member(*member)).chain([End::Clients]);
         let links = ends().flat_map(|from| ends().map(move |to| (from, to)));
         let fails = |&(from, to): &(End, End)| from != to && !self.accepts(from, to);
         let broken: BTreeSet<(End, End)> =

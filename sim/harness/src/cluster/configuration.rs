@@ -146,8 +146,8 @@ impl Cluster {
     fn can_lose(&self, member: MemberIndex) -> bool {
         let stay = || self.voters().filter(|other| *other != member);
         let voters = stay().count();
-        let healthy = stay().filter(|it| self.is_reliable(*it)).count();
-        let lost = stay().filter(|it| self[*it].has_failed_permanently()).count();
+        let healthy = stay().filter(|voter| self.is_reliable(*voter)).count();
+        let lost = stay().filter(|voter| self[*voter].has_failed_permanently()).count();
         // In a cluster of two, the survivor needs the other until it sees the removal committed.
         voters > 1 && healthy > voters / 2 && lost * 2 < voters
     }
@@ -157,9 +157,9 @@ impl Cluster {
     /// invalidates its `initial-cluster`.
     fn can_grow(&self) -> bool {
         let voters = || self.voters().map(|member| &self[member]);
-        let reliable = self.voters().filter(|it| self.is_reliable(*it)).count();
+        let reliable = self.voters().filter(|voter| self.is_reliable(*voter)).count();
         let all_come_back =
-            !voters().any(|it| it.has_failed_permanently() || it.has_new_identity());
+            !voters().any(|voter| voter.has_failed_permanently() || voter.has_new_identity());
         all_come_back || reliable * 2 > voters().count() + 1
     }
 }

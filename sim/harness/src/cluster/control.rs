@@ -53,14 +53,15 @@ impl Control<'_> {
 
     /// Ends a fault on a member.
     pub fn end_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
-        self.cluster.faults.end(FaultTarget::Member(member), |it| it == what);
+        self.cluster.faults.end(FaultTarget::Member(member), |fault| fault == what);
     }
 
     /// Makes a fault active on exactly these links.
     pub fn set_link_faults(&mut self, what: ActiveFault, links: &BTreeSet<(End, End)>) {
-        let before: BTreeSet<(End, End)> = self.cluster.faults.links(|it| it == what).collect();
+        let before: BTreeSet<(End, End)> =
+            self.cluster.faults.links(|fault| fault == what).collect();
         for &(from, to) in before.difference(links) {
-            self.cluster.faults.end(FaultTarget::Link(from, to), |it| it == what);
+            self.cluster.faults.end(FaultTarget::Link(from, to), |fault| fault == what);
         }
         for &(from, to) in links.difference(&before) {
             self.begin_fault_on(what, FaultTarget::Link(from, to));
@@ -72,7 +73,7 @@ impl Control<'_> {
     pub fn nemesis_event(&mut self, members: Vec<MemberIndex>, what: String) {
         let at = self.world.now();
         let last = self.history.nemesis_events.last();
-        assert!(last.is_none_or(|it| it.at <= at), "a world's time never goes back");
+        assert!(last.is_none_or(|event| event.at <= at), "a world's time never goes back");
         let fault_events = self.cluster.faults.take_events(self.world);
         let event = NemesisEvent { at, members, what, fault_events };
         self.world.announce(&event);
@@ -97,7 +98,9 @@ impl Control<'_> {
 
     /// The errors that were injected into a member's disk and have not occurred yet.
     pub fn pending_disk_errors(&self, member: MemberIndex) -> Vec<DiskFault> {
-        self.world.simulation().map_or_else(Vec::new, |it| it.disk(member).pending_errors)
+        self.world
+            .simulation()
+            .map_or_else(Vec::new, |simulation| simulation.disk(member).pending_errors)
     }
 
     /// Notes which joining members have become ready.

@@ -37,7 +37,7 @@ pub struct Snapshot {
 impl Generations {
     /// Whether any snapshot may contain data from a file that the user has imported.
     pub fn has_private_data(&self) -> bool {
-        self.contents.values().any(|it| it.is_private)
+        self.contents.values().any(|content| content.is_private)
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Origin {
 
 /// The names and URLs in a value of `--initial-cluster`. etcd ignores their order.
 fn entries(listed: &str) -> BTreeSet<(String, String)> {
-    let pairs = listed.split(',').filter_map(|it| it.split_once('='));
+    let pairs = listed.split(',').filter_map(|entry| entry.split_once('='));
     pairs.map(|(name, url)| (name.to_owned(), url.trim().to_owned())).collect()
 }
 
@@ -77,7 +77,10 @@ impl Cluster {
     pub(super) fn runs_from(&self, origin: &Origin, member: MemberIndex) -> bool {
         let generation = self[member].membership.generation;
         generation.checked_sub(1).is_some_and(|at| self.generations.origins[at] == *origin)
-            && self.members.iter().any(|it| it.is_up() && it.membership.generation == generation)
+            && self
+                .members
+                .iter()
+                .any(|host| host.is_up() && host.membership.generation == generation)
     }
 
     /// The members of each cluster that must recover. There is only one cluster unless snapshots
@@ -104,7 +107,7 @@ impl Cluster {
     /// Takes the stopped members of earlier clusters out of the configuration, unless they are
     /// founders of the new `generation`.
     fn mark_outside(&mut self, founders: &[String], generation: usize) {
-        for member in self.members.iter_mut().filter(|it| it.on.is_none()) {
+        for member in self.members.iter_mut().filter(|host| host.on.is_none()) {
             if !member.is_up()
                 && member.membership.generation < generation
                 && !founders.contains(&member.name)
@@ -211,7 +214,9 @@ impl Control<'_> {
             let token = launch.flag("initial-cluster-token");
             // A sidecar may have restored a cluster under the ID that these flags give.
             let mut directories = self.cluster[member].disk.directories.iter();
-            let first = directories.find(|(_, it)| **it == 0).map(|((_, cluster), _)| *cluster);
+            let first = directories
+                .find(|(_, generation)| **generation == 0)
+                .map(|((_, cluster), _)| *cluster);
             let is_bootstrapped = |origin: &Origin| match origin.cluster {
                 Some(_) => origin.cluster == first,
                 None => {
@@ -245,7 +250,7 @@ impl Control<'_> {
             self.cluster
                 .members
                 .indices()
-                .find(|it| self.cluster.urls(self.world, *it, None).contains(url))
+                .find(|host| self.cluster.urls(self.world, *host, None).contains(url))
         };
         let mut others = urls.iter().filter_map(host).filter(|other| *other != member);
         let answers =

@@ -39,7 +39,7 @@ current-context: detsim
 /// Environment variables are appended. Go programs use the first value of a variable, so the user's
 /// own values win.
 pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
-    let Some(server) = members.iter().find(|it| it.is_api_server()) else { return };
+    let Some(server) = members.iter().find(|host| host.is_api_server()) else { return };
     let host = replace(&format!("${{{}.host}}", server.name), &program.placeholders);
     if server.name == name || program.name.ends_with("kubectl") {
         // These programs are not under test. Fewer garbage collections save a fifth of a run's CPU.
@@ -47,7 +47,8 @@ pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
     }
     let mut write = |path: &str, text: String| program.texts.push((path.to_owned(), text));
     if server.name == name {
-        let tokens = members.iter().map(|it| format!("{0},{0},{0},system:masters\n", it.name));
+        let tokens =
+            members.iter().map(|member| format!("{0},{0},{0},system:masters\n", member.name));
         write("etc/kubernetes/tokens.csv", tokens.collect());
         write("etc/kubernetes/audit.yaml", AUDIT_POLICY.to_owned());
         let flags = format!("--etcd-servers={ENDPOINTS} --advertise-address={host} {FLAGS}");

@@ -112,7 +112,8 @@ pub fn set_flag(flags: &mut Flags, name: &str, value: String) {
 fn program(world: &dyn World, members: &[Member], name: &str, settings: &Settings) -> Program {
     let inside = members.indexed().filter(|(_, member)| member.is_in_configuration());
     let endpoints: Vec<String> = inside.map(|(index, _)| world.client_url(index)).collect();
-    let addresses: Vec<&str> = endpoints.iter().filter_map(|it| it.rsplit("://").next()).collect();
+    let addresses: Vec<&str> =
+        endpoints.iter().filter_map(|url| url.rsplit("://").next()).collect();
     let own =
         [(OWN_NAME, name), (ADDRESSES, &addresses.join(",")), (ENDPOINTS, &endpoints.join(","))]
             .map(|(placeholder, value)| (placeholder.to_owned(), value.to_owned()));
@@ -167,11 +168,13 @@ fn placeholders(world: &dyn World, members: &[Member]) -> Vec<(String, String)> 
     for (index, member) in members.indexed() {
         let peer = world.peer_url(index);
         let client = world.client_url(index);
-        let address = client.rsplit('/').next().and_then(|it| it.rsplit_once(':'));
+        let address = client.rsplit('/').next().and_then(|address| address.rsplit_once(':'));
         let (host, port) = address.unwrap_or_default();
         for name in member.names() {
             let parts = [("peer", &*peer), ("client", &client), ("host", host), ("port", port)];
-            all.extend(parts.map(|(part, it)| (format!("${{{name}.{part}}}"), it.to_owned())));
+            all.extend(
+                parts.map(|(part, value)| (format!("${{{name}.{part}}}"), value.to_owned())),
+            );
         }
     }
     all

@@ -182,7 +182,7 @@ impl Disk {
     /// Forgets the `pending` errors, which have not occurred and so cannot explain an exit.
     pub fn forget_errors(&mut self, pending: &[DiskFault]) {
         for error in pending {
-            if let Some(last) = self.errors.iter().rposition(|it| it == error) {
+            if let Some(last) = self.errors.iter().rposition(|known| known == error) {
                 self.errors.remove(last);
             }
         }

@@ -110,14 +110,19 @@ impl Cluster {
 
     /// Resolves a member name or a name bound by `let`.
     pub fn index_of(&self, name: &str) -> Result<MemberIndex, Stop> {
-        self.members.index_where(|member| member.names().any(|it| it == name)).ok_or_else(|| {
-            Stop::Harness(format!("this run's cluster has no member or application named {name}"))
-        })
+        self.members.index_where(|member| member.names().any(|known| known == name)).ok_or_else(
+            || {
+                Stop::Harness(format!(
+                    "this run's cluster has no member or application named {name}"
+                ))
+            },
+        )
     }
 
     /// The application that serves etcd's API to the scenario's clients, if there is one.
     pub fn store(&self) -> Option<MemberIndex> {
-        self.members.index_where(|host| host.app.as_ref().is_some_and(|it| it.has("store")))
+        self.members
+            .index_where(|host| host.app.as_ref().is_some_and(|settings| settings.has("store")))
     }
 
     /// The address of a host.
@@ -137,7 +142,7 @@ impl Cluster {
 
     /// Whether a member's process is paused.
     pub fn is_paused(&self, member: MemberIndex) -> bool {
-        self.faults.has_any(member, |it| it.kind == FaultKind::Pause)
+        self.faults.has_any(member, |fault| fault.kind == FaultKind::Pause)
     }
 
     /// Whether a member is running and not paused.
@@ -147,7 +152,8 @@ impl Cluster {
 
     /// Whether a member is awake, is not stopping, and has an unimpaired disk.
     pub fn is_healthy(&self, member: MemberIndex) -> bool {
-        self.is_working(member) && !self.faults.has_any(member, |it| it.impairs == Impairs::Disk)
+        self.is_working(member)
+            && !self.faults.has_any(member, |fault| fault.impairs == Impairs::Disk)
     }
 
     /// Whether a member is healthy, except that its disk may be slow.

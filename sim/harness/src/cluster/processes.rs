@@ -49,8 +49,9 @@ impl Control<'_> {
         self.cluster[index].disk.errors = errors;
         let is_forced = launch.flag("force-new-cluster") == Some("true");
         if is_forced && self.cluster.allows_forced_loss && self.history.forced_commit.is_none() {
-            let commit = self.world.simulation().and_then(|it| it.commit_in_wal(index));
-            self.history.forced_commit = commit.map(|it| (self.world.now(), it));
+            let commit =
+                self.world.simulation().and_then(|simulation| simulation.commit_in_wal(index));
+            self.history.forced_commit = commit.map(|commit| (self.world.now(), commit));
         }
         let is_translated = self.cluster.translates_flags;
         self.world.start(index, &Launch { is_translated, ..launch.clone() })?;
@@ -313,7 +314,7 @@ impl Control<'_> {
     /// Handles an exit of an application other than an orderly stop, as its supervisor would.
     pub fn app_exited(&mut self, exit: &mut ProcessExit) {
         let member = &mut self.cluster[exit.member];
-        let is_service = member.app.as_ref().is_some_and(|it| it.has("service"));
+        let is_service = member.app.as_ref().is_some_and(|settings| settings.has("service"));
         let has_failed_start = is_service && exit.code != 0 && is_failed_start(self.history, exit);
         let restart = member.restart_delay().or(has_failed_start.then_some(SERVICE_RESTART));
         exit.expected = restart.is_some() || is_service && exit.requested;

@@ -20,15 +20,16 @@ pub fn is_failed_start(history: &History, exit: &ProcessExit) -> bool {
     let facts = history.facts();
     let started = facts.processes.starts(exit.member).next_back().expect("it has exited");
     let app = history.app_on(exit.member).expect("it is an application");
-    let calls = Vec::from_iter(history.calls_of(app).filter(|it| started <= it.invoked));
+    let calls = Vec::from_iter(history.calls_of(app).filter(|call| started <= call.invoked));
     let answered = |call: &&Operation| {
-        let created = history.watched.iter().find(|it| it.op == call.id).map(|it| it.at);
+        let created =
+            history.watched.iter().find(|watched| watched.op == call.id).map(|watched| watched.at);
         created.or(call.reply().map(|_| call.completed))
     };
     let up_at =
-        calls.iter().filter_map(answered).min().map_or(Time::NEVER, |it| it.after(FIRST_CALLS));
-    let has_come_up =
-        up_at < exit.at && calls.iter().all(|it| up_at < it.invoked || answered(it).is_some());
+        calls.iter().filter_map(answered).min().map_or(Time::NEVER, |at| at.after(FIRST_CALLS));
+    let has_come_up = up_at < exit.at
+        && calls.iter().all(|call| up_at < call.invoked || answered(call).is_some());
     let is_server = |host| history.app_on(host).is_none();
     let beginnings = facts.faults.all().map(|(at, _)| at);
     let ends = facts.faults.lasting.iter().map(|fault| fault.to);

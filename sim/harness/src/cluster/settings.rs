@@ -71,7 +71,7 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     let number = |flag, default| process.number(flag).unwrap_or(default);
     // Unlike for the other flags, 0 is a real limit for these counts and not the default.
     let count =
-        |flag, default| process.flag(flag).and_then(|it| it.parse().ok()).unwrap_or(default);
+        |flag, default| process.flag(flag).and_then(|value| value.parse().ok()).unwrap_or(default);
     let timing = Timing::of(&process.flags);
     let sleep = process.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
     Settings {
@@ -96,11 +96,11 @@ pub fn promises(history: &History) -> Vec<ProcessFlags> {
 
 fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
     let ms = |text: &str| Some(duration(text)?.as_millis() as u64);
-    let is_on = |flag, default| process.flag(flag).map_or(default, |it| it == "true");
+    let is_on = |flag, default| process.flag(flag).map_or(default, |value| value == "true");
     let kept =
         process.flag("auto-compaction-retention").filter(|_| process.compacts_automatically());
     let progress = process.flag("watch-progress-notify-interval").map_or(Some(0), ms)?;
-    let is_simple = process.flag("auth-token").is_none_or(|it| it == "simple");
+    let is_simple = process.flag("auth-token").is_none_or(|kind| kind == "simple");
     Some(ProcessFlags {
         at: process.started,
         member: process.member,

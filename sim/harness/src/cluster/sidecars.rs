@@ -19,7 +19,7 @@ impl Member {
 impl Cluster {
     /// The applications on a member's host.
     pub fn sidecars_of(&self, member: MemberIndex) -> Vec<MemberIndex> {
-        self.select(|it| it.on == Some(member))
+        self.select(|app| app.on == Some(member))
     }
 
     /// The member on whose host a sidecar runs. Any other host is returned unchanged.

@@ -135,14 +135,15 @@ impl Caller {
         }
         let mut calls = history.calls_of(app);
         let latest = calls.clone().next_back()?;
-        let mut open = calls.clone().filter(|it| it.outcome.is_none());
+        let mut open = calls.clone().filter(|call| call.outcome.is_none());
         Some(Caller {
             host,
-            members: [latest].into_iter().chain(open.clone()).map(|it| it.member).collect(),
+            members: [latest].into_iter().chain(open.clone()).map(|call| call.member).collect(),
             opens_watch: matches!(latest.call, Call::Watch(_)),
-            is_watching: open.any(|it| matches!(it.call, Call::Watch(_))),
-            has_token: calls
-                .any(|it| matches!(it.call, Call::Authenticate { .. }) && it.reply().is_some()),
+            is_watching: open.any(|call| matches!(call.call, Call::Watch(_))),
+            has_token: calls.any(|call| {
+                matches!(call.call, Call::Authenticate { .. }) && call.reply().is_some()
+            }),
             ttl: history.ttl_of(app, Time::NEVER),
         })
     }

@@ -29,7 +29,8 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
         for kind in super::ALL {
             (kind.heal)(control, member)?;
         }
-        let is_left = control.cluster.faults.has_any(member, |it| it.impairs != Impairs::Nothing);
+        let is_left =
+            control.cluster.faults.has_any(member, |fault| fault.impairs != Impairs::Nothing);
         assert!(!is_left, "each kind of fault that delays recovery must define `heal`");
     }
     control.cluster.recovery_delay = delay_of_joining(control) + delay_of_transfers(control);
@@ -46,8 +47,8 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
 /// for each other.
 fn delay_of_joining(control: &mut Control<'_>) -> Duration {
     control.note_joined();
-    let joining = control.cluster.select(|it| it.is_up() && it.is_joining()).len();
-    let gone = control.cluster.select(|it| it.is_voter() && !it.is_up()).len();
+    let joining = control.cluster.select(|member| member.is_up() && member.is_joining()).len();
+    let gone = control.cluster.select(|member| member.is_voter() && !member.is_up()).len();
     let silent = match joining {
         0 => 0,
         _ if control.world.capabilities().has(Capability::Detcd) => gone,
@@ -63,7 +64,7 @@ fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
     let capabilities = control.world.capabilities();
     let is_simulated_etcd =
         capabilities.has(Capability::VirtualTime) && !capabilities.has(Capability::Detcd);
-    let mut events = control.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
+    let mut events = control.history.nemesis_events.iter().flat_map(|event| &event.fault_events);
     let is_silent = |event: &FaultEvent| match event {
         FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => {
             fault.kind == FaultKind::HalfOpen

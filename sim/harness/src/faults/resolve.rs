@@ -22,7 +22,7 @@ pub fn resolve<'a>(name: &'a str, address: &'a mut Address) -> Injection<'a> {
         Address::Nobody => (Vec::new(), None),
     };
     let inject = move |control: &mut Control<'_>, hosts: Vec<MemberIndex>| {
-        set(control, name, hosts.first().map(|it| control.cluster.address_of(*it)).or(ip))
+        set(control, name, hosts.first().map(|host| control.cluster.address_of(*host)).or(ip))
     };
     let injection = Injection::new(Scope::Cluster(targets, Box::new(inject)));
     Injection { is_fault: false, ..injection.called("DNS change") }

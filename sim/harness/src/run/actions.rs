@@ -91,7 +91,8 @@ fn inject(
                 members.push(member);
                 runner.cluster.name_of(member)
             };
-            [sides.from, sides.to] = [from, to].map(|it| it.into_iter().map(&mut name).collect());
+            [sides.from, sides.to] =
+                [from, to].map(|side| side.into_iter().map(&mut name).collect());
             !links.is_empty()
         }
         Scope::Cluster(targets, inject) => {
@@ -125,7 +126,8 @@ fn impossible_for(cluster: &Cluster, member: MemberIndex) -> Stop {
 pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
     let is_held = |fault: ActiveFault| matches!(fault.kind, FaultKind::Pause | FaultKind::Hang);
     let stopping = |runner: &Runner<'_>| {
-        let mut stopping = members.iter().copied().filter(|it| runner.cluster[*it].is_stopping());
+        let mut stopping =
+            members.iter().copied().filter(|member| runner.cluster[*member].is_stopping());
         stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
     };
     let mut within = deadlines::stop(runner.election());
@@ -133,9 +135,9 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
     runner.pass_until(until, &mut |runner| stopping(runner).is_none())?;
     // The limit is extended only if etcd has a known reason to be slow on every late member.
     let is_slow = |member: MemberIndex| deadlines::slow_stop(&runner.history, member);
-    let late = members.iter().filter(|it| runner.cluster[**it].is_stopping());
+    let late = members.iter().filter(|member| runner.cluster[**member].is_stopping());
     if let Some(slow) = stopping(runner)
-        && late.copied().all(|it| is_slow(it).is_some())
+        && late.copied().all(|member| is_slow(member).is_some())
         && let Some(work) = is_slow(slow)
     {
         let why = format!("took more than {}s to stop: etcd waits for {work}", within.as_secs());

@@ -24,15 +24,16 @@ pub fn shown(
     activity: Activity,
     period: &Range<Time>,
 ) -> BTreeSet<Blob> {
-    let mut calls = history.calls_of(app).filter(|it| period.contains(&it.invoked));
+    let mut calls = history.calls_of(app).filter(|call| period.contains(&call.invoked));
     let keyless = |is_shown: bool| is_shown.then(Blob::default).into_iter().collect();
     match activity {
         Activity::Registered => registrations(history, app, period),
-        Activity::Renewing => keyless(calls.any(|it| it.renewal().is_some())),
+        Activity::Renewing => keyless(calls.any(|call| call.renewal().is_some())),
         Activity::Watching => {
-            let working =
-                watches_of(history, app).into_iter().filter(|it| works(history, app, it, period));
-            working.map(|it| it.request.key.clone()).collect()
+            let working = watches_of(history, app)
+                .into_iter()
+                .filter(|watch| works(history, app, watch, period));
+            working.map(|watch| watch.request.key.clone()).collect()
         }
         Activity::Calling | Activity::Writing => keyless(calls.any(|call| {
             call.reply().is_some()
@@ -85,13 +86,18 @@ impl<'a> LastAttempt<'a> {
     /// same call.
     pub fn of(history: &History, app: &App, last: &'a Operation) -> LastAttempt<'a> {
         let call = words::call(&last.call);
-        let times = match history.calls_of(app).filter(|it| words::call(&it.call) == call).count() {
-            1 => "once".to_owned(),
-            count => format!("{count} times"),
-        };
-        let cancelled = history.watched.iter().rfind(|it| it.op == last.id && it.message.canceled);
-        let is_compacted = cancelled.is_some_and(|it| it.message.compact_revision > 0);
-        let error = cancelled.map(|it| it.message.cancel_reason.as_str()).or(error_of(last));
+        let times =
+            match history.calls_of(app).filter(|other| words::call(&other.call) == call).count() {
+                1 => "once".to_owned(),
+                count => format!("{count} times"),
+            };
+        let cancelled = history
+            .watched
+            .iter()
+            .rfind(|watched| watched.op == last.id && watched.message.canceled);
+        let is_compacted = cancelled.is_some_and(|watched| watched.message.compact_revision > 0);
+        let error =
+            cancelled.map(|watched| watched.message.cancel_reason.as_str()).or(error_of(last));
         let (cause, story) = match error {
             _ if is_compacted => {
                 ("compacted revision", format!("tried {times} to {call}, which is compacted"))
@@ -114,7 +120,7 @@ impl<'a> LastAttempt<'a> {
 fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet<Blob> {
     let is_within = |operation: &&Operation| period.contains(&operation.invoked);
     let renewed = BTreeSet::from_iter(
-        history.calls_of(app).filter(is_within).filter_map(|it| Some(it.renewal()?.0)),
+        history.calls_of(app).filter(is_within).filter_map(|call| Some(call.renewal()?.0)),
     );
     let mut keys = BTreeSet::new();
     for operation in history.operations.iter().filter(is_within) {
@@ -130,7 +136,7 @@ fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet
                     keys.extend(renewed.contains(&put.lease).then_some(&put.key))
                 }
                 Step::Range { reply, .. } => keys.extend(
-                    reply.kvs.iter().filter(|it| renewed.contains(&it.lease)).map(|it| &it.key),
+                    reply.kvs.iter().filter(|kv| renewed.contains(&kv.lease)).map(|kv| &kv.key),
                 ),
                 Step::Delete { .. } => {}
             }
@@ -153,7 +159,8 @@ fn is_half_open(history: &History, app: &App, operation: &Operation) -> bool {
     let facts = history.facts();
     let open = operation.invoked..operation.completed;
     let links = [app.host, None].map(|end| (end, Some(operation.member)));
-    let mut dropped = facts.faults.instant.iter().filter(|it| it.fault.kind == FaultKind::HalfOpen);
+    let mut dropped =
+        facts.faults.instant.iter().filter(|instant| instant.fault.kind == FaultKind::HalfOpen);
     let is_dropped = dropped.any(|drop| {
         open.contains(&drop.at) && links.iter().any(|link| drop.fault.links.contains(link))
     });

@@ -50,7 +50,7 @@ impl Audits {
     /// next.
     pub fn next_at(&mut self, history: &History) -> Time {
         for (index, process) in history.processes.iter().enumerate().skip(self.seen) {
-            if history.processes[..index].iter().any(|it| it.member == process.member) {
+            if history.processes[..index].iter().any(|earlier| earlier.member == process.member) {
                 self.due.insert((process.started.after(POLL), index));
             }
         }
@@ -67,13 +67,13 @@ impl Audits {
 /// Begins the audit of each restarted voter that is serving by now.
 pub fn poll(runner: &mut Runner<'_>) {
     let now = runner.world.now();
-    while let Some(&(at, index)) = runner.audits.as_ref().and_then(|it| it.due.first())
+    while let Some(&(at, index)) = runner.audits.as_ref().and_then(|audits| audits.due.first())
         && at <= now
     {
         state(runner).due.pop_first();
         let member = runner.history.processes[index].member;
         let is_replaced =
-            runner.history.processes[index + 1..].iter().any(|it| it.member == member);
+            runner.history.processes[index + 1..].iter().any(|later| later.member == member);
         if is_replaced || !runner.cluster[member].is_up() {
             continue;
         }
@@ -101,11 +101,10 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     let member = operation.member;
     let patience = operation.completed.since(operation.invoked) * PATIENCE_FACTOR;
     let Some(reply) = operation.reply() else {
-        let process = runner
-            .history
-            .processes
-            .iter()
-            .rposition(|it| it.member == member && it.started <= operation.invoked);
+        let process =
+            runner.history.processes.iter().rposition(|process| {
+                process.member == member && process.started <= operation.invoked
+            });
         let at = operation.completed.after(POLL);
         if operation.call == all_keys(0)
             && let Some(index) = process
@@ -119,9 +118,11 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
         // A hash proves nothing until it is compared with another member's, so a peer is asked too.
         let is_hash = matches!(call, Call::HashKv { .. });
         let generation = runner.cluster[member].membership.generation;
-        let peers =
-            runner.cluster.select(|it| it.is_voter() && it.membership.generation == generation);
-        let peer = peers.into_iter().find(|it| *it != member && runner.cluster.is_healthy(*it));
+        let peers = runner
+            .cluster
+            .select(|host| host.is_voter() && host.membership.generation == generation);
+        let peer =
+            peers.into_iter().find(|peer| *peer != member && runner.cluster.is_healthy(*peer));
         ask(runner, member, call.clone(), patience);
         if is_hash && let Some(peer) = peer {
             ask(runner, peer, call, patience);
@@ -141,7 +142,7 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
                 Call::MemberList { linearizable: true },
                 Call::Status,
             ]);
-            if history.operations.iter().any(|it| matches!(it.call, Call::Auth(_))) {
+            if history.operations.iter().any(|operation| matches!(operation.call, Call::Auth(_))) {
                 calls.extend([AuthCall::Status, AuthCall::UserList, AuthCall::RoleList].map(auth));
             }
             calls
@@ -171,7 +172,7 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
 /// watches from the compaction revision, if that is recent.
 fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
     let mut revisions = BTreeSet::from([compacted - 1, compacted, compacted.midpoint(newest + 1)]);
-    revisions.retain(|it| (2..=newest).contains(it));
+    revisions.retain(|revision| (2..=newest).contains(revision));
     let watch = Watch {
         key: Blob::UNBOUNDED,
         range_end: Blob::UNBOUNDED,
@@ -213,7 +214,7 @@ pub fn all_keys(revision: i64) -> Call {
 /// because a crash during a compaction leaves the client without a response.
 fn last_compaction(history: &History) -> i64 {
     let mut all = history.operations.iter().rev();
-    let last = all.find_map(|it| match (&it.call, &it.outcome) {
+    let last = all.find_map(|operation| match (&operation.call, &operation.outcome) {
         (_, Some(Outcome::Fail(_))) => None,
         (Call::Compact { revision: revision @ 2.., .. }, _) => Some(*revision),
         _ => None,

@@ -56,7 +56,8 @@ pub fn call_with_lookup(
 ) -> Result<Call, Stop> {
     Ok(match request {
         Request::Compact { revision, physical } => {
-            let revision = revision.as_ref().map_or(known.revision, |it| number_of(runner, it));
+            let revision =
+                revision.as_ref().map_or(known.revision, |given| number_of(runner, given));
             Call::Compact { revision, physical: *physical }
         }
         Request::MemberAdd { member, learner, urls } => {
@@ -104,9 +105,9 @@ pub fn call_with_lookup(
             Call::Watch(Watch {
                 key: Blob::text(key),
                 range_end: range_end(key, extent),
-                start_revision: revision.as_ref().map_or(0, |it| number_of(runner, it)),
+                start_revision: revision.as_ref().map_or(0, |start| number_of(runner, start)),
                 prev_kv: *prev_kv,
-                request_progress_ms: progress.map_or(0, |it| it.as_millis() as u64),
+                request_progress_ms: progress.map_or(0, |interval| interval.as_millis() as u64),
                 stream: stream.as_ref().map_or(0, |name| runner.watches.stream(name)),
                 ..Watch::default()
             })
@@ -128,12 +129,13 @@ fn number_of(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 
 /// The create revision of the key with which a contender last won its election.
 fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, Stop> {
     let own = contender.key();
-    let won = runner.history.operations.iter().rev().find_map(|it| match &it.outcome {
-        Some(Outcome::Ok(Reply { body: Body::Acquired { key, create_revision }, .. })) => {
-            create_revision.filter(|_| *key == own)
-        }
-        _ => None,
-    });
+    let won =
+        runner.history.operations.iter().rev().find_map(|operation| match &operation.outcome {
+            Some(Outcome::Ok(Reply { body: Body::Acquired { key, create_revision }, .. })) => {
+                create_revision.filter(|_| *key == own)
+            }
+            _ => None,
+        });
     let lease = contender.lease;
     won.ok_or_else(|| Stop::Impossible(format!("lease {lease} has not won this election")))
 }
@@ -216,7 +218,9 @@ fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
             ..range(how)
         }),
         Request::Txn { compare, success, failure } => {
-            let branch = |all: &[Request]| all.iter().map(|it| key_operation(runner, it)).collect();
+            let branch = |all: &[Request]| {
+                all.iter().map(|request| key_operation(runner, request)).collect()
+            };
             TxnOp::Txn(Txn {
                 compare: compare.clone(),
                 success: branch(success),

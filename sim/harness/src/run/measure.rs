@@ -50,12 +50,16 @@ pub struct Sample<'a> {
 /// first response, which would measure the bootstrap. It also excludes the runner's own requests at
 /// the end of a run.
 pub fn period(history: &History, now: Time) -> Range<Time> {
-    let answered = history.operations.iter().filter(|it| it.reply().is_some());
-    let first =
-        answered.filter(|it| RequestClass::All.contains(&it.call)).map(|it| it.completed).min();
-    let is_awaited = |first: &Time| history.operations.get(1).is_some_and(|it| it.invoked < *first);
+    let answered = history.operations.iter().filter(|request| request.reply().is_some());
+    let first = answered
+        .filter(|request| RequestClass::All.contains(&request.call))
+        .map(|request| request.completed)
+        .min();
+    let is_awaited =
+        |first: &Time| history.operations.get(1).is_some_and(|second| second.invoked < *first);
     let start = first.filter(is_awaited).max(history.load.begins).unwrap_or(Time::ZERO);
-    let expiry = history.waits.iter().find(|it| it.what == Awaited::Expiry).map(|it| it.from);
+    let expiry =
+        history.waits.iter().find(|wait| wait.what == Awaited::Expiry).map(|wait| wait.from);
     start..history.load.ends.or(expiry).unwrap_or(now).min(now).max(start)
 }
 
@@ -83,8 +87,8 @@ pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> 
         }
         None => now.since(due).as_nanos() as u64,
     };
-    let sent = history.operations.iter().filter(|it| !load.retried.contains(&it.id));
-    let sent = sent.map(|it| (it, load.due(it), it.outcome.as_ref()));
+    let sent = history.operations.iter().filter(|request| !load.retried.contains(&request.id));
+    let sent = sent.map(|request| (request, load.due(request), request.outcome.as_ref()));
     let unsent =
         load.unsent.iter().chain(unsent).map(|(due, like)| (history.operation(*like), *due, None));
     let all = sent
@@ -119,13 +123,13 @@ pub fn requests(
         requests.latencies = event_latencies(history, period.clone()).into_iter().collect();
         (requests.ended, requests.served) = (requests.count(), requests.count());
     }
-    for sample in samples.iter().filter(|it| class.contains(&it.operation.call)) {
+    for sample in samples.iter().filter(|sample| class.contains(&sample.operation.call)) {
         let is_served = sample.outcome.is_some() && sample.latency != NEVER;
         requests.served += u64::from(is_served && period.contains(&sample.operation.completed));
         if sample.is_in(class, period) {
             requests.latencies.record(sample.latency);
             requests.ended += u64::from(sample.outcome.is_some());
-            requests.failed += u64::from(sample.outcome.is_some_and(|it| !it.is_ok()));
+            requests.failed += u64::from(sample.outcome.is_some_and(|outcome| !outcome.is_ok()));
         }
     }
     requests
@@ -180,7 +184,8 @@ pub fn measurement(history: &History) -> Measurement {
         Call::Http { .. } => false,
         _ => request.reply().is_none() || !RequestClass::All.contains(&request.call),
     };
-    let mut measured = history.operations.iter().filter(|it| period.contains(&it.invoked));
+    let mut measured =
+        history.operations.iter().filter(|request| period.contains(&request.invoked));
     Measurement {
         is_disturbed: history.facts().disturbances().any(|at| period.contains(&at))
             || measured.any(is_unusual),

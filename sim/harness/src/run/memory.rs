@@ -34,7 +34,8 @@ impl MemoryUsage {
     /// Counts the operations invoked since the last call.
     pub fn requested(&mut self, operations: &[Operation]) {
         let new = &operations[self.operations..];
-        self.bytes += new.iter().map(|it| OPERATION + COPIES * written(&it.call)).sum::<u64>();
+        self.bytes +=
+            new.iter().map(|operation| OPERATION + COPIES * written(&operation.call)).sum::<u64>();
         self.operations = operations.len();
     }
 

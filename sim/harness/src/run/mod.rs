@@ -131,7 +131,7 @@ pub fn record(
     }
     RunRecord {
         world: runner.world.name().to_owned(),
-        trace_hash: runner.world.simulation().map(|it| it.trace_hash()),
+        trace_hash: runner.world.simulation().map(|simulation| simulation.trace_hash()),
         simulated_ns: runner.history.ended.0,
         operations: runner.history.operations.len() as u64,
         plan: plan.to_string(),
@@ -205,8 +205,9 @@ fn execute(
 /// The text of a step's statement. If earlier lines have the same text, a comment numbers this
 /// occurrence.
 fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
-    let alike = earlier.iter().filter(|it| it.statement == step.statement);
-    let lines = BTreeSet::from_iter(alike.map(|it| it.number).filter(|it| *it < step.number));
+    let alike = earlier.iter().filter(|other| other.statement == step.statement);
+    let lines =
+        BTreeSet::from_iter(alike.map(|other| other.number).filter(|number| *number < step.number));
     match lines.len() {
         0 => step.statement.to_string(),
         count => format!("{} # occurrence {}", step.statement, count + 1),
@@ -216,7 +217,8 @@ fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
 /// The first statement, other than a wait, that a run skips by ending early. A branch (`from`)
 /// skips none, because it only explores a few seconds of a run that was already executed in full.
 fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
-    let is_branch = script.statements().any(|(_, it)| matches!(it, Statement::From(_)));
+    let is_branch =
+        script.statements().any(|(_, statement)| matches!(statement, Statement::From(_)));
     if is_branch {
         return None;
     }
@@ -241,19 +243,23 @@ fn shut_down(
         Some(Stop::Failed | Stop::Ended | Stop::CutShort(_)) => settle(runner),
         Some(_) => Ok(()),
     };
-    let later = settled.err().filter(|it| !matches!(it, Stop::Failed | Stop::Ended));
+    let later = settled.err().filter(|error| !matches!(error, Stop::Failed | Stop::Ended));
     match later.or(stop) {
         None | Some(Stop::Ended) => Ending::Completed,
         // A storm leaves the later expectations unchecked, which the script must have accepted.
         Some(Stop::Failed) if runner.app_calls.has_stormed && runner.options.accepts_storms() => {
             Ending::Completed
         }
-        Some(Stop::Failed) => match rest.iter().skip(1).find(|it| !is_for_judge(it.statement)) {
-            Some(next) => Ending::CutShort(format!("the run stopped before `{}`", next.statement)),
-            None => Ending::Completed,
-        },
+        Some(Stop::Failed) => {
+            match rest.iter().skip(1).find(|step| !is_for_judge(step.statement)) {
+                Some(next) => {
+                    Ending::CutShort(format!("the run stopped before `{}`", next.statement))
+                }
+                None => Ending::Completed,
+            }
+        }
         Some(Stop::Unsupported(why))
-            if runner.cluster.members.iter().all(|it| it.launch.is_none()) =>
+            if runner.cluster.members.iter().all(|host| host.launch.is_none()) =>
         {
             Ending::NotBegun(why)
         }
@@ -273,7 +279,8 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     let healed = runner.history.healed.filter(|_| !runner.history.survivors.is_empty());
     runner.history.quiet_periods.retain(|period| Some(period.healed) != healed);
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
-    let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
+    let mut internals =
+        runner.world.simulation_mut().map(|simulation| simulation.internals()).unwrap_or_default();
     runner.world.conclude(&mut runner.history);
     for deviation in &mut runner.execution.deviations {
         if let Observed::StillRunning(member) = deviation.event {
@@ -315,14 +322,19 @@ fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
 fn note_shortfalls(runner: &mut Runner<'_>) {
     /// A smaller shortfall can be due to chance.
     const MISSING_MIN: u64 = 20;
-    let requests =
-        || runner.history.operations.iter().filter(|it| !matches!(it.call, Call::Watch(_)));
+    let requests = || {
+        runner
+            .history
+            .operations
+            .iter()
+            .filter(|operation| !matches!(operation.call, Call::Watch(_)))
+    };
     let served = requests()
-        .find(|it| it.call.is_linearizable() && it.reply().is_some())
-        .map_or(Time::NEVER, |it| it.completed);
+        .find(|request| request.call.is_linearizable() && request.reply().is_some())
+        .map_or(Time::NEVER, |request| request.completed);
     let started = requests()
-        .take_while(|it| it.invoked < served)
-        .map(|it| it.completed)
+        .take_while(|request| request.invoked < served)
+        .map(|request| request.completed)
         .fold(served, Time::max);
     let has_cause = runner.history.facts().disturbances().next().is_some();
     for Demand { kind, made, asked, asked_after_start: due } in runner.traffic.demands(started) {

@@ -47,7 +47,7 @@ fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> 
 fn servers(script: &Script, options: &Options) -> Vec<Launch> {
     let mut all = vec![Launch { is_translated: options.translates_flags(), ..Launch::default() }];
     let flags = script.statements().flat_map(|(_, statement)| statement.flags());
-    for flag in flags.filter(|it| [SERVER, "compat-version"].contains(&it.name.as_str())) {
+    for flag in flags.filter(|flag| [SERVER, "compat-version"].contains(&flag.name.as_str())) {
         for launch in with_flag(&all, flag) {
             if !all.contains(&launch) {
                 all.push(launch);
@@ -65,7 +65,10 @@ fn with_flag(launches: &[Launch], flag: &Flag) -> Vec<Launch> {
         launch.flags.push((flag.name.clone(), value.clone()));
         launch
     };
-    launches.iter().flat_map(|it| flag.choices.iter().map(move |value| with(it, value))).collect()
+    launches
+        .iter()
+        .flat_map(|launch| flag.choices.iter().map(move |value| with(launch, value)))
+        .collect()
 }
 
 /// The first error, if every server refuses every value of a flag. `None` if any combination works.

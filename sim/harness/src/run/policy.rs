@@ -21,7 +21,7 @@ const FORMER_CHECKERS: [(&str, &str); 4] = [
 /// it.
 pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
     let mut policy = Policy {
-        withheld: options.withheld().iter().map(|it| it.name().to_owned()).collect(),
+        withheld: options.withheld().iter().map(|exemption| exemption.name().to_owned()).collect(),
         accepted: options.accepted().map(str::to_owned).collect(),
         reproduced: options.reproduced().map(str::to_owned).collect(),
         warned: options.warned(),

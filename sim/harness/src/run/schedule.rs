@@ -144,7 +144,7 @@ pub fn run_for(
                 schedule.push(began.after(*after), Pending::Timed(action.clone()));
             }
             Statement::Nemesis(Named { kind, settings }) => {
-                let entry = registry.vocabulary().nemeses.iter().find(|it| it.name == kind);
+                let entry = registry.vocabulary().nemeses.iter().find(|entry| entry.name == kind);
                 let entry =
                     entry.ok_or_else(|| Stop::Harness(format!("there is no nemesis `{kind}`")))?;
                 let index = schedule.nemeses.len();
@@ -259,10 +259,10 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<M
     // Drop the fault if one of its actions cannot apply to the application or sidecar that it
     // targets.
     let apps = view.named(&view.apps);
-    let sidecars = view.named(&runner.cluster.select(|it| it.on.is_some()));
+    let sidecars = view.named(&runner.cluster.select(|host| host.on.is_some()));
     let actions = || parts.iter().map(|(_, action)| action);
-    if actions().flat_map(members_of).any(|it| apps.contains(it))
-        || actions().flat_map(hosts_of).any(|it| sidecars.contains(it))
+    if actions().flat_map(members_of).any(|target| apps.contains(target))
+        || actions().flat_map(hosts_of).any(|target| sidecars.contains(target))
     {
         parts.clear();
     }
@@ -292,8 +292,10 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     let is_free = |host| {
         cluster.faults.impaired_links().all(|(from, to)| ![from, to].contains(&End::Member(host)))
     };
-    let callers =
-        apps.iter().copied().filter(|host| is_free(*host) && caller.is_none_or(|it| it == *host));
+    let callers = apps
+        .iter()
+        .copied()
+        .filter(|host| is_free(*host) && caller.is_none_or(|calling| calling == *host));
     View {
         names: cluster.members.iter().map(|member| member.name.clone()).collect(),
         members: inside.len(),

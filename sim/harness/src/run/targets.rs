@@ -92,9 +92,10 @@ impl Runner<'_> {
                     inside.into_iter().filter(|member| self.cluster[*member].is_up()).collect();
                 self.drawn(up, 1)
             }
-            Target::Rest => {
-                inside.into_iter().filter(|it| self.cluster[*it].aliases.is_empty()).collect()
-            }
+            Target::Rest => inside
+                .into_iter()
+                .filter(|member| self.cluster[*member].aliases.is_empty())
+                .collect(),
             Target::Clients => Vec::new(),
         })
     }

@@ -45,7 +45,7 @@ impl Watches {
 
     /// The number of the stream with this name, as `Watch::stream` takes it.
     pub fn stream(&mut self, name: &str) -> u32 {
-        let index = self.streams.iter().position(|it| it == name).unwrap_or_else(|| {
+        let index = self.streams.iter().position(|known| known == name).unwrap_or_else(|| {
             self.streams.push(name.to_owned());
             self.streams.len() - 1
         });
@@ -91,7 +91,8 @@ pub fn close_due(runner: &mut Runner<'_>) {
 /// The outcome of a watch so far. For a scenario, a watch has failed if the member has canceled it
 /// or has never confirmed it, even though its gRPC stream then ends without an error.
 pub fn result(history: &History, op: OpId) -> Ended {
-    let mut messages = history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
+    let mut messages =
+        history.watched.iter().filter(|watched| watched.op == op).map(|watched| &watched.message);
     let canceled = messages.clone().find_map(|message| match message.compact_revision {
         0 if message.cancel_reason.is_empty() => None,
         0 => Some(message.cancel_reason.as_str()),

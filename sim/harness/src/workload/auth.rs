@@ -128,10 +128,11 @@ impl AuthWorkload {
             needs_login: true,
             has_watch: false,
         };
-        let users =
-            (0..NAMES).map(|it| AuthCall::UserAdd { user: user(it), password: "word0".to_owned() });
-        let roles = (0..NAMES).map(|it| AuthCall::RoleAdd { role: role(it) });
-        let grants = (0..NAMES).map(|it| AuthCall::UserGrant { user: user(it), role: role(it) });
+        let users = (0..NAMES)
+            .map(|number| AuthCall::UserAdd { user: user(number), password: "word0".to_owned() });
+        let roles = (0..NAMES).map(|number| AuthCall::RoleAdd { role: role(number) });
+        let grants =
+            (0..NAMES).map(|number| AuthCall::UserGrant { user: user(number), role: role(number) });
         AuthWorkload {
             setup: users.chain(roles).chain(grants).collect(),
             passwords: Default::default(),
@@ -177,7 +178,9 @@ impl AuthWorkload {
             75..80 => AuthCall::UserAdd { user, password: format!("word{password}") },
             80..83 => {
                 // Deleting a role changes every user who has it, so all users are read next.
-                self.setup.extend((0..NAMES).map(|it| AuthCall::UserGet { user: self::user(it) }));
+                self.setup.extend(
+                    (0..NAMES).map(|number| AuthCall::UserGet { user: self::user(number) }),
+                );
                 self.setup.push_back(AuthCall::RoleAdd { role: role.clone() });
                 AuthCall::RoleDelete { role }
             }

@@ -88,7 +88,7 @@ impl Source {
         let own = self.lines.len()..self.lines.len() + 1;
         let above = self.groups.last_mut().map(|group| (&self.lines[group[0].start], group));
         match (line.mark, above.filter(|(first, _)| !first.pieces.is_empty())) {
-            (Mark::Profile, _) if self.lines.iter().any(|it| !it.is_blank()) => {
+            (Mark::Profile, _) if self.lines.iter().any(|above| !above.is_blank()) => {
                 return Err("`profile` must be the first statement of its file".to_owned());
             }
             (mark, _) if line.text.is_empty() && !matches!(mark, Mark::Plain | Mark::Profile) => {
@@ -114,12 +114,16 @@ impl SourceLine {
     /// Fails with the column of a `{` that is not closed.
     fn read(number: u32, line: &str) -> Result<SourceLine, u32> {
         let (letters, comment) = scan(line);
-        let word: String = letters.iter().map(|it| it.letter).take_while(|it| *it != ' ').collect();
+        let word: String = letters
+            .iter()
+            .map(|letter| letter.letter)
+            .take_while(|letter| *letter != ' ')
+            .collect();
         let times = word.strip_suffix('x').and_then(|count| count.parse().ok()).map(Mark::Times);
         let mark = meant(&MARKS, &word).or(times);
         let letters = letters.get(mark.map_or(0, |_| word.len() + 1)..).unwrap_or_default();
         let pieces = if mark == Some(Mark::Profile) { Vec::new() } else { pieces(letters)? };
-        let text = letters.iter().map(|it| it.letter).collect();
+        let text = letters.iter().map(|letter| letter.letter).collect();
         Ok(SourceLine { number, mark: mark.unwrap_or(Mark::Plain), text, pieces, comment })
     }
 
@@ -133,7 +137,7 @@ impl SourceLine {
 
     /// Whether the line's statement is the same for every seed.
     pub fn is_literal(&self) -> bool {
-        !self.names_members() && self.pieces.iter().all(|it| matches!(it, Piece::Letter(..)))
+        !self.names_members() && self.pieces.iter().all(|piece| matches!(piece, Piece::Letter(..)))
     }
 }
 
@@ -153,7 +157,7 @@ fn scan(line: &str) -> (Vec<Letter>, Option<String>) {
     let mut is_quoted = false;
     let mut is_escaped = false;
     for (column, (at, letter)) in (1..).zip(line.char_indices()) {
-        let before = letters.last().map_or(' ', |it| it.letter);
+        let before = letters.last().map_or(' ', |last| last.letter);
         if !is_quoted && letter == '#' && matches!(before, ' ' | ';' | '"') {
             comment = Some(line[at + 1..].to_owned());
             break;

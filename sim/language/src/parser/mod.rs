@@ -66,7 +66,7 @@ fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
     let mut start = 1;
     for pair in words.windows(2) {
         let joined = pair.join("-");
-        let is_known = examples().any(|example| example.text.split(' ').any(|it| it == joined));
+        let is_known = examples().any(|example| example.text.split(' ').any(|word| word == joined));
         if is_known && start <= column {
             let what = format!("`{}` is written as one word: `{joined}`", pair.join(" "));
             return Some((start, Problem::Invalid(what)));
@@ -78,8 +78,10 @@ fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
 
 /// The variables for the addresses of all applications in a script's text.
 fn app_hosts(script: &str) -> Vec<String> {
-    let names = script.lines().filter_map(|it| it.trim_start().strip_prefix("app "));
-    names.filter_map(|it| Some(format!("${{{}.host}}", it.split_whitespace().next()?))).collect()
+    let names = script.lines().filter_map(|line| line.trim_start().strip_prefix("app "));
+    names
+        .filter_map(|rest| Some(format!("${{{}.host}}", rest.split_whitespace().next()?)))
+        .collect()
 }
 
 impl Reader {

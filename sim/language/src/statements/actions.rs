@@ -63,7 +63,7 @@ syntax! {
 
     "half-open n1 -> n2": "drops the connections between n1 and n2 without notifying n1"
     Action::HalfOpen(sides) = ["half-open" {sides: Check(SIDES,
-        |it| it.direction == Direction::OneWay,
+        |sides| sides.direction == Direction::OneWay,
         "write `half-open` with `->`, not `|`: the side left of the arrow is not notified")}],
         needs [LinkFaults];
 
@@ -96,7 +96,7 @@ syntax! {
 
     "processor n1 cores=4" or "cpu": "sets a host's number of cores, before its member starts"
     Action::Cores(targets, cores) = ["processor" {targets: TARGETS} {cores: Check(
-        Set("cores", POSITIVE), |it| *it <= 64, "`cores=` must be at most 64")}],
+        Set("cores", POSITIVE), |cores| *cores <= 64, "`cores=` must be at most 64")}],
         needs [Cores], members targets;
 
     "stall n1 one-in=300 longest=5ms": "delays single threads of a real server at random"
@@ -131,7 +131,7 @@ syntax! {
 
 pub const SIDES: Check<Table<Sides>> = Check(
     ANY_SIDES,
-    |it| !(it.from.contains(&Target::Rest) && it.to.contains(&Target::Rest)),
+    |sides| !(sides.from.contains(&Target::Rest) && sides.to.contains(&Target::Rest)),
     "only one side can be `rest`, which means the members that the other side does not name",
 );
 
@@ -154,8 +154,11 @@ syntax! {
     Address::Nobody = ["nobody"];
 }
 
-const HOST_NAME: Word<String> =
-    Word("a host name like `p1.test`", |it| host_name(&format!("http://{it}:0")), String::clone);
+const HOST_NAME: Word<String> = Word(
+    "a host name like `p1.test`",
+    |text| host_name(&format!("http://{text}:0")),
+    String::clone,
+);
 
 /// The message classes by keyword.
 pub const CLASSES: [(&str, MessageClass); 6] = [
@@ -187,9 +190,9 @@ syntax! {
     DiskFault::SyncLatency(OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib }) = [
         {(min_ns, max_ns): Set("sync-latency", SPAN_NS)} {tail_per_10k: Or(Set("tail", PERCENT), 0)}
         {ns_per_kib: unwritten::<u64>()}], needs [SlowDisks];
-    DiskFault::Bandwidth(bytes) = [{bytes: Check(Set("bandwidth", SIZE), |it| *it > 0,
+    DiskFault::Bandwidth(bytes) = [{bytes: Check(Set("bandwidth", SIZE), |bytes| *bytes > 0,
         "`bandwidth=` must be more than 0; to block a disk, use `hang`")}], needs [ThrottledDisks];
-    DiskFault::Iops(requests) = [{requests: Check(Set("iops", NUMBER), |it| *it > 0,
+    DiskFault::Iops(requests) = [{requests: Check(Set("iops", NUMBER), |requests| *requests > 0,
         "`iops=` must be more than 0; to block a disk, use `hang`")}], needs [ThrottledDisks];
     DiskFault::Hang = ["hang"], needs [DiskFaults];
     DiskFault::SyncError = ["sync-error"], needs [DiskFaults];
@@ -248,7 +251,7 @@ pub const CRASH_TRIGGER_WORDS: &[&str] = &words(&CRASH_TRIGGERS);
 const TRIGGER: OneOf<CrashTrigger> = OneOf("an event", &CRASH_TRIGGERS);
 const DISK_TRIGGER: Check<OneOf<CrashTrigger>> = Check(
     TRIGGER,
-    |it| it.is_on_disk(),
+    |trigger| trigger.is_on_disk(),
     "`within=` needs a disk operation; for a message or a stall, use `before=` or `after=`",
 );
 const COUNT: Or<Set<Word<u32>>> = Or(Set("count", POSITIVE), 1);
@@ -257,7 +260,7 @@ const BACK: Opt<Set<Word<Duration>>> = Opt(Set("back", DURATION));
 
 const CRASH_POINT: Check<Table<CrashPoint>> = Check(
     ANY_CRASH_POINT,
-    |it| it.power && it.occasion.is_on_disk() || !it.names_only,
+    |point| point.power && point.occasion.is_on_disk() || !point.names_only,
     "`names-only` needs `power`, and an event that is a disk operation, such as `after=sync`",
 );
 
@@ -285,7 +288,9 @@ syntax! {
 
 const PPM: Word<i32> = Word(
     "parts per million like `+200ppm`, less than a million",
-    |it| it.strip_suffix("ppm")?.parse().ok().filter(|ppm: &i32| ppm.unsigned_abs() < 1_000_000),
+    |text| {
+        text.strip_suffix("ppm")?.parse().ok().filter(|ppm: &i32| ppm.unsigned_abs() < 1_000_000)
+    },
     |ppm| format!("{ppm:+}ppm"),
 );
 
@@ -313,7 +318,7 @@ syntax! {
     Stall { sites, one_in, longest, shortest } = [{sites: SITES}
         {one_in: Or(Set("one-in", POSITIVE), 1)}
         {shortest: Or(Set("shortest", DURATION), Duration::ZERO)}
-        {longest: Check(Set("longest", DURATION), |it| !it.is_zero(),
+        {longest: Check(Set("longest", DURATION), |longest| !longest.is_zero(),
             "`longest=` must be more than 0s; to end the stalls, use `never`")}];
 }
 
@@ -322,13 +327,13 @@ syntax! {
     StallSites::All = [];
     StallSites::Sample { one_in, salt } = [{one_in: Set("call-sites", POSITIVE)} {salt: SALT}];
     StallSites::Functions { one_in, salt } = [{one_in: Set("functions", POSITIVE)} {salt: SALT}];
-    StallSites::Named(name) = [{name: Check(Set("function", QUOTED), |it| !it.is_empty(),
+    StallSites::Named(name) = [{name: Check(Set("function", QUOTED), |name| !name.is_empty(),
         "`function=` is empty: give the end of a Go function's name")}];
     StallSites::Lines { one_in, salt } = [{one_in: Set("lines", POSITIVE)} {salt: SALT}];
     StallSites::Unlocks { one_in, salt } = [{one_in: Set("unlocks", POSITIVE)} {salt: SALT}];
-    StallSites::Within(name) = [{name: Check(Set("within", QUOTED), |it| !it.is_empty(),
+    StallSites::Within(name) = [{name: Check(Set("within", QUOTED), |name| !name.is_empty(),
         "`within=` is empty: give the end of a Go function's name")}];
-    StallSites::Places(list) = [{list: Check(Set("places", QUOTED), |it| it.split(',').all(is_place),
+    StallSites::Places(list) = [{list: Check(Set("places", QUOTED), |list| list.split(',').all(is_place),
         "`places=` expects source lines like `mvcc/kvstore.go:212,wal/wal.go:840`")}];
 }
 

@@ -94,17 +94,19 @@ const MESSAGE: Custom<String> = custom(
 pub const TTL: Set<Word<i64>> = Set("ttl", SECONDS);
 const SECONDS: Word<i64> = Word(
     "whole seconds like `10s`",
-    |it| duration(it).filter(|it| it.subsec_nanos() == 0).map(|it| it.as_secs() as i64),
+    |text| duration(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs() as i64),
     |seconds| format!("{seconds}s"),
 );
 const KEYS: Word<Vec<String>> = Word(
     "a list",
-    |list| Some(list.split(',').map(|it| it.trim().to_owned()).collect()),
+    |list| Some(list.split(',').map(|key| key.trim().to_owned()).collect()),
     |keys| TEXT.text(&keys.join(",")),
 );
 const EVENTS: Word<Vec<String>> = Word(KEYS.0, KEYS.1, |events| TEXT.text(&events.join(", ")));
-const CODE: Custom<String> =
-    Custom { words: || CODES.to_vec(), ..name(|it| it.word_of("a gRPC status code", &CODES)) };
+const CODE: Custom<String> = Custom {
+    words: || CODES.to_vec(),
+    ..name(|parser| parser.word_of("a gRPC status code", &CODES))
+};
 
 const SELECTOR: Word<String> = Word(
     "a metric's name with optional labels, like \"etcd_server_has_leader\"",
@@ -114,7 +116,7 @@ const SELECTOR: Word<String> = Word(
 const METRIC: Word<Comparison> = Word(
     "a comparison of a metric with a number or another metric, like \"etcd_server_has_leader = 1\"",
     |text| {
-        let end = text.find(|it| it == ' ' || it == '{' || SIGN.contains(&it))?;
+        let end = text.find(|letter| letter == ' ' || letter == '{' || SIGN.contains(&letter))?;
         let labels = if text[end..].starts_with('{') { text[end..].find('}')? + 1 } else { 0 };
         let subject = &text[..end + labels];
         let rest = text[end + labels..].trim_start();
@@ -164,7 +166,7 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
         0 => names().any(|name| ends_with_words(name, part)),
         _ => part.parse::<usize>().is_ok() || names().any(|name| name == *part),
     };
-    let unknown = subject.split('.').enumerate().find(|it| !is_known(it));
+    let unknown = subject.split('.').enumerate().find(|part| !is_known(part));
     if *relation == Relation::Equal && NOT_FIELDS.contains(&subject.as_str()) {
         return Err(Failure::Mismatch);
     } else if subject == "code" && *relation != Relation::Equal {

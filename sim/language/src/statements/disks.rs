@@ -10,7 +10,8 @@ use crate::value::{decimal, duration, show_duration, undecimal};
 /// Matches only a line that has the word `usual`. Without it, the same settings are faults.
 pub const USUAL_DISK: Custom<DiskModel> = Custom {
     parse: |parser| {
-        let is_usual = parser.rest().any(|it| matches!(it, TokenKind::Word(word) if word == USUAL));
+        let is_usual =
+            parser.rest().any(|token| matches!(token, TokenKind::Word(word) if word == USUAL));
         if !is_usual {
             return Err(Failure::Mismatch);
         }
@@ -32,8 +33,8 @@ const NOT_ZERO: &str = "a limit must be more than 0; to block a disk, use `hang`
 syntax! {
     const MODEL: DiskModel;
     DiskModel { sync, bandwidth, iops, throttle, requests_per_sync } = [{sync: Opt(SYNC_TIME)}
-        {bandwidth: Opt(Check(Set("bandwidth", SIZE), |it| *it > 0, NOT_ZERO))}
-        {iops: Opt(Check(Set("iops", NUMBER), |it| *it > 0, NOT_ZERO))}
+        {bandwidth: Opt(Check(Set("bandwidth", SIZE), |bytes| *bytes > 0, NOT_ZERO))}
+        {iops: Opt(Check(Set("iops", NUMBER), |requests| *requests > 0, NOT_ZERO))}
         {throttle: Opt(Set("throttle", OneOf("a kind of throttle", &Throttling::WORDS)))}
         {requests_per_sync: Opt(Check(Set("requests-per-sync", NUMBER),
             |count| (1..=100).contains(count), "`requests-per-sync=` must be from 1 to 100"))}];
@@ -55,7 +56,7 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
     |text| {
         let point = |point: &str| {
             let (share, time) = point.split_once(':')?;
-            let share = decimal(share, DECIMALS).filter(|it| *it <= 1_000_000)?;
+            let share = decimal(share, DECIMALS).filter(|share| *share <= 1_000_000)?;
             Some((share as u32, duration(time)?.as_nanos() as u64))
         };
         let points: Vec<(u32, u64)> = text.split(',').map(point).collect::<Option<_>>()?;

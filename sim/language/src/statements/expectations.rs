@@ -105,7 +105,7 @@ syntax! {
 
 pub const CLASS: OrShown<OneOf<RequestClass>> =
     OrShown(OneOf("a request", &RequestClass::WORDS), RequestClass::All);
-const RATE: Word<u64> = Word("a rate like `200/s`", rate, |it| format!("{it}/s"));
+const RATE: Word<u64> = Word("a rate like `200/s`", rate, |rate| format!("{rate}/s"));
 
 /// `p99`, `p99.9`, `median` or `max`, in hundredths of a percent.
 const PERCENTILE: Custom<u32> = Custom {
@@ -146,7 +146,7 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
 
 /// A checker, a rule, or `checker/rule`. The parser does not know the rules of a user's own
 /// checker, so it accepts any rule after that checker's name.
-pub const FINDING: Custom<String> = custom(finding, |it| TEXT.print(it));
+pub const FINDING: Custom<String> = custom(finding, |name| TEXT.print(name));
 
 fn finding(parser: &mut Parser) -> Parsed<String> {
     const WANTED: &str = "a checker, a rule, or `checker/rule`";

@@ -31,7 +31,7 @@ syntax! {
     "get k rev=first": "reads a key at the revision that the request with `as=first` returned"
     Request::Get { key, extent, revision, how } = ["get" {key: KEY} {extent: EXTENT}
         {revision: Or(REV, NEWEST)}
-        {how: Check(HOW, |it| it.words("sort").len() < 2, "`sort=` accepts only one field")}],
+        {how: Check(HOW, |how| how.words("sort").len() < 2, "`sort=` accepts only one field")}],
         needs how.has("streamed").then_some(RangeStream);
 
     "delete k" or "del" "remove": "deletes a key"
@@ -215,9 +215,10 @@ const LEASE: Or<Set<Word<i64>>> = Or(Set("lease", INTEGER), 0);
 const HOLDER: Check<Or<Set<Word<i64>>>> =
     Check(LEASE, |id| *id != 0, "this request needs a lease: add `lease=7`, after `lease-grant 7`");
 const PASSWORD: OrShown<Set<Word<String>>> = OrShown(Set("password", TEXT), String::new());
-const URLS: Then<Set<Word<String>>> = Then(Set("urls", TEXT), |it, urls| check_variables(it, urls));
+const URLS: Then<Set<Word<String>>> =
+    Then(Set("urls", TEXT), |parser, urls| check_variables(parser, urls));
 const RANGE_END: Set<Word<Blob>> =
-    Set("to", Word(KEY.0, NAME.1, |it| TEXT.text(&String::from_utf8_lossy(&it.0).into())));
+    Set("to", Word(KEY.0, NAME.1, |end| TEXT.text(&String::from_utf8_lossy(&end.0).into())));
 const PATH: Check<Word<String>> = Check(
     free("a path, such as /metrics"),
     |path| {
@@ -230,7 +231,7 @@ const PATH: Check<Word<String>> = Check(
 
 const PROGRESS: Check<Opt<Set<Word<Duration>>>> = Check(
     Opt(Set("progress", DURATION)),
-    |it| it.is_none_or(|it| it.as_millis() > 0),
+    |given| given.is_none_or(|interval| interval.as_millis() > 0),
     "`progress=` must be at least 1ms",
 );
 const FOR: Set<Word<Duration>> = Set("for", DURATION);
@@ -252,7 +253,11 @@ const WATCH_END: Custom<WatchEnd> = custom(
 );
 
 const fn blob(what: &'static str) -> Word<Blob> {
-    Word(what, |it| Some(Blob::text(it)), |it| KEY.text(&String::from_utf8_lossy(&it.0).into()))
+    Word(
+        what,
+        |word| Some(Blob::text(word)),
+        |blob| KEY.text(&String::from_utf8_lossy(&blob.0).into()),
+    )
 }
 
 /// A request with the settings that all requests share, and its expected answers.
@@ -270,7 +275,8 @@ const NAMED: Set<Custom<String>> = Set("as", NEW_REVISION);
 const TIMEOUT: Set<Word<Duration>> = Set("timeout", DURATION);
 
 /// An operation that `at` schedules.
-pub const NOT_AWAITED: Custom<Box<Operation>> = custom(not_awaited, |it| OPERATION.print(it));
+pub const NOT_AWAITED: Custom<Box<Operation>> =
+    custom(not_awaited, |operation| OPERATION.print(operation));
 
 /// The targets of an operation. All of them must be members.
 pub fn members_of(operation: &Operation) -> impl Iterator<Item = &Target> {
@@ -307,7 +313,7 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
 
 /// Takes a setting from anywhere before the semicolon, even from inside a transaction.
 fn anywhere<S: Syntax>(parser: &mut Parser, setting: &Set<S>) -> Parsed<Option<S::Value>> {
-    let len = parser.rest().take_while(|it| **it != TokenKind::Semicolon).count();
+    let len = parser.rest().take_while(|token| **token != TokenKind::Semicolon).count();
     let is_wanted =
         |token: &TokenKind| matches!(token, TokenKind::Setting { name, .. } if name == setting.0);
     if !parser.rest().take(len).any(is_wanted) {

@@ -212,8 +212,8 @@ syntax! {
     const ORIGIN: Origin;
     Origin::File(file) = [{file: Set("file", TEXT)}];
     Origin::Generated { bytes, value_bytes } = [
-        {bytes: Check(SIZE, |it| *it <= 2 << 30, "`preload` generates at most 2GB")}
-        {value_bytes: Or(Check(Set("size", SIZE), |it| (1..=1 << 20).contains(it),
+        {bytes: Check(SIZE, |bytes| *bytes <= 2 << 30, "`preload` generates at most 2GB")}
+        {value_bytes: Or(Check(Set("size", SIZE), |bytes| (1..=1 << 20).contains(bytes),
             "`size=` is the size of one value, and must be from 1 to 1MB"), 4 << 10)}];
 }
 
@@ -225,11 +225,13 @@ syntax! {
 }
 
 /// Accepts only a single named member, because two hosts cannot have the same address.
-const HOSTS: Custom<Vec<Target>> =
-    custom(|parser| Ok(vec![Target::Name(MEMBER.parse(parser)?)]), |it| TARGETS.print(it));
+const HOSTS: Custom<Vec<Target>> = custom(
+    |parser| Ok(vec![Target::Name(MEMBER.parse(parser)?)]),
+    |targets| TARGETS.print(targets),
+);
 
 const PATH: Word<String> =
-    Word("an absolute path", |it| it.starts_with('/').then(|| it.to_owned()), free("").2);
+    Word("an absolute path", |text| text.starts_with('/').then(|| text.to_owned()), free("").2);
 
 const CAPABILITY: Custom<Capability> = Custom {
     parse: |parser| Ok(Capability::ALL[parser.one_of("a capability", Capability::NAMES)?]),
@@ -242,10 +244,11 @@ const OF: &[Parameter] =
 const SOURCES: Custom<Vec<RandomSource>> = Custom {
     parse: |parser| {
         let given = OF.parse(parser)?;
-        Ok(given.words("of").iter().filter_map(|it| meant(&RandomSource::ALL, it)).collect())
+        Ok(given.words("of").iter().filter_map(|word| meant(&RandomSource::ALL, word)).collect())
     },
     print: |sources| {
-        let words: Vec<&str> = sources.iter().map(|it| word_for(&RandomSource::ALL, it)).collect();
+        let words: Vec<&str> =
+            sources.iter().map(|source| word_for(&RandomSource::ALL, source)).collect();
         if words.is_empty() { String::new() } else { format!(" of={}", words.join(",")) }
     },
     words: || OF.words(),
@@ -356,14 +359,14 @@ fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
     let missing = "an application needs its command: `cmd=\"./program ${endpoints}\"`";
     let command = settings.text("cmd").ok_or(missing)?;
     apps::split(command).ok_or("`cmd=` names no program, or has a quote that is not closed")?;
-    if settings.duration("restart").is_some_and(|it| it.is_zero()) {
+    if settings.duration("restart").is_some_and(|delay| delay.is_zero()) {
         return Err("`restart=` must be more than zero".to_owned());
     }
-    if settings.number("cpus").is_some_and(|it| !(1..=64).contains(&it)) {
+    if settings.number("cpus").is_some_and(|cpus| !(1..=64).contains(&cpus)) {
         return Err("`cpus=` must be from 1 to 64".to_owned());
     }
     match settings.text("on") {
-        Some(host) if !parser.members.iter().any(|it| it == host) => {
+        Some(host) if !parser.members.iter().any(|member| member == host) => {
             let members = parser.members.join(", ");
             return Err(format!("`on=` must name a member ({members}), not `{host}`"));
         }
@@ -373,7 +376,7 @@ fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
         _ => {}
     }
     let known = apps::VARIABLES.into_iter().chain(parser.app_hosts.iter().map(String::as_str));
-    let rest = known.fold(command.to_owned(), |text, it| text.replace(it, ""));
+    let rest = known.fold(command.to_owned(), |text, variable| text.replace(variable, ""));
     check_variables(parser, &rest).map_err(|_| {
         format!(
             "`cmd=` has an unknown variable. It can use {}; ${{NAME.client}}, ${{NAME.host}} and \

@@ -51,8 +51,8 @@ pub(super) struct Cursor {
 
 impl Cursor {
     pub fn new(tokens: Vec<Token>, end: u32) -> Cursor {
-        let semicolon = tokens.iter().find(|it| it.kind == TokenKind::Semicolon);
-        let semicolon = semicolon.map(|it| it.column);
+        let semicolon = tokens.iter().find(|token| token.kind == TokenKind::Semicolon);
+        let semicolon = semicolon.map(|token| token.column);
         Cursor { rest: tokens.into(), semicolon, end, hints: Vec::new() }
     }
 }
@@ -110,7 +110,9 @@ impl Parser {
             let (what, words) = match hint {
                 Hint::Word(word) => (format!("`{word}`"), vec![*word]),
                 Hint::Setting(name) => (format!("`{name}=`"), vec![*name]),
-                Hint::Described(what, all) => (what.clone(), all.iter().map(|it| &**it).collect()),
+                Hint::Described(what, all) => {
+                    (what.clone(), all.iter().map(|word| &**word).collect())
+                }
             };
             valid.extend(words);
             if !expected.contains(&what) {
@@ -298,8 +300,9 @@ impl Parser {
             TokenKind::Word(word) => (word, None),
             _ => return None,
         };
-        let mut named = parameters.iter().filter(|it| it.name == name);
-        let parameter = named.find(|it| (it.kind == ValueType::Switch) == value.is_none())?;
+        let mut named = parameters.iter().filter(|parameter| parameter.name == name);
+        let parameter =
+            named.find(|parameter| (parameter.kind == ValueType::Switch) == value.is_none())?;
         Some((*parameter, value.cloned().unwrap_or_default()))
     }
 

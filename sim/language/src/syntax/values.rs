@@ -31,38 +31,42 @@ impl<T> Syntax for Word<T> {
 }
 
 pub(crate) const DURATION: Word<Duration> =
-    Word("a duration like `1.5s`", value::duration, |it| value::show_duration(*it));
+    Word("a duration like `1.5s`", value::duration, |duration| value::show_duration(*duration));
 pub(crate) const SIZE: Word<u64> =
-    Word("a size like `64KB`", value::size, |it| value::show_size(*it));
+    Word("a size like `64KB`", value::size, |bytes| value::show_size(*bytes));
 pub(crate) const PERCENT: Word<u32> =
-    Word("a percentage like `2.5%`", value::percent, |it| value::show_percent(*it));
+    Word("a percentage like `2.5%`", value::percent, |share| value::show_percent(*share));
 pub(crate) const NUMBER: Word<u64> = natural();
 pub(crate) const INTEGER: Word<i64> = plain("a whole number");
 pub(crate) const POSITIVE: Word<u32> = Word(
     "a number from 1 to 4294967295",
-    |it| it.parse().ok().filter(|it| *it > 0),
+    |text| text.parse().ok().filter(|number| *number > 0),
     u32::to_string,
 );
 /// The text of a setting. The printer adds quotes only where they are needed.
 pub(crate) const TEXT: Word<String> =
-    Word("a value", |it| Some(it.to_owned()), |it| quoted_if_needed(it));
+    Word("a value", |text| Some(text.to_owned()), |text| quoted_if_needed(text));
 /// Text that is always printed in quotes.
-pub(crate) const QUOTED: Word<String> = Word(TEXT.0, TEXT.1, |it| quoted(it));
+pub(crate) const QUOTED: Word<String> = Word(TEXT.0, TEXT.1, |text| quoted(text));
 pub(crate) const WITHIN: Opt<Set<Word<Duration>>> = Opt(Set("within", DURATION));
 
 /// A value that is written as Rust parses and displays it.
 pub(crate) const fn plain<T: FromStr + Display>(what: &'static str) -> Word<T> {
-    Word(what, |it| it.parse().ok(), T::to_string)
+    Word(what, |text| text.parse().ok(), T::to_string)
 }
 
 /// A whole number without a sign.
 pub(crate) const fn natural<T: TryFrom<u64> + Display>() -> Word<T> {
-    Word("a whole number like `16`", |it| value::digits(it)?.try_into().ok(), T::to_string)
+    Word("a whole number like `16`", |text| value::digits(text)?.try_into().ok(), T::to_string)
 }
 
 /// Text outside a setting. The printer also quotes text that would look like a setting.
 pub(crate) const fn free(what: &'static str) -> Word<String> {
-    Word(what, TEXT.1, |it| if it.contains('=') { quoted(it) } else { quoted_if_needed(it) })
+    Word(
+        what,
+        TEXT.1,
+        |text| if text.contains('=') { quoted(text) } else { quoted_if_needed(text) },
+    )
 }
 
 /// One word of a list: a description for error messages, and each word with its value.

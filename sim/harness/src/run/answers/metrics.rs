@@ -27,20 +27,21 @@ fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
         return Err("a response that is not in the Prometheus text format".to_owned());
     }
     let wanted = Series::new(selector, 0.0);
-    let samples = page.lines().filter(|it| it.starts_with(wanted.name)).filter_map(|line| {
+    let samples = page.lines().filter(|line| line.starts_with(wanted.name)).filter_map(|line| {
         let (series, value) = line.rsplit_once(' ')?;
         Some(Series::new(series, value.parse().ok()?))
     });
-    let mut named = Vec::from_iter(samples.filter(|it| it.name == wanted.name));
+    let mut named = Vec::from_iter(samples.filter(|series| series.name == wanted.name));
     if named.is_empty() {
         return Ok(None);
     }
-    let exists = |label| named.iter().flat_map(|it| &it.labels).any(|(name, _)| *name == label);
+    let exists =
+        |label| named.iter().flat_map(|series| &series.labels).any(|(name, _)| *name == label);
     if let Some((label, _)) = wanted.labels.iter().find(|(label, _)| !exists(*label)) {
         return Err(format!("no label {label} in {}", wanted.name));
     }
-    named.retain(|series| wanted.labels.iter().all(|it| series.labels.contains(it)));
-    Ok(Some(named.iter().map(|it| it.value).collect()))
+    named.retain(|series| wanted.labels.iter().all(|label| series.labels.contains(label)));
+    Ok(Some(named.iter().map(|series| series.value).collect()))
 }
 
 /// Compares the sum of the selected series with a number or with another sum. A server creates a
@@ -52,7 +53,7 @@ pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
         let values =
             values.ok_or_else(|| format!("no metric {}", Series::new(selector, 0.0).name))?;
         // `sum` would give -0 for no values, which a message would show with its sign.
-        Ok(values.iter().fold(0.0, |sum, it| sum + it))
+        Ok(values.iter().fold(0.0, |sum, value| sum + value))
     };
     let value = sum(subject)?;
     let number = operand.parse::<f64>();
@@ -68,7 +69,8 @@ pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
 pub fn absent(selector: &str, page: &str) -> Result<(), String> {
     // A histogram has no series under its own name, so its `_count` series is looked up too.
     let (name, labels) = selector.split_at(selector.find('{').unwrap_or(selector.len()));
-    let count = |selector: &str| Ok::<_, String>(select(selector, page)?.map_or(0, |it| it.len()));
+    let count =
+        |selector: &str| Ok::<_, String>(select(selector, page)?.map_or(0, |values| values.len()));
     match count(selector)? + count(&format!("{name}_count{labels}"))? {
         0 => Ok(()),
         count => Err(format!("{count} such series")),

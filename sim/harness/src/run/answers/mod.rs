@@ -182,7 +182,7 @@ fn keys(body: &Body) -> Vec<&KeyValue> {
         Body::DeleteRange { prev_kvs, .. } => prev_kvs.iter().collect(),
         Body::Txn(txn) => read_by(txn),
         Body::Leader(kv) => vec![kv],
-        Body::Observed(all) => all.iter().map(|it| &it.kv).collect(),
+        Body::Observed(all) => all.iter().map(|observed| &observed.kv).collect(),
         _ => Vec::new(),
     }
 }

@@ -41,7 +41,7 @@ pub fn add_app(
         let mut callees = runner.cluster.apps();
         let is_named =
             |member: MemberIndex| command.contains(&format!("${{{}.", runner.cluster[member].name));
-        callees.retain(|it| *it != host && is_named(*it));
+        callees.retain(|callee| *callee != host && is_named(*callee));
         runner.history.apps[index].callees.extend(callees);
     }
     Ok(runner.world.check_flags(&runner.default_launch(host))?)
@@ -58,7 +58,7 @@ pub fn declaration(runner: &Runner<'_>, host: MemberIndex) -> (Statement, u32) {
 /// Ends the applications, as a supervisor would: SIGTERM, and later SIGKILL.
 pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
     let apps = runner.cluster.apps();
-    let running = runner.cluster.select(|it| it.is_app() && it.is_up());
+    let running = runner.cluster.select(|host| host.is_app() && host.is_up());
     for &host in &apps {
         let is_awake = runner.cluster.is_awake(host);
         let app = &mut runner.cluster[host];
@@ -103,7 +103,7 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
         let app = runner.history.app_on(host).expect("it was declared");
         let member = &runner.cluster[host];
         let is_called = runner.cluster.store() == Some(host)
-            || runner.history.apps.iter().any(|it| it.callees.contains(&host));
+            || runner.history.apps.iter().any(|other| other.callees.contains(&host));
         // An application may serve or call other applications, and a sidecar may use only files.
         let has_other_work = is_called || !app.callees.is_empty() || member.on.is_some();
         let may_have_called =

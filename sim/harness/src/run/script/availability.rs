@@ -9,7 +9,8 @@ use detsim_spec::outcomes::{Completion, completion};
 /// it. Reads that are still open, or that precede their member's first successful read, do not
 /// count.
 pub fn unexplained_failure(history: &History) -> Option<String> {
-    let reads = || history.operations.iter().filter(|it| it.call.is_linearizable_read());
+    let reads =
+        || history.operations.iter().filter(|operation| operation.call.is_linearizable_read());
     let is_explained = |failed: &Operation| {
         let served = || {
             let own = reads().filter(|read| read.member == failed.member);
@@ -27,7 +28,7 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
         operation.outcome.is_some()
             && matches!(completion(operation), Completion::Failed | Completion::Unknown)
     };
-    let failed = reads().filter(has_failed).find(|it| !is_explained(it))?;
+    let failed = reads().filter(has_failed).find(|read| !is_explained(read))?;
     let member = describe::member(history, failed.member);
     Some(format!("{failed} failed, though there was no election and {member} did not restart"))
 }

@@ -112,7 +112,7 @@ fn await_recovery(
         let is_unsure =
             |member: &Member| member.was_removed_while_joining() && member.is_in_configuration();
         runner.cluster.has_unresolved_change |=
-            cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
+            cluster.iter().any(|member| is_unsure(&runner.cluster[*member]));
         resolve_configuration(runner, until)?;
     }
     runner.find_accepted_damage();
@@ -157,7 +157,7 @@ fn compare_members(
         request_hashes(runner, cluster)?;
         if runner.options.audits() {
             let mut survivors = runner.history.survivors.clone();
-            survivors.retain(|it| cluster.contains(it));
+            survivors.retain(|survivor| cluster.contains(survivor));
             audit_all(runner, &survivors)?;
             // Give the members time to apply the audit's own writes. Catching up was already
             // required above, so a timeout is no failure here.
@@ -173,7 +173,8 @@ fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Sto
     for member in members {
         audit::begin(runner, *member);
     }
-    runner.pass_until(Time::NEVER, &mut |it| it.audits.iter().all(audit::Audits::is_idle))?;
+    runner
+        .pass_until(Time::NEVER, &mut |runner| runner.audits.iter().all(audit::Audits::is_idle))?;
     let timeout = probe_timeout(runner);
     let Some(&first) = members.first() else { return Ok(()) };
     let leases = match runner.ask(first, Call::LeaseLeases, timeout)?.outcome {
@@ -213,7 +214,9 @@ fn await_agreement(
         exclude_foreign_hosts(runner, &mut members);
         runner.control().agreed_leader(&members).is_some()
     };
-    while runner.pass_until(until, &mut |it| needed_joiner(it, cluster).is_some() || agrees(it))? {
+    while runner.pass_until(until, &mut |runner| {
+        needed_joiner(runner, cluster).is_some() || agrees(runner)
+    })? {
         let Some(joiner) = needed_joiner(runner, cluster) else { return Ok(true) };
         if runner.world.now() >= until {
             break;
@@ -231,7 +234,7 @@ fn has_yet_to_join(member: &Member) -> bool {
 
 /// A new voter that is down and has yet to join, if the running voters are not a quorum without it.
 fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberIndex> {
-    let voters = || cluster.iter().copied().filter(|it| runner.cluster[*it].is_voter());
+    let voters = || cluster.iter().copied().filter(|member| runner.cluster[*member].is_voter());
     let running = voters().filter(|voter| runner.cluster[*voter].is_up()).count();
     if running * 2 > voters().count() {
         return None;
@@ -248,8 +251,9 @@ fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<Str
         (End::Clients, End::Member(member)) | (End::Member(member), End::Clients) => Some(member),
         _ => None,
     });
-    let voter =
-        blocked.filter(|it| cluster.contains(it) && runner.cluster[*it].is_voter()).min()?;
+    let voter = blocked
+        .filter(|member| cluster.contains(member) && runner.cluster[*member].is_voter())
+        .min()?;
     Some(format!("clients cannot reach {}", runner.cluster[voter].name))
 }
 
@@ -553,10 +557,15 @@ fn running_members(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIn
 fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
     use FaultKind::{Disk, Hang, Pause, Processor, Stall};
     let Processes { shutdowns, downtimes, .. } = &facts.processes;
-    let mut faults = facts.faults.lasting.iter().filter(|it| it.is_active(now)).map(|it| &it.fault);
+    let mut faults = facts
+        .faults
+        .lasting
+        .iter()
+        .filter(|fault| fault.is_active(now))
+        .map(|lasting| &lasting.fault);
     facts.processes.starts(member).next().is_none()
-        || downtimes.iter().any(|it| it.host == member && now < it.to)
-        || shutdowns.iter().any(|it| it.host == member && now < it.to)
+        || downtimes.iter().any(|downtime| downtime.host == member && now < downtime.to)
+        || shutdowns.iter().any(|shutdown| shutdown.host == member && now < shutdown.to)
         || faults.any(|fault| {
             let slows = matches!(fault.kind, Pause | Processor | Stall | Hang | Disk)
                 || fault.rate_ppm.is_some();
@@ -571,7 +580,8 @@ fn is_partitioned(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time
         .faults
         .of_kind(FaultKind::Partition)
         .chain(facts.faults.of_kind(FaultKind::Certificate));
-    let mut links = blocking.filter(|it| it.is_active(now)).flat_map(|it| &it.fault.links);
+    let mut links =
+        blocking.filter(|lasting| lasting.is_active(now)).flat_map(|lasting| &lasting.fault.links);
     links.any(|link| [(Some(one), Some(other)), (Some(other), Some(one))].contains(link))
 }
 

@@ -146,7 +146,7 @@ fn why_vacuous(runner: &mut Runner<'_>, expect: &Expect) -> Result<Option<&'stat
             Some("none of these members was running")
         }
         Expect::TermBelow(_) if has_none(&[Target::All], Member::is_up)? => Some("no member ran"),
-        Expect::NoLog { targets, .. } if has_none(targets, |it| it.launch.is_some())? => {
+        Expect::NoLog { targets, .. } if has_none(targets, |host| host.launch.is_some())? => {
             Some("none of these members was started")
         }
         Expect::SameData { targets, .. } | Expect::SameCluster { targets, .. }
@@ -406,7 +406,8 @@ fn expect_members(
             return Ok(());
         }
         if runner.world.now() >= until {
-            let shown = found.iter().map(|it| format!("{}={}", it.name, it.peer_urls.join("+")));
+            let shown =
+                found.iter().map(|entry| format!("{}={}", entry.name, entry.peer_urls.join("+")));
             let shown: Vec<String> = shown.collect();
             let what = format!("`expect {what}`: the member list is {}", shown.join(","));
             return Err(runner.unmet("members", what));

@@ -28,7 +28,7 @@ pub fn configure(
         Configuration::File(_, content) | Configuration::DiskFile(_, content) => inline(content)?,
         _ => {}
     }
-    let has_clients = targets.extract_if(.., |it| *it == Target::Clients).count() > 0;
+    let has_clients = targets.extract_if(.., |target| *target == Target::Clients).count() > 0;
     let members = if targets.is_empty() { Vec::new() } else { runner.indices_of(targets)? };
     *targets = runner.cluster.named(&members);
     targets.extend(has_clients.then_some(Target::Clients));
@@ -38,7 +38,7 @@ pub fn configure(
         }
     }
     // A change before the first start is only setup, and needs no event in the history.
-    if runner.cluster.members.iter().any(|it| it.launch.is_some()) {
+    if runner.cluster.members.iter().any(|host| host.launch.is_some()) {
         let description = match what {
             Configuration::File(path, _) | Configuration::DiskFile(path, _) => {
                 format!("{path} is written")
@@ -143,7 +143,7 @@ fn host(
     }
     let addresses = settings.text("address").map(|all| {
         all.split(',')
-            .map(|it| it.parse().expect("the parser has read it"))
+            .map(|address| address.parse().expect("the parser has read it"))
             .collect::<Vec<Ipv4Addr>>()
     });
     let host = &mut runner.cluster[member];
@@ -181,7 +181,7 @@ fn issue(runner: &Runner<'_>, end: End, settings: &Settings) -> Certificate {
     let authority = settings.text("by").expect("the parser requires it");
     Certificate {
         common_name: expanded(settings.text("cn").unwrap_or_default()),
-        names: names.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect(),
+        names: names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
         usages: settings.words("usages").to_vec(),
         valid: validity(world.now(), settings.duration("expires").unwrap_or(YEAR)),
         key: key(runner, &format!("{holder}/{}", settings.text("key").unwrap_or_default())),

@@ -57,7 +57,7 @@ impl Interpreter {
     /// An interpreter at the beginning of a script.
     pub fn new(registry: Registry, script: &Script) -> Interpreter {
         let mut needs = needs(script, registry.vocabulary());
-        let streams_ranges = needs.any(|it| it.capability == Capability::RangeStream);
+        let streams_ranges = needs.any(|need| need.capability == Capability::RangeStream);
         Interpreter {
             registry,
             streams_ranges,
@@ -181,7 +181,7 @@ impl Interpreter {
 /// Implements the statement `let NAME = TARGET`.
 fn bind(runner: &mut Runner<'_>, name: &str, target: &mut Target) -> Result<(), Stop> {
     let member = runner.one(target)?;
-    runner.cluster.members.iter_mut().for_each(|it| it.aliases.retain(|alias| alias != name));
+    runner.cluster.members.iter_mut().for_each(|host| host.aliases.retain(|alias| alias != name));
     runner.cluster[member].aliases.push(name.to_owned());
     *target = runner.cluster.name_of(member);
     Ok(())

@@ -52,7 +52,7 @@ pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
     }
     let keys = runner.history.registry_reads().last().expect("they were read").to_vec();
     for garbage in Object::garbage(&keys) {
-        if Object::read(garbage).is_some_and(|it| it.metadata("finalizers").is_null()) {
+        if Object::read(garbage).is_some_and(|object| object.metadata("finalizers").is_null()) {
             let delete = DeleteRange::key(garbage.key.clone());
             let via = runner.control().any_ready(None);
             runner.ask(via, Call::DeleteRange(delete), runner.traffic.timeout())?;
@@ -66,7 +66,8 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
     let is_stopped = |host: &Member| {
         host.restart_delay().is_some() && !host.is_up() && host.restart != Restart::ByHeal
     };
-    let has_fault = runner.history.facts().faults.lasting.iter().any(|it| it.to == Time::NEVER);
+    let has_fault =
+        runner.history.facts().faults.lasting.iter().any(|fault| fault.to == Time::NEVER);
     if has_fault || runner.cluster.members.iter().any(is_stopped) {
         let why = "a fault is still active, or a controller is down: add `heal` and `start` \
              before this line";
@@ -94,15 +95,20 @@ fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviatio
     let history = &runner.history;
     let Difference { flaw, object, .. } = &found[0];
     let kind = object.split(' ').next().unwrap_or_default();
-    let mut clauses =
-        Vec::from_iter(found.iter().take(SHOWN).map(|it| format!("{} {}", it.object, it.what)));
+    let mut clauses = Vec::from_iter(
+        found
+            .iter()
+            .take(SHOWN)
+            .map(|difference| format!("{} {}", difference.object, difference.what)),
+    );
     if found.len() > SHOWN {
         clauses.push(format!("{} more differ", found.len() - SHOWN));
     }
-    let requests = history.api_server().into_iter().flat_map(|it| it.api_requests());
-    let mut writes = requests.rev().filter(|(_, it)| it.kind() == "write");
-    let is_running =
-        |user: &str| runner.cluster.index_of(user).ok().filter(|it| runner.cluster[*it].is_up());
+    let requests = history.api_server().into_iter().flat_map(|server| server.api_requests());
+    let mut writes = requests.rev().filter(|(_, request)| request.kind() == "write");
+    let is_running = |user: &str| {
+        runner.cluster.index_of(user).ok().filter(|host| runner.cluster[*host].is_up())
+    };
     let last = writes.find_map(|(at, request)| Some((at, is_running(&request.user)?)));
     // The HTML report opens at this time, which is just after the last fault or write.
     let at = history.facts().disturbances().chain(last.map(|(at, _)| at)).max();
@@ -110,7 +116,7 @@ fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviatio
         apps: Vec::from_iter(last.map(|(_, host)| host)),
         detail: Some(format!("{} {kind}", format!("{flaw:?}").to_lowercase())),
         ..Deviation::new(
-            at.map_or(until, |it| it.after(POLL)),
+            at.map_or(until, |at| at.after(POLL)),
             Observed::OtherObjects,
             clauses.join("; "),
         )
@@ -130,14 +136,14 @@ fn differences(stored: &[Object], expected: &[String]) -> Vec<Difference> {
         }
     };
     let mut entries =
-        Vec::from_iter(expected.iter().map(|it| it.split_once(" #").unwrap_or((it, ""))));
+        Vec::from_iter(expected.iter().map(|entry| entry.split_once(" #").unwrap_or((entry, ""))));
     // Narrower patterns are matched first, so that a wider one does not take their objects.
     entries.sort_by_key(|(name, _)| (name.matches('*').count(), std::cmp::Reverse(name.len())));
     let mut others = Vec::from_iter(stored);
     for &(name, digest) in &entries {
         if name.ends_with("**") {
-            others.retain(|it| !covers(name, it));
-        } else if let Some(index) = others.iter().position(|it| covers(name, it)) {
+            others.retain(|object| !covers(name, object));
+        } else if let Some(index) = others.iter().position(|object| covers(name, object)) {
             let object = others.remove(index);
             if !digest.is_empty() && digest != object.digest() {
                 let content = words::cut(&object.content(), CONTENT_SHOWN);

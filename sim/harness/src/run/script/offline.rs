@@ -83,7 +83,7 @@ pub fn import(runner: &mut Runner<'_>, backup: &str, origin: &Origin) -> Result<
 
 /// Restores an external snapshot on the initial members, none of which may have run.
 pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
-    if runner.cluster.members.iter().any(|it| it.launch.is_some()) {
+    if runner.cluster.members.iter().any(|host| host.launch.is_some()) {
         return Err(Stop::Harness("`preload` must come before the first `start`".to_owned()));
     }
     import(runner, PRELOADED, origin)?;

@@ -21,9 +21,10 @@ const EXPIRY_AWAITED: Duration = Duration::from_secs(5);
 /// Whether one of the `survivors` has failed to serve a request about keys or leases that was sent
 /// at `since` or later.
 pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
-    let recent = history.operations.iter().rev().take_while(|it| it.invoked >= since);
-    let mut own =
-        recent.filter(|it| survivors.contains(&it.member) && history.app_of(it.client).is_none());
+    let recent = history.operations.iter().rev().take_while(|operation| operation.invoked >= since);
+    let mut own = recent.filter(|operation| {
+        survivors.contains(&operation.member) && history.app_of(operation.client).is_none()
+    });
     own.any(|operation| {
         let is_impatient = operation.outcome.as_ref().is_some_and(is_client_timeout)
             && operation.completed.since(operation.invoked) < PATIENCE;
@@ -50,7 +51,7 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
     let received = responses(history);
     let mut open = history
         .own_operations()
-        .filter(|it| it.outcome.is_none() && survivors.contains(&it.member));
+        .filter(|operation| operation.outcome.is_none() && survivors.contains(&operation.member));
     open.any(|operation| {
         let (Call::Watch(watch), Some(received)) = (&operation.call, received.get(&operation.id))
         else {
@@ -68,10 +69,10 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
         // A watch that asks only rarely may not even ask before the deadline.
         let awaits_progress = (1..=history.settings.recovery_within_ms / 2)
             .contains(&watch.request_progress_ms)
-            && received.iter().all(|it| it.at < since)
-            && stream_of(history, operation).all(|it| it.start_revision <= acknowledged);
+            && received.iter().all(|watched| watched.at < since)
+            && stream_of(history, operation).all(|shared| shared.start_revision <= acknowledged);
         (lacks_change || awaits_progress)
-            && stream_of(history, operation).all(|it| it.drain_bytes_per_s == 0)
+            && stream_of(history, operation).all(|shared| shared.drain_bytes_per_s == 0)
             && !may_be_disconnected(history, operation)
     })
 }
@@ -136,16 +137,19 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
 /// Whether a quorum has lost its data after the last successful linearizable request. No response
 /// can have revealed the loss then.
 pub fn has_unread_loss(history: &History) -> bool {
-    let mut requests = history.operations.iter().filter(|it| it.call.is_linearizable());
-    let answered = requests.rfind(|it| it.reply().is_some());
-    answered.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
+    let mut requests =
+        history.operations.iter().filter(|operation| operation.call.is_linearizable());
+    let answered = requests.rfind(|request| request.reply().is_some());
+    answered.is_some_and(|request| history.has_lost_quorum_data(request.invoked, Time::NEVER))
 }
 
 /// Whether a quorum has lost its data after a lease was granted. A grant does not change the
 /// revision, so a read cannot reveal that loss.
 pub fn may_have_lost_leases(history: &History) -> bool {
-    let mut grants =
-        history.operations.iter().filter(|it| matches!(it.call, Call::LeaseGrant { .. }));
-    let granted = grants.find(|it| it.reply().is_some());
-    granted.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
+    let mut grants = history
+        .operations
+        .iter()
+        .filter(|operation| matches!(operation.call, Call::LeaseGrant { .. }));
+    let granted = grants.find(|grant| grant.reply().is_some());
+    granted.is_some_and(|grant| history.has_lost_quorum_data(grant.invoked, Time::NEVER))
 }

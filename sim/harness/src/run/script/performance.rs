@@ -69,7 +69,7 @@ fn latency(
 ) -> Option<Measured> {
     let latency = requests.latencies.at(percentile)?;
     let limit = below.as_nanos() as u64;
-    let slow = samples.iter().filter(|it| it.latency >= limit);
+    let slow = samples.iter().filter(|sample| sample.latency >= limit);
     let mut text = match latency {
         NEVER => "that request got no answer".to_owned(),
         latency => format!("the latency was {}", show(latency)),
@@ -82,8 +82,8 @@ fn latency(
             show_duration(below)
         );
     }
-    let nearest = slow.min_by_key(|it| it.latency.abs_diff(latency));
-    let evidence = nearest.map(|it| (it.operation.id, it.due.after(below)));
+    let nearest = slow.min_by_key(|sample| sample.latency.abs_diff(latency));
+    let evidence = nearest.map(|sample| (sample.operation.id, sample.due.after(below)));
     Some(Measured {
         evidence,
         ..Measured::new(Rule::ExpectLatency, latency < limit, latency, text)
@@ -100,15 +100,16 @@ fn measure(
     now: Time,
 ) -> Option<Measured> {
     let samples = samples(history, unsent, now);
-    let of_class =
-        |class| Some(requests(history, &samples, class, period)).filter(|it| it.ended > 0);
+    let of_class = |class| {
+        Some(requests(history, &samples, class, period)).filter(|measured| measured.ended > 0)
+    };
     // Watchers have no rate of their own, so the load for them is that of the writers.
     let load = |class, own| {
         if class == RequestClass::Watch { of_class(RequestClass::Write) } else { Some(own) }
     };
     Some(match limit {
         Limit::Latency { percentile, of, below } => {
-            let own = Vec::from_iter(samples.iter().filter(|it| it.is_in(of, period)));
+            let own = Vec::from_iter(samples.iter().filter(|sample| sample.is_in(of, period)));
             let measured = of_class(of)?;
             latency(&measured, &own, percentile, below)?.under_load(&load(of, measured)?)
         }

@@ -127,7 +127,7 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
     runner.cluster.members.iter().try_for_each(|member| check_disk(runner, &member.disk.usual))?;
     let quorum = |cluster: &Vec<MemberIndex>| {
         let survivors = survivors_of(runner, cluster)?;
-        match survivors.iter().find(|it| may_be_misconfigured(runner, **it)) {
+        match survivors.iter().find(|survivor| may_be_misconfigured(runner, **survivor)) {
             Some(it) => Err(format!(
                 "the flags of {} may prevent it from joining its cluster",
                 runner.cluster[*it].name
@@ -157,10 +157,9 @@ fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static st
 /// Fails with the reason if a disk is too slow for the recovery deadline even without faults.
 fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str> {
     hardware::of_disk(disk).fits(runner.election())?;
-    if disk
-        .bandwidth
-        .is_some_and(|it| deadlines::transfer(&runner.history, it) > recovery_bound(runner))
-    {
+    if disk.bandwidth.is_some_and(|bandwidth| {
+        deadlines::transfer(&runner.history, bandwidth) > recovery_bound(runner)
+    }) {
         return Err(
             "even without faults, a disk is too slow to write the data within `option recovery=`",
         );
@@ -171,11 +170,11 @@ fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str>
 /// Whether a member's flags may prevent it from joining its cluster. A scenario can do that on
 /// purpose.
 fn may_be_misconfigured(runner: &Runner<'_>, member: MemberIndex) -> bool {
-    let own = || runner.history.processes.iter().filter(|it| it.member == member);
+    let own = || runner.history.processes.iter().filter(|process| process.member == member);
     let Some((first, last)) = own().next().zip(own().next_back()) else { return true };
     let mut places =
         last.flags.iter().filter(|(name, _)| name.ends_with("-dir") || name.ends_with("-urls"));
-    let joins = || own().any(|it| it.flag("initial-cluster-state") == Some("existing"));
+    let joins = || own().any(|process| process.flag("initial-cluster-state") == Some("existing"));
     let has_moved = places.any(|place| !first.flags.contains(place));
     has_moved || runner.cluster[member].is_joining() && !joins()
 }
@@ -205,15 +204,15 @@ fn read_after_loss(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop>
 fn undisturbed_since(runner: &Runner<'_>) -> Time {
     let history = &runner.history;
     let is_server = |host: &MemberIndex| history.app_on(*host).is_none();
-    let event = history.nemesis_events.iter().rfind(|it| it.members.iter().any(is_server));
-    let requests = history
-        .operations
-        .iter()
-        .filter(|it| is_administrative(it) || it.outcome.as_ref().is_some_and(is_no_space_error));
-    let times =
-        requests.map(|it| it.completed.min(runner.world.now())).chain(event.map(|it| it.at));
+    let event = history.nemesis_events.iter().rfind(|event| event.members.iter().any(is_server));
+    let requests = history.operations.iter().filter(|request| {
+        is_administrative(request) || request.outcome.as_ref().is_some_and(is_no_space_error)
+    });
+    let times = requests
+        .map(|request| request.completed.min(runner.world.now()))
+        .chain(event.map(|event| event.at));
     let last = times.fold(runner.traffic.last_expected_error, Time::max);
-    let stopped = || history.waits.last().map(|it| it.from).filter(|from| *from >= last);
+    let stopped = || history.waits.last().map(|wait| wait.from).filter(|from| *from >= last);
     history.healed.or_else(stopped).unwrap_or(runner.world.now()).max(last)
 }
 
@@ -239,7 +238,9 @@ pub fn await_service(
 ) -> Result<bool, Stop> {
     loop {
         let mut survivors = survivors.to_vec();
-        survivors.retain(|it| runner.cluster.is_awake(*it) && runner.cluster[*it].is_voter());
+        survivors.retain(|member| {
+            runner.cluster.is_awake(*member) && runner.cluster[*member].is_voter()
+        });
         let from = runner.world.now();
         let before = leadership(runner, &survivors);
         let mut unanswered = None;
@@ -284,7 +285,7 @@ pub fn await_service(
 /// The term and the leader of each of these members.
 fn leadership(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Vec<(u64, Option<MemberIndex>)> {
     let statuses = members.iter().map(|member| runner.world.status(*member));
-    statuses.map(|it| (it.term, it.leader)).collect()
+    statuses.map(|status| (status.term, status.leader)).collect()
 }
 
 /// Waits until the watches on the survivors have received every acknowledged change. No other
@@ -292,7 +293,9 @@ fn leadership(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Vec<(u64, Opt
 pub fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
     let from = runner.world.now();
     runner.pass(DELIVERY)?;
-    let Ok(survivors) = required_quorums(runner).map(|it| it.concat()) else { return Ok(()) };
+    let Ok(survivors) = required_quorums(runner).map(|quorums| quorums.concat()) else {
+        return Ok(());
+    };
     // A restart may have outlasted the last request.
     let from = from.max(runner.history.healed.unwrap_or_default());
     let due = from.after(recovery_bound(runner));
@@ -307,7 +310,7 @@ pub fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
 fn has_corrupt_alarm(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop> {
     Ok(match runner.ask(member, Call::AlarmList, probe_timeout(runner))?.outcome {
         Outcome::Ok(Reply { body: Body::Alarms(raised), .. }) => {
-            raised.iter().any(|it| it.alarm == Alarm::Corrupt)
+            raised.iter().any(|entry| entry.alarm == Alarm::Corrupt)
         }
         _ => false,
     })

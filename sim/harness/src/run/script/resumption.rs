@@ -86,7 +86,7 @@ fn lapse(
     let attempt = |host: MemberIndex| {
         LastAttempt::at(history, history.app_on(host).expect("it is an application"), activity)
     };
-    apps.sort_by_cached_key(|host| std::cmp::Reverse(attempt(*host).call.map(|it| it.invoked)));
+    apps.sort_by_cached_key(|host| std::cmp::Reverse(attempt(*host).call.map(|call| call.invoked)));
     let host = &runner.cluster[apps[0]];
     let LastAttempt { call, mut cause, mut story } = attempt(apps[0]);
     if !host.is_up() {
@@ -95,7 +95,7 @@ fn lapse(
     }
     let what = format!("{} does not {expected} of the cluster's recovery. It {story}", host.name);
     Deviation {
-        operations: call.iter().map(|it| it.id).collect(),
+        operations: call.iter().map(|call| call.id).collect(),
         apps,
         detail: Some(cause.to_owned()),
         ..Deviation::new(runner.world.now(), Observed::NotResumed(activity), what)
@@ -108,7 +108,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
     let cluster = &runner.cluster;
     let history = &runner.history;
     for &host in hosts {
-        let has_run = cluster[host].is_up() || history.own_exits().any(|it| it.member == host);
+        let has_run = cluster[host].is_up() || history.own_exits().any(|exit| exit.member == host);
         if !cluster[host].is_app() || !has_run {
             return Err(Stop::Impossible(format!(
                 "{} is not a running application",
@@ -140,7 +140,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         .faults
         .all()
         .map(|(at, _)| at)
-        .chain(stops.map(|it| it.to))
+        .chain(stops.map(|stop| stop.to))
         .chain(starts)
         .fold(calm, Time::max))
 }

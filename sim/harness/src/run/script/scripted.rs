@@ -183,7 +183,7 @@ fn watch(
         let earlier = runner.history.watched.len();
         runner.pass_until(Time::NEVER, &mut |runner| {
             runner.history.operation(op).outcome.is_some()
-                || runner.history.watched[earlier..].iter().any(|it| it.op == op)
+                || runner.history.watched[earlier..].iter().any(|watched| watched.op == op)
         })?;
     }
     Ok(watches::result(&runner.history, op))

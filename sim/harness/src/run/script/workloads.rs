@@ -89,7 +89,7 @@ impl Workloads {
         {
             let numbered = (2..).map(|number| format!("{number}{prefix}"));
             let mut all = std::iter::once(prefix.clone()).chain(numbered);
-            let fresh = all.find(|it| self.prefixes.insert(it.clone()));
+            let fresh = all.find(|candidate| self.prefixes.insert(candidate.clone()));
             *prefix = fresh.expect("there is always an unused number");
         }
         settings
@@ -100,7 +100,9 @@ impl Workloads {
     fn avoiding(&mut self, runner: &Runner<'_>, named: &Named, entry: &Entry) -> Settings {
         let mut settings = named.settings.clone();
         let parameter = entry.parameters.iter().find(|parameter| parameter.name == AVOID);
-        let Some(ValueType::Words(words)) = parameter.map(|it| it.kind) else { return settings };
+        let Some(ValueType::Words(words)) = parameter.map(|parameter| parameter.kind) else {
+            return settings;
+        };
         let avoidable =
             runner.cluster.avoided.iter().filter_map(|defect| match defect.workaround? {
                 Workaround::Avoid(word) if words.contains(&word) => Some(word.to_owned()),
@@ -118,13 +120,17 @@ impl Workloads {
     pub fn workarounds(&self, runner: &mut Runner<'_>) -> Vec<String> {
         let defects = runner.world.known_defects();
         for name in runner.options.reproduced().filter(|name| *name != Options::ALL) {
-            if defects.iter().all(|it| it.name != name) {
+            if defects.iter().all(|defect| defect.name != name) {
                 let what = format!("`{name}`: these servers have no known bug of that name");
                 runner.execution.limits.push(what);
             }
         }
-        let newer =
-            runner.world.releases().into_iter().flatten().filter(|it| it.minor > NEWEST_MINOR);
+        let newer = runner
+            .world
+            .releases()
+            .into_iter()
+            .flatten()
+            .filter(|release| release.minor > NEWEST_MINOR);
         let inherited = newer.map(|release| {
             format!(
                 "etcd {release} is assumed to have the known bugs that 3.{NEWEST_MINOR} has not \

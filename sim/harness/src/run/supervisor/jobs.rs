@@ -100,10 +100,10 @@ pub fn begin(
         .supervisors
         .jobs
         .iter()
-        .find(|it| (it.member, it.stops, it.starts) == (member, stops, starts));
+        .find(|job| (job.member, job.stops, job.starts) == (member, stops, starts));
     let timeout = if stops.is_some() { policy.stop_timeout } else { policy.start_timeout };
     let (deadline, next_at) =
-        same.map_or((now.after(timeout), now.after(POLL)), |it| (it.deadline, it.next_at));
+        same.map_or((now.after(timeout), now.after(POLL)), |job| (job.deadline, job.next_at));
     runner.supervisors.jobs.push(Job { member, command, stops, starts, deadline, next_at });
     Ok(())
 }
@@ -111,7 +111,7 @@ pub fn begin(
 /// Advances the jobs that are due, and answers the commands of those that are over.
 pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
     while let Some(at) =
-        runner.supervisors.jobs.iter().position(|it| it.next_at <= runner.world.now())
+        runner.supervisors.jobs.iter().position(|job| job.next_at <= runner.world.now())
     {
         let mut job = runner.supervisors.jobs.remove(at);
         match (advance(runner, &mut job)?, job.command) {

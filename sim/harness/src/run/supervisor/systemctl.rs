@@ -101,7 +101,7 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
     let code = if state == State::Active { 0 } else { INACTIVE };
     let state = format!("{state:?}").to_lowercase();
     let (code, output) = match command {
-        Command::IsActive if options.iter().any(|it| matches!(*it, "-q" | "--quiet")) => {
+        Command::IsActive if options.iter().any(|option| matches!(*option, "-q" | "--quiet")) => {
             (code, String::new())
         }
         Command::IsActive => (code, state),

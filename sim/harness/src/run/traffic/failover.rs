@@ -37,8 +37,9 @@ impl Failover {
         if !self.down.contains_key(&wanted) {
             return Some(wanted);
         }
-        let up =
-            Vec::from_iter(MemberIndex::below(members).filter(|it| !self.down.contains_key(it)));
+        let up = Vec::from_iter(
+            MemberIndex::below(members).filter(|member| !self.down.contains_key(member)),
+        );
         self.turn += 1;
         up.get(self.turn.checked_rem(up.len())?).copied()
     }
@@ -74,12 +75,12 @@ impl Failover {
             self.down.remove(&member);
             return false;
         };
-        let is_unsent = UNSENT.iter().any(|it| text.contains(it));
+        let is_unsent = UNSENT.iter().any(|error| text.contains(error));
         if is_unsent || text == CONNECTION_LOST {
             self.down.entry(member).or_insert(now.after(RECONNECT));
         }
         let is_unavailable =
-            text == CONNECTION_LOST || UNAVAILABLE.iter().any(|it| text.contains(it));
+            text == CONNECTION_LOST || UNAVAILABLE.iter().any(|error| text.contains(error));
         !matches!(call, Call::Watch(_)) && (is_unsent || call.is_read() && is_unavailable)
     }
 }

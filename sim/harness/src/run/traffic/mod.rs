@@ -269,7 +269,7 @@ impl Traffic {
     /// Starts the ramps of the workloads that have not had theirs yet. Their rates change over the
     /// period `during`.
     pub fn ramp(&mut self, during: Range<Time>, history: &mut History) {
-        for open_loop in self.workloads.iter_mut().filter_map(|it| it.open_loop.as_mut()) {
+        for open_loop in self.workloads.iter_mut().filter_map(|active| active.open_loop.as_mut()) {
             if open_loop.arrivals.ramp(during.start, during.end) {
                 history.load.ramp = Some((during.start, during.end));
             }
@@ -501,8 +501,8 @@ impl Traffic {
     /// A hint for error messages if the shared token is older than a restore, which makes requests
     /// hang. Otherwise the hint is empty.
     pub fn stale_token(&self, history: &History) -> &'static str {
-        let issued = self.login.as_ref().map(|it| history.operation(it.by).completed);
-        let restored = history.restored.last().and_then(|it| it.entered.first());
+        let issued = self.login.as_ref().map(|login| history.operation(login.by).completed);
+        let restored = history.restored.last().and_then(|restored| restored.entered.first());
         if issued.zip(restored).is_none_or(|(issued, (_, at))| *at < issued) {
             return "";
         }
@@ -566,7 +566,7 @@ impl Traffic {
         }
         // A request that is between two attempts is still under way.
         let is_retry = |workload: usize, slot: usize| {
-            self.workloads[workload].slots.get(slot).is_some_and(|it| it.retry.is_some())
+            self.workloads[workload].slots.get(slot).is_some_and(|own| own.retry.is_some())
         };
         self.client_table.timers.retain(|(_, workload, slot)| is_retry(*workload, *slot));
     }

@@ -51,8 +51,9 @@ impl Schedule {
         let behind =
             self.behind + self.waiting_since.map_or(Duration::ZERO, |since| now.since(since));
         self.interval.zip(self.last).into_iter().flat_map(move |(interval, last)| {
-            let due =
-                std::iter::successors(Some(now.before(behind)), move |it| Some(it.after(interval)));
+            let due = std::iter::successors(Some(now.before(behind)), move |due| {
+                Some(due.after(interval))
+            });
             due.skip(1).take_while(move |due| *due < now).map(move |due| (due, last))
         })
     }

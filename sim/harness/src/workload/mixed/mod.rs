@@ -138,7 +138,7 @@ impl Mixed {
         let number = |name| settings.number(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
         let clients = number("clients") as usize;
-        let writes_anywhere = settings.words("writes").iter().any(|it| it == ANYWHERE);
+        let writes_anywhere = settings.words("writes").iter().any(|word| word == ANYWHERE);
         let own = Blob::text(if writes_anywhere { "" } else { prefix });
         let slot = |slot| Slot {
             generator: ValueGenerator::new(prefix, slot).padded(settings, clients),

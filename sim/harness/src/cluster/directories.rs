@@ -61,18 +61,28 @@ impl Control<'_> {
         self.world.sidecars()?.data_directory(member, launch)
     }
 
-    /// Remembers which cluster a member's data directory belongs to, before a sidecar can move it.
-    /// A freshly restored directory belongs to the member's cluster only if the runner itself
-    /// `has_restored` it.
-    pub fn remember_data_directory(&mut self, member: MemberIndex, has_restored: bool) {
+    /// The data directory from which a member would restart.
+    fn current_directory(&mut self, member: MemberIndex) -> Option<DataDirectory> {
         let launch = changed_launch(self.world, &self.cluster.members, member, &[], false);
-        let Some(found) = self.data_directory(member, &launch) else { return };
-        let generation = self.cluster[member].membership.generation;
-        let known = &mut self.cluster[member].disk.directories;
-        if has_restored {
-            known.insert((found.inode, found.cluster), generation);
-        } else if found.restored.is_none() {
-            known.entry((found.inode, found.cluster)).or_insert(generation);
+        self.data_directory(member, &launch)
+    }
+
+    /// Remembers which cluster a member's data directory belongs to, before a sidecar can move it.
+    /// A directory that a sidecar has just restored is left out, because it may be of a new cluster.
+    pub fn remember_data_directory(&mut self, member: MemberIndex) {
+        if let Some(DataDirectory { inode, cluster, restored: None, .. }) =
+            self.current_directory(member)
+        {
+            let host = &mut self.cluster[member];
+            host.disk.directories.entry((inode, cluster)).or_insert(host.membership.generation);
+        }
+    }
+
+    /// Remembers that a directory which the runner itself has restored is of the member's cluster.
+    pub(super) fn remember_restored_directory(&mut self, member: MemberIndex) {
+        if let Some(DataDirectory { inode, cluster, .. }) = self.current_directory(member) {
+            let host = &mut self.cluster[member];
+            host.disk.directories.insert((inode, cluster), host.membership.generation);
         }
     }
 
@@ -80,7 +90,7 @@ impl Control<'_> {
     /// whether sidecars have wiped the member's Raft log.
     pub(super) fn follow_data_directory(&mut self, member: MemberIndex, launch: &Launch) -> bool {
         if let Some(host) = self.cluster[member].on {
-            self.remember_data_directory(host, false);
+            self.remember_data_directory(host);
         }
         if launch.wipe {
             self.cluster[member].disk.directories.clear();

@@ -130,7 +130,7 @@ impl Control<'_> {
         let token = arguments.flag("initial-cluster-token").map(str::to_owned);
         let origin = Origin { saved, bumped, token, initial_cluster, cluster: None };
         self.enter_founded(index, origin, &founders);
-        self.remember_data_directory(index, true);
+        self.remember_restored_directory(index);
     }
 
     /// Moves a member to the restored cluster with this origin, whose founding members are `names`.

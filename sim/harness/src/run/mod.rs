@@ -35,6 +35,7 @@ use detsim_language::value::show_duration;
 use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, RunRecord, Time};
 use detsim_world::World;
 
+use self::plan::Scheduled;
 use self::runner::Runner;
 use self::script::Interpreter;
 use self::script::apps::note_idle_apps;
@@ -109,7 +110,7 @@ pub fn record(
     }
 
     let Interpreter { scheduled, workloads, mut plan, .. } = interpreter;
-    plan.push_scheduled(scheduled.into_iter().map(|given| (given.clone(), given)));
+    plan.push_scheduled(scheduled.into_iter().map(Scheduled::unchanged));
     if matches!(stop, Some(Stop::Failed)) {
         plan.stop();
     }

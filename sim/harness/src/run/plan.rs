@@ -47,6 +47,21 @@ fn marked(plan: &Script, comment: &str) -> Option<usize> {
     Some(plan.lines[..mark].iter().filter(|line| line.statement.is_some()).count())
 }
 
+/// A fault that a `run` has injected.
+pub struct Scheduled {
+    /// The `at` line that replays the fault.
+    pub statement: Statement,
+    /// The `at` line or the nemesis of the scenario that has caused it.
+    pub cause: Statement,
+}
+
+impl Scheduled {
+    /// A statement that was not carried out, and so goes to the plan as it was written.
+    pub fn unchanged(statement: Statement) -> Scheduled {
+        Scheduled { cause: statement.clone(), statement }
+    }
+}
+
 /// A plan under construction. A line of the scenario can be pinned (`# pin`) to protect it from
 /// shrinking, and the lines that it produces in the plan are then pinned too.
 #[derive(Clone, Debug, Default)]
@@ -72,13 +87,12 @@ impl Plan {
         self.lines.push(line(statement, self.is_pinned));
     }
 
-    /// Adds the faults that a `run` has injected. Each pair is a resolved `at` line and the
-    /// statement that caused it.
-    pub fn push_scheduled(&mut self, done: impl IntoIterator<Item = (Statement, Statement)>) {
+    /// Adds the faults that a `run` has injected.
+    pub fn push_scheduled(&mut self, done: impl IntoIterator<Item = Scheduled>) {
         let pinned = std::mem::take(&mut self.pinned);
-        self.lines.extend(
-            done.into_iter().map(|(statement, given)| line(statement, pinned.contains(&given))),
-        );
+        for Scheduled { statement, cause } in done {
+            self.lines.push(line(statement, pinned.contains(&cause)));
+        }
     }
 
     /// Notes that the next statement is the first expectation that failed.

@@ -55,6 +55,12 @@ pub enum ToolExit {
     Killed(Option<Duration>),
 }
 
+/// The two readings of a measured period, in their order in `Load::usage`.
+pub enum Reading {
+    Beginning,
+    End,
+}
+
 /// The result of a scripted operation.
 pub struct Ended {
     /// The operation's ID, if it was sent.
@@ -406,9 +412,9 @@ impl<'w> Runner<'w> {
         (self.advance_world)(self.world, until)
     }
 
-    /// Records how busy the simulated hardware is, for a benchmark. Only the first `kept` earlier
-    /// readings of `Load::usage` remain.
-    pub fn read_usage(&mut self, kept: usize) {
+    /// Records how busy the simulated hardware is, for a benchmark. The reading replaces any
+    /// earlier one of the same kind, and all that came after that.
+    pub fn read_usage(&mut self, reading: Reading) {
         if !self.options.is_benchmark() {
             return;
         }
@@ -419,14 +425,14 @@ impl<'w> Runner<'w> {
             voters: self.cluster.select(Member::is_voter),
             leader: self.control().leader(),
         };
-        self.history.load.usage.truncate(kept);
+        self.history.load.usage.truncate(reading as usize);
         self.history.load.usage.push(usage);
     }
 
     /// Stops workloads from invoking new operations.
     pub fn begin_settling(&mut self) {
         if !self.traffic.is_settling() {
-            self.read_usage(1);
+            self.read_usage(Reading::End);
         }
         let (traffic, mut context) = self.traffic();
         traffic.settle(&mut context);

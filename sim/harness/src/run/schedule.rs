@@ -18,7 +18,7 @@ use detsim_record::{MemberIndex, Time};
 
 use super::actions::act;
 use super::detached::{is_changing, missed};
-use super::plan::Plan;
+use super::plan::{Plan, Scheduled};
 use super::registry::Registry;
 use super::runner::Runner;
 use crate::cluster::Source;
@@ -48,8 +48,8 @@ pub struct Schedule {
     /// The number of nemeses in earlier `run`s. The numbering continues, so that no two nemeses
     /// share a random stream.
     earlier: usize,
-    /// The injected faults as `at` lines for the plan, each with the statement that caused it.
-    done: Vec<(Statement, Statement)>,
+    /// The injected faults, for the plan.
+    done: Vec<Scheduled>,
 }
 
 enum Pending {
@@ -188,7 +188,7 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
                     if let Action::Ask(operation) = &action
                         && missed(runner, operation)
                     {
-                        runner.schedule.done.push((given.clone(), given));
+                        runner.schedule.done.push(Scheduled::unchanged(given));
                     }
                 }
             }
@@ -241,7 +241,7 @@ fn do_fault(
         Err(stop) => return Err(stop),
     };
     let after = at.since(runner.schedule.began);
-    runner.schedule.done.push((Statement::At(after, done), given));
+    runner.schedule.done.push(Scheduled { statement: Statement::At(after, done), cause: given });
     Ok(true)
 }
 

@@ -10,7 +10,7 @@ use detsim_record::words::measured as show;
 use detsim_record::{History, Observed, OpId, Outage, PerformanceResult, Rule, Time};
 
 use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
-use crate::run::runner::Runner;
+use crate::run::runner::{Reading, Runner};
 use crate::stop::Stop;
 
 /// The caveat that a run with a performance expectation gets if its servers are not etcd.
@@ -174,7 +174,7 @@ fn measure(
 pub fn warm_up(runner: &mut Runner<'_>, time: Duration) -> Result<(), Stop> {
     runner.pass(time)?;
     runner.history.load.begins = Some(runner.world.now());
-    runner.read_usage(0);
+    runner.read_usage(Reading::Beginning);
     Ok(())
 }
 

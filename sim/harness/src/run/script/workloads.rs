@@ -11,7 +11,7 @@ use detsim_world::options::{KV, MONITOR, Options};
 use litemap::LiteMap;
 
 use crate::run::registry::Registry;
-use crate::run::runner::Runner;
+use crate::run::runner::{Reading, Runner};
 use crate::stop::Stop;
 use crate::workload::{ROUND, Scraper, VIA_INDEX};
 
@@ -63,7 +63,7 @@ impl Workloads {
             runner.omissions.reports_percentiles();
         }
         if !runner.history.load.is_paced {
-            runner.read_usage(0);
+            runner.read_usage(Reading::Beginning);
         }
         let streams = runner.streams.clone();
         let (traffic, mut context) = runner.traffic();

@@ -81,7 +81,7 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
         WorldError::Unsupported { world: runner.world.name(), what }
     })?;
 
-    runner.control().remember_data_directory(member, false);
+    runner.control().remember_data_directory(member);
     let is_pod = runner.supervisors.policy(member).kind == Kind::Kubelet;
     let own = runner.supervisors.services.get(&member).and_then(|service| service.loaded.unit());
     let is_of_etcd = units.extract_if(.., |unit| *unit == "etcd" || Some(*unit) == own).count() > 0;

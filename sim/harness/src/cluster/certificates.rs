@@ -49,8 +49,8 @@ pub struct Certificates {
     examined: Time,
 }
 
-/// The start and the exclusive end of the validity of a certificate that is issued `now`, in seconds
-/// since the run began. A lifetime of zero gives a certificate that has already expired.
+/// The start and the exclusive end of the validity of a certificate that is issued `now`, in
+/// seconds since the run began. A lifetime of zero gives a certificate that has already expired.
 pub fn validity(now: Time, lifetime: Duration) -> (i64, i64) {
     let second = |at: Time| (at.0 / 1_000_000_000) as i64;
     let end = if lifetime.is_zero() { second(now) - 1 } else { second(now.after(lifetime)) };

@@ -68,7 +68,8 @@ impl Control<'_> {
     }
 
     /// Remembers which cluster a member's data directory belongs to, before a sidecar can move it.
-    /// A directory that a sidecar has just restored is left out, because it may be of a new cluster.
+    /// A directory that a sidecar has just restored is left out, because it may be of a new
+    /// cluster.
     pub fn remember_data_directory(&mut self, member: MemberIndex) {
         if let Some(DataDirectory { inode, cluster, restored: None, .. }) =
             self.current_directory(member)

@@ -101,8 +101,8 @@ fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     let salt = stream.below(SALTS);
     let (line_stall_ms, line_sample) = AT_LINES[salt as usize % AT_LINES.len()];
     let within = settings.text("within").unwrap_or_default();
-    // The numbers are the defaults that the parameters' descriptions list. Each arm gives the sites,
-    // the default of `one-in=`, and the default of `longest=` in milliseconds.
+    // The numbers are the defaults that the parameters' descriptions list. Each arm gives the
+    // sites, the default of `one-in=`, and the default of `longest=` in milliseconds.
     let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
         _ if !within.is_empty() => (StallSites::Within(within.to_owned()), 4, line_stall_ms),
         "lines" => {

@@ -30,7 +30,8 @@ pub struct AppCalls {
     /// The clients that have no operation, by their host and the number of its process. A client is
     /// sequential, and is retired after an unknown outcome.
     idle: BTreeMap<Option<(MemberIndex, u32)>, BTreeSet<ClientId>>,
-    /// The failures since `counted_since`, by the index of the application and the text of the call.
+    /// The failures since `counted_since`, by the index of the application and the text of the
+    /// call.
     failures: BTreeMap<(usize, String), Failures>,
     counted_since: Time,
     /// A retry storm has ended the run.

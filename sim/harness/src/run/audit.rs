@@ -28,8 +28,8 @@ const WATCH: Duration = Duration::from_millis(250);
 /// The interval at which the audit checks whether a restarted member serves. The audit needs its
 /// own timer, because the runner wakes at different moments when it replays a plan.
 const POLL: Duration = Duration::from_millis(50);
-/// Follow-up responses may be as large as the one before them, and share a connection. Their timeout
-/// is therefore at least this chosen multiple of that response's duration.
+/// Follow-up responses may be as large as the one before them, and share a connection. Their
+/// timeout is therefore at least this chosen multiple of that response's duration.
 const PATIENCE_FACTOR: u32 = 4;
 
 /// The audits that are due or under way.

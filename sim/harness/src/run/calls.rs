@@ -11,7 +11,8 @@ use detsim_record::{
 use super::runner::Runner;
 use crate::stop::Stop;
 
-/// The ID that is sent for a member whose ID is unknown. Real IDs are hashes, so none is this small.
+/// The ID that is sent for a member whose ID is unknown. Real IDs are hashes, so none is this
+/// small.
 const UNKNOWN_ID: u64 = 1;
 
 /// The result of a lookup.

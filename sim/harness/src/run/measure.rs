@@ -28,7 +28,8 @@ const ABANDONED: Duration = Duration::from_secs(1);
 /// The number of first requests whose median is the idle latency. It is a chosen compromise: more
 /// would be steadier, but would include requests that already queue.
 const IDLE_SAMPLES: usize = 9;
-/// A write counts as typical if its latency differs from the median by at most one part in this many.
+/// A write counts as typical if its latency differs from the median by at most one part in this
+/// many.
 const TYPICAL_WITHIN: u64 = 20;
 
 /// One request, with all the attempts that its client made.

@@ -135,8 +135,8 @@ impl Runner<'_> {
         Ok((from_ends, to_ends))
     }
 
-    /// The ends of one side. `named` are the hosts that it selects by name or role, and `other` those
-    /// of the other side. `clients` includes the applications that have a host of their own.
+    /// The ends of one side. `named` are the hosts that it selects by name or role, and `other`
+    /// those of the other side. `clients` includes the applications that have a host of their own.
     fn side_ends(&self, side: &[Target], named: &[MemberIndex], other: &[MemberIndex]) -> Vec<End> {
         let mut ends: Vec<End> = named.iter().map(|member| End::Member(*member)).collect();
         if side.contains(&Target::Rest) {

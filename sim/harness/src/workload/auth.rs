@@ -21,8 +21,8 @@ use super::{Clients, Pace, Workload, parameter, send, wake_within};
 pub const ENTRY: Entry = Entry {
     name: "auth",
     needs: &[],
-    meaning: "users, passwords, roles and grants change while those users log in and work; needs `auth \
-         enable` and `login root`",
+    meaning: "users, passwords, roles and grants change while those users log in and work; \
+              needs `auth enable` and `login root`",
     parameters: &[
         parameter("clients", ValueType::Count, "6", "number of workers"),
         parameter(

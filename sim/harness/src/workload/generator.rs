@@ -8,8 +8,8 @@ use super::parameter;
 
 /// The size of the range of lease IDs that each prefix has.
 const LEASES_PER_PREFIX: i64 = 1_000_000_000_000;
-/// The number of such ranges, among which a hash of the prefix chooses. Two prefixes can get the same
-/// range, which is unlikely with the few workloads of one run.
+/// The number of such ranges, among which a hash of the prefix chooses. Two prefixes can get the
+/// same range, which is unlikely with the few workloads of one run.
 const PREFIX_RANGES: i64 = 9_000;
 /// The size of the range of lease IDs that each slot has.
 const LEASES_PER_SLOT: i64 = 1_000_000;

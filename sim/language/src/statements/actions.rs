@@ -333,7 +333,8 @@ syntax! {
     StallSites::Unlocks { one_in, salt } = [{one_in: Set("unlocks", POSITIVE)} {salt: SALT}];
     StallSites::Within(name) = [{name: Check(Set("within", QUOTED), |name| !name.is_empty(),
         "`within=` is empty: give the end of a Go function's name")}];
-    StallSites::Places(list) = [{list: Check(Set("places", QUOTED), |list| list.split(',').all(is_place),
+    StallSites::Places(list) = [{list: Check(Set("places", QUOTED),
+        |list| list.split(',').all(is_place),
         "`places=` expects source lines like `mvcc/kvstore.go:212,wal/wal.go:840`")}];
 }
 

@@ -361,8 +361,8 @@ const HOW: Custom<Settings> = Custom {
     print: Settings::to_string,
     words: || RANGE.words(),
 };
-/// A `min-` bound may be above its `max-` bound, unlike elsewhere in the language. etcd accepts such
-/// a request, and the `mixed` workload sends some, which shrinking must be able to write down.
+/// A `min-` bound may be above its `max-` bound, unlike elsewhere in the language. etcd accepts
+/// such a request, and the `mixed` workload sends some, which shrinking must be able to write down.
 const RANGE: &[Parameter] = &[
     switch("serializable", "reads the member's own state, without a quorum"),
     parameter("limit", ValueType::Integer, "the most keys to return"),

@@ -69,7 +69,8 @@ syntax! {
         members targets;
 
     "host n1 address=10.1.0.1 hostname=db1": "gives a host its addresses and its name"
-    Statement::Configure(targets, Configuration::Host(host)) = ["host" {targets: HOSTS} {host: HOST}],
+    Statement::Configure(targets, Configuration::Host(host)) =
+        ["host" {targets: HOSTS} {host: HOST}],
         place Declaration, needs [HostSetup], members targets;
 
     "file n1 /etc/etcd.yaml from=etcd.yaml": "puts a file on a host; or write `text=` or `line=`"
@@ -93,7 +94,8 @@ syntax! {
 
     "client-url n1 url=http://db1:2379": "makes clients dial this URL, until the next start"
     Statement::Configure(targets, Configuration::Endpoint(url)) =
-        ["client-url" {targets: TARGETS} {url: Set("url", TEXT)}], needs [HostSetup], members targets;
+        ["client-url" {targets: TARGETS} {url: Set("url", TEXT)}],
+        needs [HostSetup], members targets;
 
     "authority new expires=3650d": "declares a certificate authority, whose key the seed determines"
     Statement::Authority { name, expires } =

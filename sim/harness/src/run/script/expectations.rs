@@ -49,7 +49,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         }
         Expect::Running { targets, lasts } => {
             let members = name_targets(runner, targets)?;
-            let holds = |runner: &mut Runner<'_>, it: MemberIndex| runner.cluster[it].is_up();
+            let holds = |runner: &mut Runner<'_>, host: MemberIndex| runner.cluster[host].is_up();
             require_for(runner, lasts.unwrap_or(LASTS), "running", &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
@@ -67,14 +67,14 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::Log { targets, text, within } => {
             let members = name_targets(runner, targets)?;
             let text = runner.expand(text);
-            let holds = |runner: &mut Runner<'_>, it| runner.world.log_contains(it, &text);
+            let holds = |runner: &mut Runner<'_>, host| runner.world.log_contains(host, &text);
             await_condition(runner, *within, "log", &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::NoLog { targets, text, lasts } => {
             let members = name_targets(runner, targets)?;
             let text = runner.expand(text);
-            let holds = |runner: &mut Runner<'_>, it| !runner.world.log_contains(it, &text);
+            let holds = |runner: &mut Runner<'_>, host| !runner.world.log_contains(host, &text);
             require_for(runner, lasts.unwrap_or(LASTS), "no-log", &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }

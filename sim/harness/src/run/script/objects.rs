@@ -90,7 +90,8 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
     Err(Stop::Failed)
 }
 
-/// The deviation for the differences that were left at the time `until`. There must be at least one.
+/// The deviation for the differences that were left at the time `until`. There must be at least
+/// one.
 fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviation {
     let history = &runner.history;
     let Difference { flaw, object, .. } = &found[0];

@@ -14,8 +14,9 @@ use crate::run::runner::{Reading, Runner};
 use crate::stop::Stop;
 
 /// The caveat that a run with a performance expectation gets if its servers are not etcd.
-const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd syncs less often than etcd, and so \
-     is faster on slow disks. To measure etcd, use `--world sandbox --server etcd=3.7`";
+const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd syncs less \
+     often than etcd, and so is faster on slow disks. To measure etcd, use \
+     `--world sandbox --server etcd=3.7`";
 
 /// The result of measuring one performance expectation.
 struct Measured {
@@ -194,8 +195,8 @@ pub fn expect_performance(
     let unsent = Vec::from_iter(runner.traffic.unsent(now));
     let measured = measure(expectation.limit, &runner.history, &unsent, &period, now);
     let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
-        let why = "no request of this kind was answered in the measured period. A measurement needs a \
-             `workload`, a `run`, and a cluster that serves requests";
+        let why = "no request of this kind was answered in the measured period. A measurement \
+             needs a `workload`, a `run`, and a cluster that serves requests";
         Measured::new(Rule::ExpectUnmeasured, false, NEVER, why.to_owned())
     });
     if matches!(

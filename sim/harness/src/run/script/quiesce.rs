@@ -128,9 +128,9 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
     let quorum = |cluster: &Vec<MemberIndex>| {
         let survivors = survivors_of(runner, cluster)?;
         match survivors.iter().find(|survivor| may_be_misconfigured(runner, **survivor)) {
-            Some(it) => Err(format!(
+            Some(survivor) => Err(format!(
                 "the flags of {} may prevent it from joining its cluster",
-                runner.cluster[*it].name
+                runner.cluster[*survivor].name
             )),
             None => Ok(survivors),
         }

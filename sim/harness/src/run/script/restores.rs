@@ -101,7 +101,8 @@ pub fn copy(
 }
 
 /// The last successful operation that saved a snapshot under this name. Also reads the snapshot's
-/// content into the record, which the checkers need if they have no Raft log of the earlier cluster.
+/// content into the record, which the checkers need if they have no Raft log of the earlier
+/// cluster.
 fn load_snapshot(runner: &mut Runner<'_>, name: &str) -> Result<OpId, Stop> {
     let saves = runner.history.operations.iter().filter(|operation| {
         matches!(&operation.call, Call::Snapshot { into } if into == name)

@@ -10,13 +10,14 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::value::show_duration;
 use detsim_record::{
-    Blob, Body, Call, Facts, FaultKind, MemberIndex, Observed, Outcome, PerMember, Processes, Put,
-    QuietPeriod, Range, Reply, Time,
+    Blob, Body, Call, FaultKind, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod,
+    Range, Reply, Time,
 };
 use detsim_spec::errors::NO_USER;
 use detsim_spec::outcomes::{DENIED, is_no_space_error};
 
 use super::quiesce::{await_service, recovery_bound, settle};
+use super::survivors::survivors_of;
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::member::{Member, Restart};
 use crate::run::actions::await_stopped;
@@ -243,7 +244,7 @@ fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberI
 }
 
 /// Describes a voter that the probes cannot reach, if a fault blocks a link between the clients and
-/// a voter. `is_partitioned` covers the links between members.
+/// a voter. [`survivors_of`] covers the links between members.
 fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<String> {
     let blocks =
         |fault: ActiveFault| matches!(fault.kind, FaultKind::Partition | FaultKind::Certificate);
@@ -343,44 +344,6 @@ fn resolve_configuration(runner: &mut Runner<'_>, until: Time) -> Result<(), Sto
         }
     }
     Ok(())
-}
-
-/// The voters that must serve, or the reason why the cluster need not recover.
-pub fn survivors_of(
-    runner: &Runner<'_>,
-    cluster: &[MemberIndex],
-) -> Result<Vec<MemberIndex>, String> {
-    if runner.cluster.is_config_uncertain() {
-        return Err("the cluster's membership is not known for certain".to_owned());
-    }
-    let is_voter = |member: &MemberIndex| runner.cluster[*member].is_voter();
-    let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
-    let facts = runner.history.facts();
-    let now = runner.world.now();
-    let can_serve = |member: &MemberIndex| {
-        !is_impaired(facts, *member, now) && runner.cluster[*member].disk.is_intact()
-    };
-    let healthy: Vec<MemberIndex> = voters.iter().copied().filter(can_serve).collect();
-    let connected =
-        largest_connected(&healthy, |one, other| !is_partitioned(facts, one, other, now));
-    // The quorum of a restored cluster also counts the founders that never entered it, or that have
-    // moved to another cluster.
-    let generation =
-        cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
-    let restored = generation.checked_sub(1).map(|at| &runner.history.restored[at]);
-    let absent = restored.map_or(0, |restored| {
-        let founders = restored.entered.iter().take(restored.founders as usize);
-        restored.founders as usize - founders.filter(|(host, ..)| cluster.contains(host)).count()
-    });
-    if connected.len() > (voters.len() + absent) / 2 {
-        return Ok(connected);
-    }
-    Err(format!(
-        "voters: {}; running with intact disks: {}; of these, connected: {}",
-        voters.len() + absent,
-        healthy.len(),
-        connected.len()
-    ))
 }
 
 /// How long a probe waits for its response before it is sent again. A timeout is needed because a
@@ -550,58 +513,4 @@ fn running_members(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIn
         runner.cluster.is_awake(member) && runner.cluster[member].is_in_configuration()
     };
     cluster.iter().copied().filter(runs).collect()
-}
-
-/// Whether a member does not run, is stopping, or has a fault that slows it down. Such a member is
-/// not counted on for a quorum, although it is still probed if `Cluster::is_healthy` holds.
-fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
-    use FaultKind::{Disk, Hang, Pause, Processor, Stall};
-    let Processes { shutdowns, downtimes, .. } = &facts.processes;
-    let mut faults = facts
-        .faults
-        .lasting
-        .iter()
-        .filter(|fault| fault.is_active(now))
-        .map(|lasting| &lasting.fault);
-    facts.processes.starts(member).next().is_none()
-        || downtimes.iter().any(|downtime| downtime.host == member && now < downtime.to)
-        || shutdowns.iter().any(|shutdown| shutdown.host == member && now < shutdown.to)
-        || faults.any(|fault| {
-            let slows = matches!(fault.kind, Pause | Processor | Stall | Hang | Disk)
-                || fault.rate_ppm.is_some();
-            slows && fault.members.contains(&member)
-        })
-}
-
-/// Whether the link between two members is blocked in either direction, by a partition or by a
-/// certificate fault.
-fn is_partitioned(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
-    let blocking = facts
-        .faults
-        .of_kind(FaultKind::Partition)
-        .chain(facts.faults.of_kind(FaultKind::Certificate));
-    let mut links =
-        blocking.filter(|lasting| lasting.is_active(now)).flat_map(|lasting| &lasting.fault.links);
-    links.any(|link| [(Some(one), Some(other)), (Some(other), Some(one))].contains(link))
-}
-
-/// The largest fully connected subset, built greedily from each member.
-fn largest_connected(
-    among: &[MemberIndex],
-    are_connected: impl Fn(MemberIndex, MemberIndex) -> bool,
-) -> Vec<MemberIndex> {
-    let mut largest = Vec::new();
-    for &first in among {
-        let mut set = vec![first];
-        for &next in among {
-            if next != first && set.iter().all(|member| are_connected(*member, next)) {
-                set.push(next);
-            }
-        }
-        if set.len() > largest.len() {
-            largest = set;
-        }
-    }
-    largest.sort_unstable();
-    largest
 }

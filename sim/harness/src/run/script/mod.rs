@@ -14,6 +14,7 @@ pub(super) mod quiesce;
 mod restores;
 mod resumption;
 mod scripted;
+mod survivors;
 mod workloads;
 
 use std::cmp::Reverse;

@@ -16,7 +16,8 @@ use detsim_spec::errors::CORRUPT;
 use detsim_spec::outcomes::is_no_space_error;
 
 use super::apps::stop_apps;
-use super::converge::{is_caught_up, is_denial, probe_read, probe_timeout, survivors_of};
+use super::converge::{is_caught_up, is_denial, probe_read, probe_timeout};
+use super::survivors::survivors_of;
 use crate::cluster::hardware;
 use crate::run::runner::{OVERDUE, Runner};
 use crate::run::script::pending;

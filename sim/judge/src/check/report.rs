@@ -91,9 +91,7 @@ impl Report {
         let what = what.into();
         self.report.undecided = true;
         self.report.unknown.entry(cause.name().to_owned()).or_insert_with(|| what.clone());
-        if self.report.not_checked.last() != Some(&what) {
-            self.report.not_checked.push(what);
-        }
+        self.not_checked(what);
     }
 
     /// Records something that fails no run, but is shown in its summary.
@@ -209,9 +207,13 @@ impl Report {
     }
 
     /// Records a rule that cannot be checked in this run, and why. If no other checker covers the
-    /// affected responses, call [`Report::unknown`] instead.
+    /// affected responses, call [`Report::unknown`] instead. The line does not change the verdict,
+    /// and is listed only once.
     pub fn not_checked(&mut self, what: impl Into<String>) {
-        self.report.not_checked.push(what.into());
+        let what = what.into();
+        if !self.report.not_checked.contains(&what) {
+            self.report.not_checked.push(what);
+        }
     }
 
     /// Adds the counts of obligations to the report and returns it. Panics if a counted rule does

@@ -5,7 +5,7 @@
 //! These rules hold in each recovery period, which is a period without faults. The runner ends a
 //! period early once the cluster has served steadily for a while. The leader and the term are then
 //! checked on that steady interval. A lagging member cannot fail such a period, because its
-//! deadline has not passed.
+//! deadline has not passed, so the report lists it as not checked.
 //!
 //! Recovery is not required if the survivors are not a connected quorum. The history then lists no
 //! survivors.
@@ -31,6 +31,10 @@ use crate::check::report::{Evidence, Report};
 
 /// The rules about a recovery period as a whole.
 const OF_PERIODS: [Rule; 3] = [Rule::NoLeader, Rule::ElectionStorm, Rule::Lagging];
+
+/// What a run without internals leaves unchecked.
+const NO_INTERNALS: &str =
+    "recovery: leaders and applied indices, because this world records no internal state";
 
 /// Checks that healthy members serve, and that the cluster recovers in each recovery period.
 pub(in crate::check) fn check(
@@ -74,10 +78,7 @@ pub(in crate::check) fn check(
                 recovery.check_leadership(&internals.raft, &mut report);
                 recovery.check_lag(internals, &mut report);
             }
-            None => report.not_checked(
-                "recovery: leaders and applied indices, because this world records no internal \
-                 state",
-            ),
+            None => report.not_checked(NO_INTERNALS),
         }
     }
     report.summarize(Rule::NotServing, "operations required to succeed");
@@ -109,15 +110,14 @@ impl Recovery<'_> {
     }
 
     /// Checks a period that ended before the deadline for recovery. Only the `steady` interval, in
-    /// which the cluster served without errors, is checked. Without internals, nothing is checked
-    /// or counted here.
+    /// which the cluster served without errors, is checked.
     fn check_steady_interval(
         &self,
         steady: &Wait,
         internals: Option<&Internals>,
         report: &mut Report,
     ) {
-        let Some(internals) = internals else { return };
+        let Some(internals) = internals else { return report.not_checked(NO_INTERNALS) };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
         Recovery { period, due: steady.from, ..*self }.check_leadership(&internals.raft, report);
         let applied_by = |member, at| last_applied(internals, member, at).map(|(_, index)| index);
@@ -126,14 +126,18 @@ impl Recovery<'_> {
         // least the first entry.
         let target = survivors().filter_map(|it| applied_by(it, steady.from)).max().unwrap_or(1);
         for member in survivors() {
-            let has_caught_up =
-                applied_by(member, self.period.until).is_some_and(|index| index >= target);
-            // A member that has caught up has met the rule early. A member that has not still had
-            // time left when the period ended, so it is counted as exempt and is not reported.
-            report.is_required(
-                Rule::Lagging,
-                (!has_caught_up).then_some(Exemption::Unhealed.since(self.period.healed)),
-            );
+            // A member that has caught up has met the rule early. Any other member still had time
+            // left when the period ended.
+            if applied_by(member, self.period.until) >= Some(target) {
+                report.count(&[Rule::Lagging], 1);
+            } else {
+                report.exempt(Rule::Lagging, Exemption::Unhealed.since(self.period.healed));
+                report.not_checked(format!(
+                    "recovery: whether {} catches up, because a recovery period ended before its \
+                     deadline",
+                    describe::member(self.history, member)
+                ));
+            }
         }
     }
 

@@ -67,6 +67,19 @@ fn recovery_is_not_checked_without_healing_or_enough_time() {
 }
 
 #[test]
+fn a_period_that_ends_early_says_what_it_left_unchecked() {
+    let mut script = led();
+    script.history.ended = us(1_500);
+    let members = script.history.survivors.clone();
+    script.history.waits =
+        vec![Wait { what: Awaited::Service, members, from: us(1_100), until: us(1_400) }];
+    assert_eq!(rules(&script), Vec::<String>::new());
+    let skipped = report(&script).not_checked;
+    assert_eq!(skipped.iter().filter(|line| line.contains("catches up")).count(), 2);
+    assert_eq!(check(&script.history, None).not_checked, [NO_INTERNALS]);
+}
+
+#[test]
 fn operations_through_survivors_succeed_once_recovery_is_due() {
     let mut script = led();
     for (member, invoked, is_bad) in

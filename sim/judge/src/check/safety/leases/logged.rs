@@ -132,7 +132,9 @@ impl Logged<'_> {
     ) {
         // Before 3.6, members keep checkpoints only in memory by default.
         if self.log.history.processes.iter().any(|it| it.minor().is_some_and(|minor| minor < 6)) {
-            return;
+            return report.not_checked(
+                "whether later TTLs respect a checkpoint: a member is older than 3.6",
+            );
         }
         let (bounds, proposed) = (&self.health.bounds, self.proposed(entry));
         let sure =

@@ -25,7 +25,12 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let unused = history.operations.iter().filter(is_of_operator).collect();
     let mut reasons = Reasons { history, unused, names: BTreeMap::new(), version: 0, target: None };
     for entry in log.own() {
-        if let Some((is_allowed, why)) = reasons.judge(entry) {
+        if may_be_forced(history, entry) {
+            report.not_checked(
+                "whether clients requested the changes of members after a start with \
+                 --force-new-cluster",
+            );
+        } else if let Some((is_allowed, why)) = reasons.judge(entry) {
             report.count(&[Rule::UnowedEntry], 1);
             if !is_allowed {
                 let text = format!(
@@ -38,6 +43,13 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         }
         reasons.note(&entry.command);
     }
+}
+
+/// Whether `--force-new-cluster` may have written the entry. That flag writes the configuration
+/// changes that remove all other members.
+fn may_be_forced(history: &History, entry: &Committed) -> bool {
+    matches!(entry.command, Command::ConfChange { .. })
+        && history.facts().processes.forced().any(|process| process.from <= entry.at)
 }
 
 /// The state that is needed to decide whether the next entry has a reason.
@@ -60,7 +72,7 @@ impl<'a> Reasons<'a> {
         const UNASKED: &str = "no client had requested it, or not that many times";
         Some(match &entry.command {
             // The initial members are added in term 1, without any request.
-            Command::ConfChange { .. } if entry.term == 1 || self.is_forced(entry) => return None,
+            Command::ConfChange { .. } if entry.term == 1 => return None,
             Command::ConfChange { change: Some(_), .. }
             | Command::Client(Call::Auth(_) | Call::AlarmDisarm(_))
             | Command::Downgrade(Some(_)) => (self.take_request(entry), UNASKED),
@@ -126,12 +138,6 @@ impl<'a> Reasons<'a> {
             self.unused.remove(at);
         }
         found.is_some()
-    }
-
-    /// Whether `--force-new-cluster` may have written the entry. That flag writes the configuration
-    /// changes that remove all other members.
-    fn is_forced(&self, entry: &Committed) -> bool {
-        self.history.facts().processes.forced().any(|process| process.from <= entry.at)
     }
 
     /// The processes that had started by the time of an entry, and may have this name.

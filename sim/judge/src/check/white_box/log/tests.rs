@@ -2,8 +2,8 @@
 //! server writes it, and with one wrong entry or answer.
 
 use detsim_record::{
-    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Caller, Command, ConcurrencyCall, Contender,
-    DeleteRange, DowngradeAction, FaultEvent, FaultKind, MemberEntry, MemberIndex,
+    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Caller, CheckReport, Command, ConcurrencyCall,
+    Contender, DeleteRange, DowngradeAction, FaultEvent, FaultKind, MemberEntry, MemberIndex,
     MembershipChange, ProcessFlags, Put, RaftRole, RaftState, Release, Retention, ServerProcess,
     StatusSample,
 };
@@ -95,23 +95,51 @@ impl Server {
 #[track_caller]
 fn check<T>(signature: &str, values: [T; 2], write: impl Fn(&mut Server, T)) {
     let found = values.map(|value| {
-        let mut script = Script::new();
-        let flags = vec![("advertise-client-urls".into(), "http://n1".into())];
-        script.history.processes =
-            vec![ServerProcess { release: Release::parse("3.7.5"), flags, ..Default::default() }];
-        script.internals.raft = vec![RaftState { role: RaftRole::Leader, ..follower(0, 1) }];
-        script.internals.is_inferred = true;
-        let mut server = Server { script, now: 1, revision: 1 };
-        server.logs(Command::TermStart);
-        write(&mut server, value);
-        let Script { history, mut internals } = server.script;
-        attribute_entries(&history, &mut internals);
-        let selection = Selection::of(&[signature.split('/').next().unwrap().parse().unwrap()]);
-        Vec::from_iter(
-            all(&history, Some(&internals), &selection)[0].findings.iter().map(|it| it.signature()),
-        )
+        let checker = signature.split('/').next().unwrap();
+        let findings = report(checker, |server| write(server, value)).findings;
+        Vec::from_iter(findings.iter().map(|finding| finding.signature()))
     });
     assert_eq!(found, [vec![], vec![signature]]);
+}
+
+/// One checker's report on the history that `write` makes.
+fn report(checker: &str, write: impl FnOnce(&mut Server)) -> CheckReport {
+    let mut script = Script::new();
+    let flags = vec![("advertise-client-urls".into(), "http://n1".into())];
+    script.history.processes =
+        vec![ServerProcess { release: Release::parse("3.7.5"), flags, ..Default::default() }];
+    script.internals.raft = vec![RaftState { role: RaftRole::Leader, ..follower(0, 1) }];
+    script.internals.is_inferred = true;
+    let mut server = Server { script, now: 1, revision: 1 };
+    server.logs(Command::TermStart);
+    write(&mut server);
+    let Script { history, mut internals } = server.script;
+    attribute_entries(&history, &mut internals);
+    all(&history, Some(&internals), &Selection::of(&[checker.parse().unwrap()])).remove(0)
+}
+
+#[test]
+fn skipped_entries_are_listed_once_as_not_checked() {
+    let forced = report("log", |server| {
+        let member = MemberIndex(0);
+        let events = [FaultEvent::Started(member), FaultEvent::Forced(member)];
+        server.script.nemesis_event(1, 0, &events);
+        for id in [2, 3] {
+            let change = Some(MembershipChange::Remove(id));
+            server.logs(Command::ConfChange { what: String::new(), change });
+        }
+    });
+    let old = report("leases", |server| {
+        server.script.history.processes[0].release = Release::parse("3.5.21");
+        server.leases();
+        for _ in 0..2 {
+            server.logs(Command::LeaseCheckpoints(vec![(7, 600)]));
+        }
+    });
+    for (report, words) in [(forced, "--force-new-cluster"), (old, "older than 3.6")] {
+        assert!(report.findings.is_empty() && report.remarks.is_empty() && !report.undecided);
+        assert_eq!(report.not_checked.iter().filter(|line| line.contains(words)).count(), 1);
+    }
 }
 
 #[test]

@@ -153,7 +153,11 @@ impl<'a> Case<'a> {
                 continue;
             }
             let checkpoints = self.racing_checkpoints(renewal, id);
-            if may_renew && self.was_overtaken_by_expiry(renewal, &lease, &checkpoints, end) {
+            let can_race = self.may_have_affected_leader(renewal);
+            if may_renew
+                && can_race
+                && self.was_overtaken_by_expiry(renewal, &lease, &checkpoints, end)
+            {
                 return Some(Race::Expiry);
             }
             lease.renewed = lease.renewed.max(renewal.completed);
@@ -165,7 +169,7 @@ impl<'a> Case<'a> {
             let uncleared = checkpoints.iter().rev().take_while(|it| it.ttl_s > 0);
             let deadlines = uncleared.map(|it| it.at.max(renewal.invoked).after(seconds(it.ttl_s)));
             lease.earliest_expiry = deadlines.fold(promised, Time::min);
-            lease.is_shortened = lease.earliest_expiry < promised;
+            lease.is_shortened = can_race && lease.earliest_expiry < promised;
         }
         (lease.is_shortened && lease.earliest_expiry <= end).then_some(Race::Checkpoint)
     }
@@ -245,6 +249,15 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether a leader with the bug may have served the operation. That is assumed if no leader is
+    /// recorded for that time.
+    fn may_have_affected_leader(&self, operation: &Operation) -> bool {
+        let members = MemberIndex::below(self.history.members.len());
+        let mut leaders = members.filter(|member| self.led_during(*member, operation)).peekable();
+        leaders.peek().is_none()
+            || leaders.any(|leader| self.is_affected(leader, operation.completed))
+    }
+
     /// The lasting faults whose effects overlap the operation.
     fn faults_during(&self, operation: &Operation) -> impl Iterator<Item = &'a LastingFault> {
         self.facts()
@@ -278,6 +291,9 @@ impl<'a> Case<'a> {
         else {
             return false;
         };
+        if self.defect.range_of(release).is_none() {
+            return false;
+        }
         // While the disk hangs, the raft timer does not tick, whatever else delays the member.
         let is_stuck = self.facts().faults.of_kind(FaultKind::Hang).any(|hang| {
             hang.fault.members.contains(&member)
@@ -315,7 +331,7 @@ impl<'a> Case<'a> {
                     && request.reply().is_some()
                     && request.precedes(answer)
             });
-            is_new && may_lag && !has_caught_up
+            is_new && may_lag && !has_caught_up && self.is_affected(member, answer.completed)
         };
         // Without recorded roles, the rule has already required a change of term.
         self.leaderships().is_empty()

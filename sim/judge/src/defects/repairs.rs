@@ -65,6 +65,9 @@ impl Case<'_> {
     /// listing member last started.
     pub fn only_lists_urls_refused_before_a_restart(&self) -> bool {
         let Some(list) = self.cited().next() else { return false };
+        if !self.is_affected(list.member, list.completed) {
+            return false;
+        }
         let is_refused = |update: &&Operation| {
             let since = update.invoked..list.completed;
             matches!(update.outcome, Some(Outcome::Fail(_)))

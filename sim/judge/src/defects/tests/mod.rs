@@ -28,6 +28,17 @@ fn judged(script: Script, (version, checker, defect): (&str, &str, &str)) -> Run
     crate::judge(run, &[])
 }
 
+/// Asserts that a history fails without a label if its first member is detcd, although the other
+/// members have the defect.
+#[track_caller]
+fn needs_the_bug_on_the_first_member(script: Script, checker: &str, defect: &str) {
+    let mut run = judged(script, ("3.7.5", checker, defect));
+    assert_eq!(run.verdict, Verdict::Accepted);
+    run.history.processes[0].release = None;
+    let run = crate::judge(run, &[]);
+    assert!(run.labels.is_empty() && !run.findings.is_empty(), "{:?}", run.labels);
+}
+
 #[test]
 fn a_skipped_entry_needs_a_crash_of_that_member_during_a_write() {
     let verdict = |member, at, requested| {

@@ -11,7 +11,7 @@ use detsim_record::{
 };
 use detsim_spec::model::Refusal;
 
-use super::{S, judged};
+use super::{S, judged, needs_the_bug_on_the_first_member};
 use crate::check::tests::script::{Script, begins, ends, follower, found_one, kv, put, us};
 use crate::check::white_box::raft::tests::elected_with;
 use crate::defects::{DEFECTS, SIGNS};
@@ -177,6 +177,7 @@ fn only_a_transfer_that_the_leader_began_keeps_an_old_checkpoint() {
         script.ok(5 * S + 10, 5 * S + 20, Call::LeaseKeepAlive { id: 7 }, 1, renewed);
         script
     };
+    needs_the_bug_on_the_first_member(script(0, false), "leases", "checkpointed-renewal");
     let scripts = [script(0, false), script(0, true), script(1, false)];
     only_first("checkpointed-renewal", ("3.7.5", "leases"), scripts);
 }
@@ -252,6 +253,7 @@ fn only_a_leader_that_has_just_begun_may_deny_a_lease() {
         script.internals.raft = vec![leads(0, 0, 2)];
         script
     };
+    needs_the_bug_on_the_first_member(script(20 * S, 21 * S, false), "leases", "grant-unseen");
     only_first(
         "grant-unseen",
         ("3.7.5", "leases"),
@@ -375,6 +377,7 @@ fn a_refused_update_explains_only_its_urls_and_only_after_a_restart() {
         );
         script
     };
+    needs_the_bug_on_the_first_member(script(0, "new", false), "membership", "refused-update");
     only_first(
         "refused-update",
         ("3.7.5", "membership"),

@@ -16,12 +16,14 @@ use detsim_record::{
 
 /// The first failure of a run that a refusal may have caused.
 pub(crate) struct Excuse {
+    /// When the application failed.
     since: Time,
     /// Why the run is undecided.
     pub reason: String,
 }
 
 impl Excuse {
+    /// `None` if no failure followed a refusal that the application had not coped with.
     pub fn of(run: &RunRecord) -> Option<Excuse> {
         let excuses = failures(run).filter_map(|(since, host, failure)| {
             Some(Excuse { since, reason: reason(&run.history, host, since, &failure)? })
@@ -43,7 +45,7 @@ impl Excuse {
     }
 }
 
-/// When and how applications have failed.
+/// The failures of applications: the time, the host, and a clause that says what happened.
 fn failures(run: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex, String)> {
     let history = &run.history;
     let exits = history.own_exits().filter(|it| it.code != 0).filter_map(|exit| {
@@ -68,6 +70,7 @@ fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item 
 /// machine, which libraries probe for. Neither counts if its last output has an error that the
 /// sandbox returns.
 fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
+    // Lower-case parts of the messages for the errors with which the sandbox refuses a call.
     const ERRORS: [&str; 6] = [
         "no such file",
         "not implemented",
@@ -90,18 +93,22 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
 
 /// A remark on the first failure of an application that had coped with some refusals.
 pub(crate) fn remark(run: &RunRecord) -> Option<String> {
-    failures(run).filter(|_| !run.findings.is_empty()).find_map(|(at, host, _)| {
+    if run.findings.is_empty() {
+        return None;
+    }
+    failures(run).find_map(|(at, host, _)| {
         let app = run.history.app_on(host)?;
         let outlived =
             refused(&run.history, app, at).filter(|it| has_coped_with(&run.history, app, it, at));
         let what = Vec::from_iter(outlived.map(|it| format!("cannot {}", it.what)));
-        (!what.is_empty()).then(|| {
-            format!(
-                "before {} failed, it had kept running although the sandbox {}",
-                run.history.app_name(app),
-                words::and(what)
-            )
-        })
+        if what.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "before {} failed, it had kept running although the sandbox {}",
+            run.history.app_name(app),
+            words::and(what)
+        ))
     })
 }
 

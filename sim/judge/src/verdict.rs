@@ -65,7 +65,8 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     run.labels.splice(..0, labels);
 
     // Collect the remarks. Those on what was left untested matter only if the run passes.
-    (run.is_vacuous, run.remarks) = Default::default();
+    run.is_vacuous = false;
+    run.remarks.clear();
     if run.verdict.is_green() {
         let vacuity = vacuity(&run);
         run.is_vacuous = vacuity.is_some();
@@ -91,30 +92,42 @@ fn take_consequences(run: &mut RunRecord) {
     let cluster = |finding: &Finding| {
         finding.members.first().map(|host| owners.store_of_generation(*host, 0))
     };
-    let causes =
-        expected.iter().filter(|finding| policy.expected.iter().any(|name| finding.is_named(name)));
-    let causes = Vec::from_iter(causes.filter_map(|cause| {
-        let cited = cause.operations.iter().map(|op| history.operation(*op).invoked);
-        let since = cited.fold(cause.at, Time::min);
-        Some((cause.known_rule()?, cause.checker.parse().ok()?, since, cluster(cause)))
-    }));
-    expected.extend(findings.extract_if(.., |finding| {
-        let (Some(rule), Ok(checker)) = (finding.known_rule(), finding.checker.parse::<Checker>())
+    let causes = Vec::from_iter(
+        expected
+            .iter()
+            .filter(|cause| policy.expected.iter().any(|name| cause.is_named(name)))
+            .cloned(),
+    );
+    let follows_from = |finding: &Finding, cause: &Finding| {
+        // The rules of a library user's own checkers have no known causes or consequences.
+        let (Some((rule, checker)), Some((cause_rule, cause_checker))) =
+            (built_in(finding), built_in(cause))
         else {
             return false;
         };
+        let cited = cause.operations.iter().map(|op| history.operation(*op).invoked);
+        let since = cited.fold(cause.at, Time::min);
         let is_of_cluster = !matches!(checker, Checker::Process | Checker::App);
+        // Rules are ordered with causes first. So a finding of an earlier rule is a separate
+        // problem, unless a quorum has lost its disks.
+        let follows = cause_rule <= rule || history.has_lost_quorum_data(since, finding.at);
+        let spoils_data = matches!(cause_checker, Linearizability | Raft | Replicas | Headers)
+            || cause_rule == Rule::SharedCluster;
+        let is_there = cluster(cause).zip(cluster(finding)).is_none_or(|(one, other)| one == other);
         is_of_cluster
-            && causes.iter().any(|&(cause, own, since, place)| {
-                // Rules are ordered with causes first. So a finding of an earlier rule is a
-                // separate problem, unless a quorum has lost its disks.
-                let follows = cause <= rule || history.has_lost_quorum_data(since, finding.at);
-                let spoils_data = matches!(own, Linearizability | Raft | Replicas | Headers)
-                    || cause == Rule::SharedCluster;
-                let is_there = place.zip(cluster(finding)).is_none_or(|(one, other)| one == other);
-                since <= finding.at && is_there && follows && (spoils_data || own == checker)
-            })
-    }));
+            && since <= finding.at
+            && is_there
+            && follows
+            && (spoils_data || cause_checker == checker)
+    };
+    expected.extend(
+        findings.extract_if(.., |finding| causes.iter().any(|cause| follows_from(finding, cause))),
+    );
+}
+
+/// The rule and the checker of a finding, if both are detsim's own.
+fn built_in(finding: &Finding) -> Option<(Rule, Checker)> {
+    finding.known_rule().zip(finding.checker.parse().ok())
 }
 
 /// Removes the findings that the scenario only warns of. Returns a remark for each of their rules.
@@ -136,6 +149,7 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
     let mut checkers = Checker::ALL.to_vec();
     checkers
         .retain(|it| matches!(it, Checker::Process | Checker::App) || run.policy.checks(it.name()));
+    // An exemption that this version does not know is never granted, so it need not be withheld.
     let withheld = withheld.iter().filter_map(|name| Exemption::named(name)).collect();
     let selection = Selection::of(&checkers).without(withheld);
     let internals = (run.internals != Internals::default()).then_some(&run.internals);
@@ -262,6 +276,7 @@ fn accept_unknown(policy: &Policy, reports: &mut [CheckReport]) -> Vec<String> {
     accepted.into_iter().map(remark).collect()
 }
 
+/// The reason that the user reads for a report that is undecided.
 fn why_undecided(policy: &Policy, report: &CheckReport) -> String {
     match report.unknown.iter().find(|(cause, _)| !policy.accepted.contains(cause)) {
         Some((cause, what)) => {

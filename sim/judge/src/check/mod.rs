@@ -36,6 +36,7 @@ pub(crate) use stores::Owners;
 pub use support::attribution::attribute_entries;
 pub(crate) use white_box::membership::voters;
 
+use self::health::Health;
 use self::liveness::{recovery, responsiveness};
 use self::report::Report;
 use self::safety::linearizability::{Basis, Timeline};
@@ -43,13 +44,13 @@ use self::safety::{
     answers, apps, authorization, by_revision, headers, leases, linearizability, monitoring, reads,
     restores, watch,
 };
-use self::selection::SEARCH_STEPS;
+use self::selection::{
+    SEARCH_STEPS, is_across_stores, needs_all_writes, needs_only_keys, reads_log,
+};
 use self::stores::{Forced, Served, Store, Undecoded, View};
 use self::support::floors::Floors;
 use self::support::progress::Progress;
 use self::white_box::{flags, log, membership, raft, replicas, resources};
-use crate::check::health::Health;
-use crate::check::selection::{is_across_stores, needs_all_writes, needs_only_keys, reads_log};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first
 /// few findings of each rule, and counts the others.
@@ -73,8 +74,12 @@ pub(crate) fn unabridged(
     let history = apart.as_ref().unwrap_or(history);
     let run = View::of(history, internals);
     let exemption = Exemption::ForcedNewCluster;
-    let forced = internals.and_then(|internals| Forced::of(history, internals));
-    let forced = forced.filter(|_| !selection.withheld.contains(&exemption));
+    let forced = match internals {
+        Some(internals) if !selection.withheld.contains(&exemption) => {
+            Forced::of(history, internals)
+        }
+        _ => None,
+    };
     let stores = stores::split(&run, forced.as_ref());
     let passes = Vec::from_iter(stores.iter().map(|_| OnceCell::new()));
     let subjects = Vec::from_iter(
@@ -101,6 +106,7 @@ pub(crate) fn unabridged(
                 let mut early =
                     subject.report(*checker).expect("only checkers of one store read the log");
                 early.findings.retain(|finding| !report.findings.contains(finding));
+                // This replaces the claim that no log was recorded, which is the wrong reason.
                 report.not_checked = vec![
                     "the raft log after the point at which --force-new-cluster truncated it"
                         .to_owned(),
@@ -156,6 +162,7 @@ fn across_stores(
     }
 }
 
+/// Joins two reports of one checker.
 fn merge(mut first: CheckReport, mut next: CheckReport) -> CheckReport {
     // What a world cannot check is the same for each store, so it is listed only once.
     next.not_checked.retain(|line| !first.not_checked.contains(line));
@@ -163,6 +170,7 @@ fn merge(mut first: CheckReport, mut next: CheckReport) -> CheckReport {
     first
 }
 
+/// A report that only says that `what` can be shown neither right nor wrong.
 fn unknown(checker: Checker, cause: Unknown, what: &str) -> CheckReport {
     let mut report = Report::new(checker);
     report.unknown(cause, what);
@@ -215,7 +223,7 @@ impl<'a> Subject<'a> {
         let is_complete = self.store.effects().history.ended == self.store.calls.history.ended;
         let is_known =
             is_complete && self.store.unknown.is_none() && self.health.history.external.is_none();
-        is_known.then(|| self.linearized().timeline.as_ref())?
+        if is_known { self.linearized().timeline.as_ref() } else { None }
     }
 
     /// The verified raft log. `None` if there is no log, or if responses about keys contradict it.
@@ -266,6 +274,7 @@ impl<'a> Subject<'a> {
         Some(report)
     }
 
+    /// Runs a checker of one store, with the inputs that it needs.
     fn check(&self, checker: Checker) -> CheckReport {
         // Checkers of timing and of raft read what really happened in this store: `calls` and
         // `members`. Checkers that use the model read the effects: `history` and `internals`.
@@ -273,11 +282,10 @@ impl<'a> Subject<'a> {
         let members = self.store.calls.internals.as_deref();
         let history = &*self.store.effects().history;
         let internals = self.store.effects().internals.as_deref();
-        let health = self
-            .partial_health
-            .as_ref()
-            .filter(|_| needs_all_writes(checker))
-            .unwrap_or(&self.health);
+        let health = match &self.partial_health {
+            Some(partial) if needs_all_writes(checker) => partial,
+            _ => &self.health,
+        };
         let is_exact = |internals: &&Internals| !internals.is_inferred;
         let timeline = || self.linearized().timeline.as_ref();
         let floors = || self.floors.get_or_init(|| Floors::of(calls));
@@ -296,13 +304,10 @@ impl<'a> Subject<'a> {
             Checker::Watch => watch::check(history, internals, timeline(), health),
             Checker::Reads => reads::check(history, timeline(), floors()),
             Checker::Leases => leases::check(history, self.progress(), health),
-            Checker::Answers => {
-                let log = self.progress();
-                answers::check(
-                    self.store,
-                    &answers::Known::of(history, timeline(), log, floors(), health),
-                )
-            }
+            Checker::Answers => answers::check(
+                self.store,
+                &answers::Known::of(history, timeline(), self.progress(), floors(), health),
+            ),
             Checker::Authorization => authorization::check(history, internals, health),
             Checker::Replicas => {
                 replicas::check(history, internals.filter(is_exact), self.progress(), health)

@@ -94,7 +94,8 @@ impl Report {
         self.not_checked(what);
     }
 
-    /// Records something that fails no run, but is shown in its summary.
+    /// Records something that is shown in the run's summary. It fails the run only with
+    /// `--fail-on remarks`.
     pub fn remark(&mut self, what: String) {
         self.report.remarks.push(what);
     }
@@ -124,7 +125,7 @@ impl Report {
 
     /// Records a finding about the cluster at a time, which cites no operation and no member.
     pub fn find_at(&mut self, rule: Rule, at: Time, explanation: String) {
-        self.find(rule, Evidence { at, ..Evidence::default() }, explanation);
+        self.find(rule, Evidence::internal(Vec::new(), at), explanation);
     }
 
     /// Records a finding about one operation. `fact` continues a sentence that begins with the
@@ -156,7 +157,11 @@ impl Report {
 
     /// Adds `count` checked obligations to each of the rules.
     pub fn count(&mut self, rules: &[Rule], count: usize) {
-        for &rule in rules.iter().filter(|_| count > 0) {
+        // A rule without obligations must not appear in the report.
+        if count == 0 {
+            return;
+        }
+        for &rule in rules {
             *self.obligations.entry((rule, None)).or_default() += count as u64;
         }
     }

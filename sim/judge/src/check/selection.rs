@@ -14,19 +14,16 @@ pub(super) fn needs_only_keys(checker: Checker) -> bool {
 /// Whether the checker must know every write: those that a restored cluster has inherited, and
 /// those of applications.
 pub(super) fn needs_all_writes(checker: Checker) -> bool {
-    !matches!(
-        checker,
-        Checker::Headers
-            | Checker::Recovery
-            | Checker::Responsiveness
-            | Checker::Raft
-            | Checker::Membership
-            | Checker::Resources
-            | Checker::Monitoring
-            | Checker::Process
-            | Checker::Restores
-            | Checker::App
-    )
+    !is_across_stores(checker)
+        && !matches!(
+            checker,
+            Checker::Headers
+                | Checker::Recovery
+                | Checker::Responsiveness
+                | Checker::Raft
+                | Checker::Membership
+                | Checker::Resources
+        )
 }
 
 /// Whether the checker looks at a whole run, and not at each of its stores separately.

@@ -46,10 +46,8 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
             Some(Body::Snapshot { size_bytes, .. }) => *size_bytes as usize,
             _ => 0,
         };
-        (
-            request.invoked,
-            transfer_time(payloads(&request.call).iter().sum::<usize>() * members.len() + read),
-        )
+        let written: usize = payloads(&request.call).iter().sum();
+        (request.invoked, transfer_time(written * members.len() + read))
     });
     let events = watched.iter().map(|response| {
         let took = transfer_time(response.message.events.iter().map(|it| size(&it.kv)).sum());
@@ -98,13 +96,16 @@ fn in_flight<'a>(
     limit: usize,
     scope: Scope,
 ) -> Vec<Window> {
-    let mut changes: Vec<(Time, i64)> = Vec::new();
+    // Each change is a time, and the weight that is added then. At one instant, ends sort first.
+    let mut changes = Vec::new();
     for (operation, weight) in operations {
         changes
             .extend([(operation.invoked, weight as i64), (operation.completed, -(weight as i64))]);
     }
     changes.sort_unstable();
-    let (mut all, mut load, mut since) = (Vec::new(), 0, None);
+    let mut all = Vec::new();
+    let mut load = 0;
+    let mut since = None;
     for (at, change) in changes {
         load += change;
         if load >= limit as i64 {

@@ -97,12 +97,12 @@ impl<'a> Health<'a> {
             backlogs: OnceCell::new(),
             acknowledged: HighestRevisions::of_all(history),
             space: OnceCell::new(),
-            configurations: internals
-                .map(|it| service::configurations(history, it))
-                .unwrap_or_default(),
+            configurations: Vec::new(),
         };
-        health.spans =
-            internals.map(|it| service::spans(&health, &health.windows, it)).unwrap_or_default();
+        if let Some(internals) = internals {
+            health.configurations = service::configurations(history, internals);
+            health.spans = service::spans(&health, &health.windows, internals);
+        }
         health
     }
 
@@ -281,11 +281,11 @@ impl<'a> Health<'a> {
             return Vec::new();
         };
         let own = self.configurations.iter().rfind(|it| it.member == leader && it.since < at);
-        let mut voters = own.map(|it| it.voters.clone()).unwrap_or_default();
-        voters.sort_by_key(|voter| *voter != led.identity);
-        if voters.first() != Some(&led.identity) {
+        let Some(own) = own.filter(|it| it.voters.contains(&led.identity)) else {
             return Vec::new();
-        }
+        };
+        let mut voters = own.voters.clone();
+        voters.sort_by_key(|voter| *voter != led.identity);
         // A voter follows without a fault from the later of two times: when it learned of this
         // leader, and when the last fault on it or on its link to the leader ended.
         let since = |voter: u64| {

@@ -30,6 +30,7 @@ pub enum Needs {
     Leader,
 }
 
+/// An interval, including both ends, in which a member need not serve.
 #[derive(Clone, Copy, Debug)]
 struct Excuse {
     from: Time,
@@ -54,7 +55,8 @@ impl Health<'_> {
         &self,
         member: MemberIndex,
         needs: Needs,
-        (from, to): (Time, Time),
+        from: Time,
+        to: Time,
     ) -> Option<Waiver> {
         let first =
             |all| not_ended(all, from).first().filter(|it| it.from <= to).map(|it| it.waiver);
@@ -73,13 +75,14 @@ impl Health<'_> {
         let [faults, overloads] = self.excuses(member, needs);
         // A fault restarts the count, but overload only pauses it.
         let end = |from: Time| {
-            let (mut end, mut counted) = (from.after(length), from);
+            let mut end = from.after(length);
+            let mut counted = from;
             for overload in not_ended(overloads, from) {
                 if end < overload.from {
                     break;
                 }
-                (end, counted) =
-                    (end.after(overload.until.since(overload.from.max(counted))), overload.until);
+                end = end.after(overload.until.since(overload.from.max(counted)));
+                counted = overload.until;
             }
             end
         };
@@ -106,17 +109,17 @@ impl Health<'_> {
         let earlier = &watched[..watched.partition_point(|it| it.at <= watch.completed)];
         // A later watch may have opened the stream again, on another connection.
         let mut earlier = earlier.iter().filter(|it| it.op <= watch.id);
-        let last = earlier.rfind(|it| stream(&operations[it.op.0 as usize]) == own).map(|it| it.at);
+        let last = earlier.rfind(|it| stream(self.history.operation(it.op)) == own).map(|it| it.at);
         let since =
             last.or_else(|| Some(operations.iter().find(|it| stream(it) == own)?.invoked))?;
+        if watch.invoked < since {
+            return None;
+        }
         let breaks = |window: &&Window| {
             window.disconnects(watch.member)
                 || window.scope == Scope::link(Some(watch.member), None)
         };
-        self.during(since, watch.invoked)
-            .find(breaks)
-            .filter(|_| since <= watch.invoked)
-            .map(Window::waiver)
+        self.during(since, watch.invoked).find(breaks).map(Window::waiver)
     }
 
     /// A member's excuses for faults, and for overload.
@@ -167,7 +170,7 @@ impl Excuses {
         let member = served.member;
         let scopes = [Scope::Member(member), Scope::link(Some(member), None)];
         let excuse = |window: &Window| {
-            served.excuse(health, window.waiver(), (noticeable(health, window), window.until))
+            served.excuse(health, window.waiver(), noticeable(health, window), window.until)
         };
         let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
         let overloads = causes.iter().filter(|it| it.is_load()).map(excuse).collect();
@@ -207,7 +210,7 @@ impl Served {
 
     /// The excuse for a cause whose effects last from `from` until `until`. It extends beyond
     /// `until` while the member catches up.
-    fn excuse(&self, health: &Health<'_>, waiver: Waiver, (from, until): (Time, Time)) -> Excuse {
+    fn excuse(&self, health: &Health<'_>, waiver: Waiver, from: Time, until: Time) -> Excuse {
         let catch_up = match (waiver.exemption, health.internals) {
             // A new member that is ready has nothing to catch up with.
             (Exemption::Starting, Some(_)) => Duration::ZERO,
@@ -254,16 +257,17 @@ fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time,
         changes.chain([span.since, end]).filter(|at| (span.since..=end).contains(at)),
     );
     changes.sort_unstable();
-    changes.array_windows().find_map(|&[change, next]| {
+    let voters = health.configurations.iter().map(|it| it.voters.len()).max()?;
+    for &[change, next] in changes.array_windows() {
         let due = change.after(recovery(health, change) * 2);
         let mut active = causes.iter().filter(|it| (it.from..=it.until).contains(&due));
-        let voters = health.configurations.iter().map(|it| it.voters.len()).max()?;
-        (due < next
-            && active.clone().count() * 2 < voters
-            && active.all(|it| it.exemption == Exemption::MemberDown)
-            && keeps_its_quorum(health.history, causes))
-        .then_some((due, next))
-    })
+        let is_only_minority_down = active.clone().count() * 2 < voters
+            && active.all(|it| it.exemption == Exemption::MemberDown);
+        if due < next && is_only_minority_down && keeps_its_quorum(health.history, causes) {
+            return Some((due, next));
+        }
+    }
+    None
 }
 
 /// Whether the run never changes data directories, flags or the membership. Any such change may
@@ -297,7 +301,8 @@ fn without_leader(
     let started = health.history.facts().processes.starts(served.member).next();
     // `is_excused` says that the previous span was excused for lacking a working leader. A span
     // that follows it directly continues that outage, and needs no cause of its own.
-    let (mut all, mut is_excused) = (Vec::new(), false);
+    let mut is_excused = false;
+    let mut all = Vec::new();
     for span in spans.iter().filter(|it| it.until > Time::ZERO) {
         let cause = cause_at(span.since).map(Window::waiver);
         let (waiver, until) = match span.term {
@@ -312,20 +317,24 @@ fn without_leader(
             }
             Err(waiver) => ((is_excused || cause.is_some()).then_some(waiver), span.until),
         };
+        is_excused = waiver.is_some() && span.term.is_err();
+        let Some(waiver) = waiver else { continue };
         // Leave out the part of a long leaderless span in which an election is overdue.
         let is_leaderless = span.term.is_err_and(|it| it.exemption == Exemption::NoLeader);
         let is_long = span.since.after(recovery(health, span.since)) < until;
-        let parts =
-            match (is_leaderless && is_long).then(|| overdue(health, causes, span)).flatten() {
-                Some((from, to)) => vec![(span.since, from), (to, until)],
-                None => vec![(span.since, until)],
-            };
-        all.extend(parts.into_iter().filter_map(|part| Some(served.excuse(health, waiver?, part))));
-        is_excused = waiver.is_some() && span.term.is_err();
+        let mut since = span.since;
+        if is_leaderless
+            && is_long
+            && let Some((from, to)) = overdue(health, causes, span)
+        {
+            all.push(served.excuse(health, waiver, since, from));
+            since = to;
+        }
+        all.push(served.excuse(health, waiver, since, until));
     }
     // A leadership transfer or a membership change may fail requests on every member.
     let requested = causes.iter().filter(|it| it.operation.is_some());
-    all.extend(requested.map(|it| served.excuse(health, it.waiver(), (it.from, it.until))));
+    all.extend(requested.map(|it| served.excuse(health, it.waiver(), it.from, it.until)));
     // Peers write to the streams of a host that has lost power until those time out.
     for &(at, host) in &health.history.facts().processes.power_losses {
         let until = at.after(REDIAL);
@@ -333,9 +342,11 @@ fn without_leader(
             .leaderships
             .iter()
             .any(|it| it.member == host && it.from <= until && at <= it.until);
-        let waiver =
-            health.grant(Exemption::ConnectionLoss, at).filter(|_| leads || host == served.member);
-        all.extend(waiver.map(|waiver| served.excuse(health, waiver, (at, until))));
+        if (leads || host == served.member)
+            && let Some(waiver) = health.grant(Exemption::ConnectionLoss, at)
+        {
+            all.push(served.excuse(health, waiver, at, until));
+        }
     }
     all
 }
@@ -357,7 +368,6 @@ fn during_any_fault(
     };
     let must_recover = keeps_its_quorum(history, causes);
     let of_cause = |cause: &Window| {
-        let (from, waiver) = (noticeable(health, cause), cause.waiver());
         let until = match cause.exemption {
             Exemption::Starting => serves(Time::ZERO),
             // The change may have removed this member, or made it unreachable.
@@ -374,18 +384,24 @@ fn during_any_fault(
         let due = quiet
             .filter(|it| it.survivors.contains(&served.member))
             .map(|period| history.recovery_deadline(period));
-        Excuse { from, until: due.fold(until, Time::min), waiver }
+        Excuse {
+            from: noticeable(health, cause),
+            until: due.fold(until, Time::min),
+            waiver: cause.waiver(),
+        }
     };
     let mut all = Vec::from_iter(causes.iter().filter(|it| !it.is_load()).map(of_cause));
     // A higher term in a response shows an election since the previous response.
-    let (mut term, mut last) = (0, Time::ZERO);
+    let mut term = 0;
+    let mut last = Time::ZERO;
     for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
         let Some(reply) = operation.reply() else { continue };
         if term > 0 && reply.header.raft_term > term {
             let waiver = health.grant(Exemption::NoLeader, operation.completed);
-            all.extend(waiver.map(|it| served.excuse(health, it, (last, operation.completed))));
+            all.extend(waiver.map(|it| served.excuse(health, it, last, operation.completed)));
         }
-        (term, last) = (term.max(reply.header.raft_term), operation.invoked);
+        term = term.max(reply.header.raft_term);
+        last = operation.invoked;
     }
     all
 }

@@ -126,7 +126,9 @@ struct Cluster<'a> {
     health: &'a Health<'a>,
     /// For each scope, the waivers of its active windows.
     impaired: BTreeMap<Scope, Vec<Waiver>>,
+    /// For each member, its last raft state. `None` while its process is down.
     raft: Vec<Option<&'a RaftState>>,
+    /// For each member, the voters in its own configuration.
     voters: Vec<&'a [u64]>,
     /// For each member, the time by which its peers have noticed its last power loss.
     redialed: Vec<Time>,
@@ -159,7 +161,7 @@ impl<'a> Cluster<'a> {
     /// Returns the first active waiver of any of the scopes as an error.
     fn unimpaired(&self, scopes: &[Scope]) -> Result<(), Waiver> {
         let mut active = scopes.iter().filter_map(|scope| self.impaired.get(scope)?.first());
-        active.next().map_or(Ok(()), |exemption| Err(*exemption))
+        active.next().map_or(Ok(()), |waiver| Err(*waiver))
     }
 
     /// Returns a waiver for the exemption as an error. If the exemption is turned off, returns term
@@ -168,10 +170,8 @@ impl<'a> Cluster<'a> {
         match self.latest {
             // While the cluster is still starting, blame that and not the missing leader or quorum.
             Some(start @ Waiver { exemption: Exemption::Starting, .. }) => Err(start),
-            latest => self
-                .health
-                .grant(exemption, latest.map_or(Time::ZERO, |it| it.since))
-                .map_or(Ok(0), Err),
+            _ if !self.health.grants(exemption) => Ok(0),
+            latest => Err(exemption.since(latest.map_or(Time::ZERO, |it| it.since))),
         }
     }
 

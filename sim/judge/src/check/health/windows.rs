@@ -118,6 +118,7 @@ fn downtimes(
 /// Adds the windows of faults that have a duration. Most windows outlast their fault, because its
 /// effects linger.
 fn lasting(history: &History, windows: &mut Vec<Window>) {
+    // For each partition so far: when the first partition that it overlaps began, and its own end.
     let mut partitions: Vec<(Time, Time)> = Vec::new();
     for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
         let (exemption, until) = match fault.kind {

@@ -78,7 +78,7 @@ fn impairment(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver
     match allowed {
         Some(allowed) if needs == Needs::Leader => health.postponement(operation, allowed, until),
         Some(allowed) if health.healthy_for(member, needs, from, allowed) < until => None,
-        _ => health.excuse(member, needs, (from, until)),
+        _ => health.excuse(member, needs, from, until),
     }
 }
 
@@ -96,7 +96,7 @@ fn impaired_leader(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
     // Only etcd's processes have a release, so detcd does not get this excuse.
     health.history.process_of(operation)?.release?;
     let leader = health.leaderships.iter().rfind(|it| it.from <= from)?.member;
-    health.excuse(leader, Needs::Member, (from, until))
+    health.excuse(leader, Needs::Member, from, until)
 }
 
 /// Whether a request failed although it was sent after the deadline for recovery, and ended before
@@ -115,7 +115,7 @@ pub(super) fn is_after_recovery(health: &Health<'_>, operation: &Operation) -> b
 fn impaired_answer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Operation { member, invoked, completed, .. } = *obligation.operation;
     health
-        .excuse(member, obligation.needs, (invoked, completed))
+        .excuse(member, obligation.needs, invoked, completed)
         .filter(|_| obligation.rule == Rule::ExpiredLate)
 }
 
@@ -136,7 +136,7 @@ fn resting_watchers(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
             && lasting.to <= from.after(allowed)
             && until <= lasting.to.after(lasting.to.since(lasting.from) + allowed)
     })?;
-    health.excuse(operation.member, Needs::Member, (frozen.from, frozen.to))
+    health.excuse(operation.member, Needs::Member, frozen.from, frozen.to)
 }
 
 /// Excuses a request whose client lost its connection while the request was open, perhaps without

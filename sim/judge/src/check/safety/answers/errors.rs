@@ -137,7 +137,7 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     // the member reports the token as invalid.
     let Operation { member, invoked, completed, .. } = *operation;
     let has_waited = completed.since(invoked) >= known.health.bounds.patience(&Call::Status)
-        && known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_some();
+        && known.health.excuse(member, Needs::Quorum, invoked, completed).is_some();
     // etcd's token contains the index of the entry before the login. So another member may stop
     // waiting one entry too early.
     let is_unseen = login.member != member
@@ -168,7 +168,7 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
 /// wrong.
 fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, from: Time, to: Time) -> bool {
     if known.health.internals.is_none() {
-        return known.health.excuse(member, Needs::Quorum, (from, to)).is_some();
+        return known.health.excuse(member, Needs::Quorum, from, to).is_some();
     }
     let mut clocks = known.history.facts().faults.of_kind(FaultKind::Clock);
     known.health.loaded(member, from, to.after(TIMER_DELAY)).is_some()

@@ -433,7 +433,7 @@ fn attached(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) ->
         require!(
             timeline.get_at(key, applied).is_none_or(|it| it.lease != id)
                 || next.is_some_and(|it| timeline.earliest_time(it.kv.mod_revision) <= Some(to))
-                || known.health.excuse(operation.member, Needs::Quorum, (from, to)).is_some(),
+                || known.health.excuse(operation.member, Needs::Quorum, from, to).is_some(),
             "the response lacks the key {key:?}, which is attached to the lease"
         );
     }

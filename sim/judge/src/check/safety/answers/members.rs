@@ -68,7 +68,7 @@ pub(super) fn member_list(
 /// Checks the leader in a response to Status. `leader` is 0 if the member knows no leader.
 pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let Operation { member, invoked, completed, .. } = *operation;
-    let is_healthy = || known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none();
+    let is_healthy = || known.health.excuse(member, Needs::Quorum, invoked, completed).is_none();
     let roles = known.roles(operation);
     // A real follower's log does not show each time that it forgets its leader.
     let is_exact = known.health.internals.is_some_and(|it| !it.is_inferred)
@@ -115,9 +115,9 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
         && let Some(&Body::Status { leader: named @ 1.., .. }) = last.body()
     {
         // During an election, a header's term lags behind the leader.
-        let during = (last.invoked, last.completed.max(operation.completed));
+        let until = last.completed.max(operation.completed);
         let is_excused = |operation: &Operation| {
-            known.health.excuse(operation.member, Needs::Quorum, during).is_some()
+            known.health.excuse(operation.member, Needs::Quorum, last.invoked, until).is_some()
         };
         require!(
             named == leader || is_excused(last) || is_excused(operation),
@@ -149,15 +149,16 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
 /// wrong if the cluster has several members, and all of them have been running without a fault for
 /// long enough.
 pub(super) fn endangers_quorum(known: &Known<'_>, operation: &Operation) -> Fit {
-    let (health, processes) = (known.health, &known.history.processes);
+    let health = known.health;
+    let processes = &known.history.processes;
     let since = operation.invoked.before(health.bounds.healthy_interval());
-    let before = (since, operation.invoked.before(CLOCK_RESOLUTION));
+    let until = operation.invoked.before(CLOCK_RESOLUTION);
     let is_whole = known.founders().is_some_and(|it| it.len() > 1 && it.len() == processes.len())
         && (health.knows_voters() || known.identities.is_some())
         && known.history.facts().disturbances().all(|at| operation.completed < at)
         && processes.iter().all(|process| {
             process.started < since
-                && health.excuse(process.member, Needs::Quorum, before).is_none()
+                && health.excuse(process.member, Needs::Quorum, since, until).is_none()
         });
     require!(!is_whole, "all members had been healthy for long enough");
     Ok(())

@@ -37,7 +37,7 @@ impl<'a> Waits<'a> {
         let due = completed.before(health.bounds.silence());
         if due <= invoked
             || self.known.history.app_of(operation.client).is_some()
-            || health.excuse(member, Needs::Quorum, (invoked, completed)).is_some()
+            || health.excuse(member, Needs::Quorum, invoked, completed).is_some()
         {
             return None;
         }

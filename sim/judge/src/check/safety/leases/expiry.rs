@@ -100,7 +100,7 @@ pub(super) fn longest_remaining(
     };
     let renewed =
         Some(lifetime.last_renewal_before(&at_end, health)).filter(|it| *it < answer.invoked)?;
-    let excuse = health.excuse(answer.member, Needs::Quorum, (renewed, answer.completed));
+    let excuse = health.excuse(answer.member, Needs::Quorum, renewed, answer.completed);
     excuse
         .is_none()
         .then(|| renewed.after(health.bounds.lease_life(lifetime.ttl)).since(answer.invoked))

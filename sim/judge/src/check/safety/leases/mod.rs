@@ -213,7 +213,8 @@ fn unaware(answer: &Operation, change: &Operation, health: &Health<'_>) -> Optio
     let cause = health.excuse(
         answer.member,
         Needs::Quorum,
-        (answer.invoked.before(health.bounds.election()), answer.completed),
+        answer.invoked.before(health.bounds.election()),
+        answer.completed,
     );
     let cause = cause.filter(|_| is_renewal || Terms::is_deposed(answer, change))?;
     health.grant(Exemption::StaleLeader, cause.since)

@@ -10,7 +10,7 @@ use detsim_record::{
 };
 
 use crate::errors::waits;
-use crate::requests::{payloads, puts};
+use crate::requests::{payloads, put_bytes, puts};
 
 /// The interval of etcd's TCP keepalive probes on connections to its peers.
 pub const PEER_KEEPALIVE: Duration = Duration::from_secs(30);
@@ -190,7 +190,7 @@ impl Bounds {
                 // Each put may be followed by a tombstone.
                 rows += 2;
                 bulk_bytes += bulk(&put.value);
-                bytes += row_bytes(put.key.0.len() + put.value.0.len());
+                bytes += row_bytes(put_bytes(put));
                 keys.extend(needs_keys.then_some(&put.key));
             }
         }

@@ -203,6 +203,11 @@ pub fn puts(call: &Call) -> impl Iterator<Item = &Put> {
     parts(call).into_iter().filter_map(|it| if let Part::Put(put) = it { Some(put) } else { None })
 }
 
+/// The bytes of a put's key and value.
+pub fn put_bytes(put: &Put) -> usize {
+    put.key.0.len() + put.value.0.len()
+}
+
 /// The spans of keys that a request may delete, in all branches.
 pub fn deletions(call: &Call) -> impl Iterator<Item = Span<'_>> {
     parts(call).into_iter().filter_map(|part| match part {

@@ -14,8 +14,7 @@ use detsim_record::{
 };
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY, UNSYNCED_WAIT};
 use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_unserved, meaning};
-use detsim_spec::outcomes::TIMED_OUT;
-use detsim_spec::outcomes::{NO_SPACE, is_timeout};
+use detsim_spec::outcomes::{NO_SPACE, TIMED_OUT, is_timeout};
 use detsim_spec::watches::stream_of;
 
 use super::Obligation;
@@ -24,6 +23,7 @@ use crate::check::health::{Needs, Scope, Window};
 use crate::check::support::concurrency::requested;
 use crate::check::support::replay::compactions;
 
+/// A row of the table.
 type Excuse = fn(&Health<'_>, &Obligation<'_>) -> Option<Waiver>;
 
 /// The report counts the exemption of the first row that applies.
@@ -89,12 +89,13 @@ fn impaired_leader(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
     let &Obligation { operation, from, until, .. } = obligation;
     let is_forwarded =
         matches!(operation.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
-    if !is_forwarded || obligation.rule != Rule::NotServing || is_after_recovery(health, operation)
+    if !is_forwarded
+        || obligation.rule != Rule::NotServing
+        || is_after_recovery(health, operation)
+        || !is_served_by_etcd(health, operation)
     {
         return None;
     }
-    // Only etcd's processes have a release, so detcd does not get this excuse.
-    health.history.process_of(operation)?.release?;
     let leader = health.leaderships.iter().rfind(|it| it.from <= from)?.member;
     health.excuse(leader, Needs::Member, from, until)
 }
@@ -114,9 +115,10 @@ pub(super) fn is_after_recovery(health: &Health<'_>, operation: &Operation) -> b
 /// of the expiry.
 fn impaired_answer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Operation { member, invoked, completed, .. } = *obligation.operation;
-    health
-        .excuse(member, obligation.needs, invoked, completed)
-        .filter(|_| obligation.rule == Rule::ExpiredLate)
+    if obligation.rule != Rule::ExpiredLate {
+        return None;
+    }
+    health.excuse(member, obligation.needs, invoked, completed)
 }
 
 /// Excuses a watch from a past revision after a pause or a hung disk. After etcd has synced the
@@ -124,11 +126,11 @@ fn impaired_answer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
 /// delays those watchers once more by its own length.
 fn resting_watchers(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let &Obligation { operation, from, until, allowed, .. } = obligation;
-    if !matches!(&operation.call, Call::Watch(watch) if watch.start_revision > 0) {
+    let is_from_the_past =
+        matches!(&operation.call, Call::Watch(watch) if watch.start_revision > 0);
+    if !is_from_the_past || !is_served_by_etcd(health, operation) {
         return None;
     }
-    // Only etcd's processes have a release, so detcd does not get this excuse.
-    health.history.process_of(operation)?.release?;
     let allowed = allowed?;
     let frozen = health.history.facts().faults.lasting.iter().find(|lasting| {
         matches!(lasting.fault.kind, FaultKind::Hang | FaultKind::Pause)
@@ -178,7 +180,10 @@ fn slow_redial(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waive
 fn unreached_process(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Obligation { operation, .. } = obligation;
     let has_failed = obligation.allowed.is_none() && has_error(obligation, Meaning::Connection);
-    let process = health.history.process_of(operation).filter(|_| has_failed)?;
+    if !has_failed {
+        return None;
+    }
+    let process = health.history.process_of(operation)?;
     let is_reached = health.history.sent_to(operation.member).any(|earlier| {
         earlier.reply().is_some()
             && earlier.precedes(operation)
@@ -208,12 +213,13 @@ fn impatient_client(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
 /// Whether a request has ended at its client's deadline. A member that knows the deadline rounds
 /// it, and may end the call first.
 pub(super) fn has_given_up(history: &History, operation: &Operation) -> bool {
-    // A call that ends after less than half of the shortest deadline has not reached its own.
+    // A call that ends after less than half of the shortest deadline has not reached its own. A
+    // record without that deadline sets no such limit.
     let earliest = Duration::from_millis(history.shortest_timeout_ms.unwrap_or(0)) / 2;
-    let is_timeout = error_of(operation).is_some_and(|text| {
+    let has_timed_out = error_of(operation).is_some_and(|text| {
         text.starts_with(TIMED_OUT) || meaning(&operation.call, text) == Meaning::ClientTimeout
     });
-    is_timeout && earliest <= operation.completed.since(operation.invoked)
+    has_timed_out && earliest <= operation.completed.since(operation.invoked)
 }
 
 /// Whether a lease's last acknowledged TTL had some time left when an operation was invoked.
@@ -239,7 +245,7 @@ fn busy_harness(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiv
 fn slow_stream(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let is_late =
         obligation.allowed.is_some() || has_given_up(health.history, obligation.operation);
-    slow_reader(health, obligation.operation).filter(|_| is_late)
+    if is_late { slow_reader(health, obligation.operation) } else { None }
 }
 
 /// `SlowReader`, if an operation is a watch whose stream is read at a limited rate.
@@ -295,8 +301,9 @@ fn aborted_transfer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
     if obligation.allowed.is_none() {
         return Some(waiver);
     }
-    // Only etcd's processes have a release, so detcd does not get this excuse.
-    health.history.process_of(obligation.operation)?.release?;
+    if !is_served_by_etcd(health, obligation.operation) {
+        return None;
+    }
     let member = health.internals?.raft.iter().rfind(|state| state.identity == target)?.member;
     let span = health.spans_from(member, invoked.before(CLOCK_RESOLUTION)).first()?;
     (span.term.is_err() || invoked < span.reliable_since).then_some(waiver)
@@ -307,7 +314,9 @@ fn aborted_transfer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
 fn overtaken_proposal(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Operation { ref call, member, invoked, completed, ref outcome, .. } = *obligation.operation;
     let bounds = &health.bounds;
-    outcome.as_ref().filter(|outcome| call.is_proposal() && is_timeout(outcome))?;
+    if !call.is_proposal() || !outcome.as_ref().is_some_and(is_timeout) {
+        return None;
+    }
     let installed = health.loaded(member, invoked, completed.min(invoked.after(bounds.round())))?;
     (lateness(obligation) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
 }
@@ -387,6 +396,13 @@ fn lateness(obligation: &Obligation<'_>) -> Duration {
     })
 }
 
+/// Whether the operation went to a real etcd. detcd has no release, and does not get the excuses
+/// that are for etcd's quirks.
+fn is_served_by_etcd(health: &Health<'_>, operation: &Operation) -> bool {
+    health.history.process_of(operation).is_some_and(|process| process.release.is_some())
+}
+
+/// Whether the operation failed with an error of this kind.
 fn has_error(obligation: &Obligation<'_>, kind: Meaning) -> bool {
     error_of(obligation.operation)
         .is_some_and(|text| meaning(&obligation.operation.call, text) == kind)

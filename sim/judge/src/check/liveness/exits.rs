@@ -14,11 +14,16 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
     let mut report = Report::new(Checker::Process);
     let started = history.facts().processes.uptimes.len();
     report.count(&[Rule::Panic], started);
+    // The processes that exited by themselves are counted one by one below.
     report.count(&[Rule::UnexpectedExit], started.saturating_sub(history.own_exits().count()));
     for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {
-        let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
-        let is_required =
-            report.is_required(Rule::UnexpectedExit, exemption.map(|it| it.since(exit.at)));
+        let waiver = match exemption(exit) {
+            Some(cause) if !exit.panicked && !withheld.contains(&cause) => {
+                Some(cause.since(exit.at))
+            }
+            _ => None,
+        };
+        let is_required = report.is_required(Rule::UnexpectedExit, waiver);
         let (rule, how) = if exit.panicked {
             (Rule::Panic, "panicked")
         } else if !is_required || exit.expected {

@@ -20,7 +20,6 @@ use detsim_spec::describe;
 pub(super) use self::excuses::{competing_change, excuse, slow_reader};
 pub(super) use self::space::SpaceEstimate;
 use crate::check::health::Needs;
-use crate::check::report::Evidence;
 use crate::check::{Health, Report};
 
 /// Something that a member had to deliver to a client, and did not deliver in time.
@@ -44,6 +43,7 @@ pub(super) struct Obligation<'a> {
 }
 
 impl Obligation<'_> {
+    /// A sentence about the operation, its member and what happened.
     pub fn describe(&self, history: &History) -> String {
         let member = describe::member(history, self.operation.member);
         format!("{} on {member} {}", self.operation, self.fact)
@@ -66,11 +66,7 @@ pub(super) fn check<'a>(
                 "{}, and no fault or load explains that",
                 obligation.describe(health.history)
             );
-            report.find(
-                obligation.rule,
-                Evidence { at: obligation.until, ..Evidence::of(&[obligation.operation]) },
-                text,
-            );
+            report.find_timed(obligation.rule, obligation.operation, obligation.until, text);
         }
     }
 }

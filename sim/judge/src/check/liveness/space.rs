@@ -14,19 +14,21 @@ use detsim_record::{
 use detsim_spec::deadlines::row_bytes;
 use detsim_spec::model::Span;
 use detsim_spec::outcomes::{had_no_effect, is_no_space_error};
-use detsim_spec::requests::{deletions, puts};
+use detsim_spec::requests::{put_bytes, puts};
 
 /// The bytes that etcd's quota charges for a put beyond its key and value (`kvOverhead`).
 const PUT_OVERHEAD: u64 = 256;
 
 /// The database bytes taken by actual and possible puts.
 pub(in crate::check) struct SpaceEstimate {
+    /// The bytes of all puts, which apply until space has been reclaimed.
     all: u64,
     /// When space was reclaimed, and the bytes that remain.
     left: Option<(Time, u64)>,
 }
 
 impl SpaceEstimate {
+    /// Without `internals`, no space counts as reclaimed, because installed snapshots are not known.
     pub fn of(history: &History, internals: Option<&Internals>) -> SpaceEstimate {
         let left = internals.and_then(|internals| reclaimed(history, internals));
         let left = left.map(|(since, revision)| {
@@ -51,7 +53,10 @@ impl SpaceEstimate {
 
     /// The largest possible database size for a request invoked at `at`.
     fn bytes_at(&self, at: Time) -> u64 {
-        self.left.filter(|(since, _)| *since <= at).map_or(self.all, |(_, left)| left)
+        match self.left {
+            Some((since, left)) if since <= at => left,
+            _ => self.all,
+        }
     }
 }
 
@@ -63,7 +68,7 @@ fn largest_refused(history: &History, operation: &Operation) -> u64 {
     let is_disarmed = |other: &Operation| {
         disarmed(history, other.completed).is_some_and(|at| at < operation.invoked)
     };
-    let cost = |put: &Put| PUT_OVERHEAD + (put.key.0.len() + put.value.0.len()) as u64;
+    let cost = |put: &Put| PUT_OVERHEAD + put_bytes(put) as u64;
     let mut largest = 0;
     for earlier in refused.filter(|it| !operation.precedes(it)) {
         let bytes = puts(&earlier.call).map(cost).sum();
@@ -108,8 +113,7 @@ fn bytes_of_puts(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool)
         }
         for put in puts(&operation.call) {
             if !is_gone(operation, &put.key) {
-                let content = put.key.0.len() + put.value.0.len();
-                bytes = bytes.saturating_add(row_bytes(content));
+                bytes = bytes.saturating_add(row_bytes(put_bytes(put)));
             }
         }
     }
@@ -126,21 +130,21 @@ fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
         }
     }
     for operation in answered(history) {
-        let spans = match &operation.call {
+        let span = match &operation.call {
             _ if operation.revision() > Some(revision) => continue,
-            Call::Put(put) => vec![Span::One(&put.key)],
-            Call::DeleteRange(_) => deletions(&operation.call).collect(),
+            Call::Put(put) => Span::One(&put.key),
+            Call::DeleteRange(delete) => Span::new(&delete.key, &delete.range_end),
             _ => continue,
         };
-        for bounds in spans.into_iter().filter_map(Span::bounds) {
-            for (_, at) in replaced.range_mut::<Blob, _>(bounds) {
-                *at = operation.invoked.max(*at);
-            }
+        let Some(bounds) = span.bounds() else { continue };
+        for (_, at) in replaced.range_mut::<Blob, _>(bounds) {
+            *at = operation.invoked.max(*at);
         }
     }
     replaced
 }
 
+/// The operations that succeeded.
 fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
     history.operations.iter().filter(|it| it.reply().is_some())
 }

@@ -44,11 +44,15 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
     service::check(health, &mut report);
-    if health.recovery_periods().is_empty() {
+    let skip = |report: &mut Report, why: &str| {
         for rule in OF_PERIODS {
             report.exempt(rule, health.unhealed());
         }
-        report.not_checked(
+        report.not_checked(why);
+    };
+    if health.recovery_periods().is_empty() {
+        skip(
+            &mut report,
             "recovery: the run did not end with all faults healed and a quorum of intact members \
              running",
         );
@@ -61,15 +65,15 @@ pub(in crate::check) fn check(
                 recovery.check_steady_interval(steady, internals, &mut report);
                 continue;
             }
-            for rule in OF_PERIODS {
-                report.exempt(rule, health.unhealed());
-            }
-            report.not_checked(format!(
-                "recovery: the run ended {} ms after the faults were healed, but the cluster has \
+            skip(
+                &mut report,
+                &format!(
+                    "recovery: the run ended {} ms after the faults were healed, but the cluster has \
                  {} ms to recover",
-                period.until.since(period.healed).as_millis(),
-                within.as_millis()
-            ));
+                    period.until.since(period.healed).as_millis(),
+                    within.as_millis()
+                ),
+            );
             continue;
         }
         recovery.note_unrequested(&mut report);
@@ -105,6 +109,7 @@ impl Recovery<'_> {
         self.history.recovery_within(self.period.until)
     }
 
+    /// Whether a time is no later than the end of the period.
     fn has_happened(&self, at: Time) -> bool {
         at <= self.period.until
     }
@@ -164,21 +169,17 @@ impl Recovery<'_> {
         // Whether any survivor had a leader at the deadline or later, and the terms since then.
         let mut has_led = false;
         let mut terms = BTreeSet::new();
-        let mut is_due = false;
         let states = states.iter().filter(|state| self.has_happened(state.at));
         for state in states.filter(|state| self.is_survivor(state.member)) {
-            if !is_due && state.at >= self.due {
-                is_due = true;
+            // `led` still describes the time just before this state.
+            if state.at >= self.due {
                 has_led |= !led.is_empty();
+                terms.insert(state.term);
             }
             if state.role == RaftRole::Leader || state.leader != 0 {
                 led.insert(state.member);
             } else {
                 led.remove(&state.member);
-            }
-            if is_due {
-                has_led |= !led.is_empty();
-                terms.insert(state.term);
             }
         }
         has_led |= !led.is_empty();
@@ -192,11 +193,12 @@ impl Recovery<'_> {
             );
             report.find(Rule::NoLeader, evidence(), text);
         }
-        if terms.len() > TERMS_MAX {
+        if let Some(last) = terms.last()
+            && terms.len() > TERMS_MAX
+        {
             let text = format!(
-                "the members went through {} terms after the recovery deadline, up to term {}",
-                terms.len(),
-                terms.last().copied().unwrap_or(0)
+                "the members went through {} terms after the recovery deadline, up to term {last}",
+                terms.len()
             );
             report.find(Rule::ElectionStorm, evidence(), text);
         }
@@ -221,6 +223,7 @@ impl Recovery<'_> {
         };
         for &member in survivors {
             let name = describe::member(self.history, member);
+            // A member that was never seen to apply anything is at index 0.
             let (reported_at, reached) =
                 last_applied(internals, member, *until).unwrap_or_default();
             let target = furthest(*until).unwrap_or(0);

@@ -8,6 +8,7 @@ use crate::check::report::Report;
 use detsim_spec::deadlines::REDIAL;
 use detsim_spec::describe;
 
+/// The error with which `--strict-reconfig-check` refuses an addition.
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 
 /// Checks the member additions that were sent to a leader.
@@ -19,17 +20,19 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         let Some(since) = may_grow_since(operation, health) else { continue };
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
-        if report.is_required(Rule::CannotGrow, since.err().filter(|_| is_refused))
-            && is_refused
-            && let Ok(since) = since
-        {
-            let fact = format!(
-                "was refused with {UNHEALTHY:?} by {}, although that leader had been connected \
-                 to a majority for {} ms",
-                describe::member(history, operation.member),
-                operation.invoked.since(since).as_millis()
-            );
-            report.blame(Rule::CannotGrow, operation, fact);
+        match since {
+            _ if !is_refused => report.count(&[Rule::CannotGrow], 1),
+            Err(waiver) => report.exempt(Rule::CannotGrow, waiver),
+            Ok(since) => {
+                report.count(&[Rule::CannotGrow], 1);
+                let fact = format!(
+                    "was refused with {UNHEALTHY:?} by {}, although that leader had been \
+                     connected to a majority for {} ms",
+                    describe::member(history, operation.member),
+                    operation.invoked.since(since).as_millis()
+                );
+                report.blame(Rule::CannotGrow, operation, fact);
+            }
         }
     }
 }
@@ -45,6 +48,7 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     // longest.
     voters.sort_unstable();
     // With one more voter, a majority is `len.div_ceil(2) + 1` voters. This is the last of them.
+    // `Err` sorts after `Ok`, so the result is a waiver if that voter or the leader has one.
     let since = leader.max(*voters.get(voters.len().div_ceil(2))?);
     // Peers can dial a member only at its current URLs, and may still be waiting at the old ones.
     let dialing = operation.invoked.before(health.bounds.healthy_interval() + REDIAL);
@@ -53,13 +57,12 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     if let Some(update) = recent.find(|it| it.operation.is_some_and(is_update)) {
         return Some(Err(update.waiver()));
     }
-    let is_enough =
-        |since: Time| since.after(health.bounds.healthy_interval()) <= operation.invoked;
-    Some(
-        since.and_then(|since| {
-            is_enough(since).then_some(since).ok_or(health.without_quorum(since))
-        }),
-    )
+    Some(match since {
+        Ok(since) if operation.invoked < since.after(health.bounds.healthy_interval()) => {
+            Err(health.without_quorum(since))
+        }
+        _ => since,
+    })
 }
 
 /// Whether an operation may change a member's peer URLs. An update does not, if all earlier member

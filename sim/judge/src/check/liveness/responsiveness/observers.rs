@@ -15,10 +15,12 @@ use crate::check::support::concurrency::requested;
 /// A leader key's create revision and mod revision. Each change of an election increases them.
 type Position = (i64, i64);
 
+/// Where an observed value is in the sequence of its election's values.
 fn position(observation: &Observation) -> Position {
     (observation.kv.create_revision, observation.kv.mod_revision)
 }
 
+/// An answered `Observe` call, with the name of its election and what it received.
 fn observed(operation: &Operation) -> Option<(&Operation, &Blob, &[Observation])> {
     let Body::Observed(all) = operation.body()? else { return None };
     Some((operation, requested(operation)?.name(), all))

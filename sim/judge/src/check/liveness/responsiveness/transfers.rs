@@ -28,8 +28,10 @@ pub(super) fn check(
         let Some(led) = leaderships.find(|led| led.member == member && led.holds(requested)) else {
             continue;
         };
-        let has_successor =
-            health.leaderships.iter().any(|next| next.from <= ended && next.term > led.term);
+        if health.leaderships.iter().any(|next| next.from <= ended && next.term > led.term) {
+            report.count(&[Rule::NoSuccessor], 1);
+            continue;
+        }
         let mut own = internals
             .raft
             .iter()
@@ -39,15 +41,12 @@ pub(super) fn check(
         let intervenes = |window: &&Window| {
             let is_own =
                 window.exemption == Exemption::MemberDown && window.scope == Scope::Member(member);
-            window.from >= requested
-                && window.impairs()
-                && !is_own
-                && !matches!(window.scope, Scope::Link(None, _))
+            let is_of_clients = matches!(window.scope, Scope::Link(None, _));
+            window.from >= requested && window.impairs() && !is_own && !is_of_clients
         };
         let aborted = health.during(requested, ended).find(intervenes).map(Window::waiver);
         let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader.since(requested)));
-        let exemption = obstacle(voters, requested, health).or(aborted).filter(|_| !has_successor);
-        if report.is_required(Rule::NoSuccessor, exemption) && !has_successor {
+        if report.is_required(Rule::NoSuccessor, obstacle(voters, requested, health).or(aborted)) {
             let text = format!(
                 "{} was the leader when it was asked to stop, and exited {} ms later without \
                  transferring leadership, although all voters followed it",
@@ -70,7 +69,7 @@ fn obstacle(
 ) -> Option<Waiver> {
     let mut since = match voters.into_iter().collect::<Result<Vec<Time>, Waiver>>() {
         Ok(since) => since,
-        Err(exemption) => return Some(exemption),
+        Err(waiver) => return Some(waiver),
     };
     // The leader comes first. The leader and a majority must have had the time to catch up.
     let leader = since[0];

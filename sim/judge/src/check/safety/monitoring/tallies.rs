@@ -2,6 +2,7 @@
 //! before the scrape, and cannot include more than clients had sent by its end.
 
 use detsim_record::{Body, Call, History, MemberIndex, Operation, Rule, Time};
+use detsim_spec::requests::put_bytes;
 
 use super::Scrape;
 use crate::check::report::Report;
@@ -66,8 +67,8 @@ const TALLIES: [Tally; 24] = [
         Some(Body::DeleteRange { deleted: 1.., .. }) => 1,
         _ => 0,
     }),
-    at_least("etcd_debugging_mvcc_total_put_size_in_bytes", put_bytes),
-    at_least("etcd_network_client_grpc_received_bytes_total", put_bytes),
+    at_least("etcd_debugging_mvcc_total_put_size_in_bytes", written_bytes),
+    at_least("etcd_network_client_grpc_received_bytes_total", written_bytes),
     at_least("etcd_network_client_grpc_sent_bytes_total", read_bytes),
     at_least("etcd_debugging_lease_granted_total", calls!(Call::LeaseGrant { .. })),
     at_least("etcd_debugging_lease_revoked_total", calls!(Call::LeaseRevoke { .. })),
@@ -80,9 +81,9 @@ fn has_path(target: &str, path: &str) -> bool {
     target.split('?').next() == Some(path)
 }
 
-fn put_bytes(operation: &Operation) -> usize {
+fn written_bytes(operation: &Operation) -> usize {
     let Call::Put(put) = &operation.call else { return 0 };
-    put.key.0.len() + put.value.0.len()
+    put_bytes(put)
 }
 
 fn read_bytes(operation: &Operation) -> usize {

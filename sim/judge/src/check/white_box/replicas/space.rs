@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use detsim_record::{Alarm, Blob, Call, Command, Committed, History, Rule, ServerProcess, Time};
 use detsim_spec::deadlines::{COPIED_BYTES, row_bytes};
 use detsim_spec::model::Change;
-use detsim_spec::requests::puts;
+use detsim_spec::requests::{put_bytes, puts};
 
 use super::alarms::raised;
 use crate::check::report::Report;
@@ -137,9 +137,7 @@ fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
 /// The size of each request invoked by the time `by`. A request that would not fit raises the
 /// alarm, although it takes no space.
 fn request_bytes(history: &History, by: Time) -> impl Iterator<Item = u64> {
-    let bytes = |call: &Call| -> u64 {
-        puts(call).map(|put| row_bytes(put.key.0.len() + put.value.0.len())).sum()
-    };
+    let bytes = |call: &Call| -> u64 { puts(call).map(|put| row_bytes(put_bytes(put))).sum() };
     let sent = history.operations.iter().filter(move |operation| operation.invoked <= by);
     sent.map(move |operation| bytes(&operation.call))
 }

@@ -16,6 +16,7 @@ pub(in crate::check) struct Forced {
 }
 
 impl Forced {
+    /// `None` if no entry can have been discarded and no term was reused.
     pub fn of(history: &History, internals: &Internals) -> Option<Forced> {
         let at_risk = period_at_risk(history, internals);
         let since = at_risk.as_ref().map(|period| *period.start()).or(internals.discarded);
@@ -61,8 +62,7 @@ fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclu
 /// already led while it was away. Raft's guarantees hold within each of the two clusters, but not
 /// between them.
 fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
-    let mut forced = history.facts().processes.forced();
-    let reusing = forced.find(|up| {
+    let reusing = history.facts().processes.forced().find(|up| {
         let all = history.facts().leaderships(&internals.raft);
         let Some(own) = all.iter().find(|it| it.member == up.host && up.from <= it.from) else {
             return false;

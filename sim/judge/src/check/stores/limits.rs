@@ -1,7 +1,7 @@
 //! Handles runs whose members have different limits, such as `--max-txn-ops`. The model has one set
 //! of limits, so operations that a member answered by another limit are rewritten for the model.
 
-use detsim_record::{Body, Call, History, Operation, Outcome};
+use detsim_record::{Body, Call, History, Operation, Outcome, Reply};
 use detsim_spec::model::{Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
 
@@ -27,18 +27,23 @@ fn translated(history: &History, operation: &Operation) -> Option<Operation> {
         (call, Completion::Refused(Refusal::TooManyOps)) => {
             let own = own().filter(|it| it.max_txn_ops < history.settings.max_txn_ops)?;
             let is_right = Model::new(own).refusals(call).contains(&Refusal::TooManyOps);
-            let mut blanked = is_right.then(|| operation.clone())?;
+            if !is_right {
+                return None;
+            }
+            // The model would accept the transaction, so it must not see the refusal.
+            let mut blanked = operation.clone();
             blank(&mut blanked);
             Some(blanked)
         }
         (&Call::LeaseGrant { ttl_s: requested, .. }, Completion::Answered(reply)) => {
             let Body::LeaseGrant { id, ttl_s: granted } = reply.body else { return None };
             let ttl_s = requested.max(history.settings.lease_ttl_min_s);
-            (granted > ttl_s && granted == own()?.lease_ttl_min_s).then(|| {
-                let mut reply = reply.clone();
-                reply.body = Body::LeaseGrant { id, ttl_s };
-                Operation { outcome: Some(Outcome::Ok(reply)), ..operation.clone() }
-            })
+            if granted <= ttl_s || granted != own()?.lease_ttl_min_s {
+                return None;
+            }
+            // The process raised the TTL to its own minimum, so put in the model's TTL.
+            let reply = Reply { header: reply.header, body: Body::LeaseGrant { id, ttl_s } };
+            Some(Operation { outcome: Some(Outcome::Ok(reply)), ..operation.clone() })
         }
         _ => None,
     }

@@ -25,8 +25,7 @@ pub(in crate::check) use self::restored::{begun_at, origin};
 pub(in crate::check) use self::served::Served;
 pub(in crate::check) use self::undecoded::Undecoded;
 pub(in crate::check) use self::view::View;
-use super::support::concurrency;
-use crate::check::support::concurrency::requested;
+use super::support::concurrency::{self, requested};
 
 /// One store of a run. Operations keep their numbers, and the operations of other stores are
 /// replaced by placeholders.
@@ -76,7 +75,9 @@ impl<'a> Store<'a> {
     pub fn translate(&self, report: &mut CheckReport) {
         let own = self.calls.history.operations.len();
         for op in report.findings.iter_mut().flat_map(|finding| &mut finding.operations) {
-            *op = (op.0 as usize).checked_sub(own).map_or(*op, |added| self.origins[added]);
+            if let Some(added) = (op.0 as usize).checked_sub(own) {
+                *op = self.origins[added];
+            }
         }
         for line in &mut report.checked {
             line.push_str(&self.suffix);
@@ -143,10 +144,10 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
         if let Some(forced) = forced {
             forced.apply(store);
         }
-        if let Some(end) =
-            undecoded.as_ref().map(|it| it.effective).filter(|end| *end != Time::NEVER)
+        if let Some(Undecoded { effective, .. }) = undecoded
+            && effective != Time::NEVER
         {
-            store.effects = Some(store.effects().before(end));
+            store.effects = Some(store.effects().before(effective));
             store.is_partial = true;
         }
         limits::unify(store);

@@ -32,7 +32,9 @@ impl<'a> Owners<'a> {
         let mut owners = Owners { history, by_entry, reported: BTreeMap::new(), independent };
         for operation in &history.operations {
             let (first, last) = owners.stores_at_both_ends(operation);
-            if let Some(identity) = identity(operation).filter(|_| first == last) {
+            if first == last
+                && let Some(identity) = identity(operation)
+            {
                 owners.reported.entry(first).or_insert(identity);
             }
         }
@@ -52,7 +54,7 @@ impl<'a> Owners<'a> {
             return self.store_of_generation(operation.member, *generation);
         }
         let (first, last) = self.stores_at_both_ends(operation);
-        let Some(identity) = identity(operation).filter(|_| first != last) else { return first };
+        let Some(identity) = identity(operation) else { return first };
         let is_of_the_first = self.reported.get(&first) == Some(&identity);
         let is_of_the_last = self.reported.get(&last) == Some(&identity);
         if is_of_the_first && !is_of_the_last { first } else { last }
@@ -88,7 +90,7 @@ impl<'a> Owners<'a> {
     }
 }
 
-/// The cluster id in the reply's header.
+/// The cluster ID in the reply's header. `None` if there is no reply, or its header is empty.
 pub(super) fn identity(operation: &Operation) -> Option<u64> {
     Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0)
 }
@@ -97,10 +99,10 @@ pub(super) fn identity(operation: &Operation) -> Option<u64> {
 /// client's list of endpoints or snapshot with another group or with the first member.
 fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet<MemberIndex>> {
     // An application whose calls are not decoded may have called any member.
-    let is_known = history.apps.iter().all(|app| app.unread.is_none());
-    let Some(endpoints) = history.endpoints.clone().filter(|_| is_known) else {
+    if history.apps.iter().any(|app| app.unread.is_some()) {
         return Vec::new();
-    };
+    }
+    let Some(endpoints) = history.endpoints.clone() else { return Vec::new() };
     // Each link is a list of hosts that must be in one group.
     let mut links = linked_by_cluster_id(history, internals);
     links.push(endpoints);
@@ -148,6 +150,7 @@ fn linked_by_cluster_id(history: &History, internals: Option<&Internals>) -> Vec
 /// The host of a process, the hosts that its `--initial-cluster` names, and the members that were
 /// asked to add one of those URLs.
 fn linked_by_initial_cluster(history: &History, process: &ServerProcess) -> Vec<MemberIndex> {
+    // A process without the flag names no other host.
     let founders = process.flag("initial-cluster").unwrap_or_default();
     let urls = Vec::from_iter(founders.split([',', '=']));
     let peers = history.processes.iter().filter(|other| {

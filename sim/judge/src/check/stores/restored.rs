@@ -30,11 +30,12 @@ pub(super) fn begin(
         Some((source, index)) => inherit(history, store, restored, source, index),
         None => Err("the source cluster of its snapshot is unknown".to_owned()),
     };
-    if inherited.is_err() && restored.content.is_some() {
+    let Err(why) = inherited else { return };
+    if restored.content.is_some() {
         let source = source.map(|(source, _)| &*source.effects().history);
         store.effects = Some(from_content(history, store, restored, source));
     } else {
-        store.unknown = inherited.err();
+        store.unknown = Some(why);
     }
 }
 
@@ -58,7 +59,8 @@ pub(in crate::check) fn begun_at(history: &History, generation: usize) -> Option
     Some(bumped_revision(revision, restored.bumped))
 }
 
-/// Prepends the source cluster's log and writes, up to `index`, to those of a restored cluster.
+/// Prepends the source cluster's log and writes, up to `index`, to those of a restored cluster. The
+/// error says why that is not possible, and leaves the store unchanged.
 fn inherit(
     history: &History,
     store: &mut Store<'_>,
@@ -157,6 +159,7 @@ fn add_service_calls(whole: &mut History, source: &History, restored: &Restored)
     }
 }
 
+/// The size of the restored file. It is 0 if the call that saved the file has no response.
 fn snapshot_bytes(history: &History, restored: &Restored) -> u64 {
     match history.operation(restored.saved).body() {
         Some(Body::Snapshot { size_bytes, .. }) => *size_bytes,
@@ -175,6 +178,7 @@ fn from_content<'a>(
     let mut whole =
         History { origin: Some(restored.clone()), ..History::clone(&store.calls.history) };
     let save = history.operation(restored.saved);
+    // If the cluster never answered, the inherited headers get the ID 0, which no checker compares.
     let cluster_id = store.calls.history.operations.iter().find_map(identity).unwrap_or(0);
     let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
     for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {

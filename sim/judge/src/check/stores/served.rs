@@ -43,9 +43,10 @@ impl<'a> Served<'a> {
         let given = BTreeSet::from_iter(own.clone().filter_map(identity));
         let is_proxy = given.is_empty() && forwarder.is_some()
             || history.operations.iter().filter_map(identity).any(|id| given.contains(&id));
+        // A program whose start is not recorded counts as running from the beginning.
         let began = history.facts().processes.starts(host).next().unwrap_or_default();
-        let (cluster, replaced) = is_proxy.then(|| cluster_since(history, began)).unzip();
-        let replaced = replaced.unwrap_or(Time::NEVER);
+        let cluster = is_proxy.then(|| restores(history).filter(|at| *at <= began).count());
+        let replaced = if is_proxy { next_replacement(history, began) } else { Time::NEVER };
         let is_late = |op: OpId, at| replaced <= at && calls.operation(op).member == host;
         let has_later_answers = own
             .any(|call| call.reply().is_some() && is_late(call.id, call.completed))
@@ -63,15 +64,15 @@ impl<'a> Served<'a> {
     }
 }
 
-/// The number of the run's newest cluster at `since`, and when that cluster's data was next
-/// replaced.
-fn cluster_since(history: &History, since: Time) -> (usize, Time) {
-    let restores = history.restored.iter().filter_map(|it| Some(it.entered.first()?.1));
-    let losses = history
-        .facts()
-        .disturbances()
-        .chain(history.facts().processes.data_changes.iter().map(|it| it.at));
+/// When the first member entered each restored cluster.
+fn restores(history: &History) -> impl Iterator<Item = Time> {
+    history.restored.iter().filter_map(|it| it.entered.first()).map(|(_, at)| *at)
+}
+
+/// When a restore or the loss of a quorum's disks first replaced the cluster's data after `since`.
+fn next_replacement(history: &History, since: Time) -> Time {
+    let facts = history.facts();
+    let losses = facts.disturbances().chain(facts.processes.data_changes.iter().map(|it| it.at));
     let losses = losses.filter(|at| history.has_lost_quorum_data(since, *at));
-    let next = restores.clone().chain(losses).filter(|at| since < *at).min();
-    (restores.filter(|at| *at <= since).count(), next.unwrap_or(Time::NEVER))
+    restores(history).chain(losses).filter(|at| since < *at).fold(Time::NEVER, Time::min)
 }

@@ -12,14 +12,19 @@ pub(in crate::check) struct Undecoded {
 }
 
 impl Undecoded {
+    /// `None` if the calls of all applications were decoded.
     pub fn of(history: &History, internals: Option<&Internals>) -> Option<Undecoded> {
         let unread = history.apps.iter().filter_map(|app| Some((app, app.unread.as_ref()?)));
         let (app, why) = unread.min_by_key(|(app, _)| app.unread_since)?;
-        let log = internals.map(|it| &it.committed).filter(|it| !it.is_empty());
-        let effective = log.map_or(app.unread_since, |log| {
-            let foreign = log.iter().filter(|it| app.unread_since <= it.at && may_be_foreign(it));
-            foreign.map(|it| it.at).min().unwrap_or(Time::NEVER)
-        });
+        let effective = match internals {
+            Some(Internals { committed, .. }) if !committed.is_empty() => {
+                let foreign =
+                    committed.iter().filter(|it| app.unread_since <= it.at && may_be_foreign(it));
+                foreign.map(|it| it.at).fold(Time::NEVER, Time::min)
+            }
+            // Without a log, the very first call may have changed something.
+            _ => app.unread_since,
+        };
         let mut what = format!(
             "the responses to {}, whose calls cannot be decoded ({why})",
             history.app_name(app)

@@ -145,6 +145,17 @@ fn bucket(call: &Call) -> Option<Blob> {
     if let Call::Put(put) = call { Some(put.value.clone()) } else { None }
 }
 
+/// How an operation's outcome matches a log entry. The best match sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    /// The outcome is the one that the entry must have.
+    Exact,
+    /// The operation has no known outcome.
+    Unknown,
+    /// The operation failed, and its entry may have been denied permission.
+    Denied,
+}
+
 /// The state of the matching of one cluster's log.
 struct Matching<'a> {
     replay: Replay<'a>,
@@ -200,12 +211,8 @@ impl Matching<'_> {
             // Prefer a grant that names this ID, because a grant that lets the server choose can
             // still match an entry with any ID.
             let is_open = it.call != *call && !matches!(call, Call::Auth(_));
-            Some((
-                self.rank(it, entry, call, result.as_ref().ok_or(succeeds))?,
-                is_open,
-                it.completed,
-                at,
-            ))
+            let fit = self.rank(it, entry, call, result.as_ref(), succeeds)?;
+            Some((fit, is_open, it.completed, at))
         };
         let (.., at) = equal.filter_map(rank).min()?;
         let free = self.free.get_mut(&bucket)?;
@@ -220,27 +227,26 @@ impl Matching<'_> {
         Some(operation.id)
     }
 
-    /// How well an operation's outcome matches its entry's result: 0 is best, and `None` means no
-    /// match. If the model has not executed the entry, `result` is an error that says whether the
-    /// entry succeeds.
+    /// How well an operation's outcome matches its entry. `None` means no match. `result` is the
+    /// model's, if the model has executed the entry. Otherwise `succeeds` predicts the outcome.
     fn rank(
         &self,
         operation: &Operation,
         entry: &Committed,
         call: &Call,
-        result: Result<&Result<Answer, Refusal>, bool>,
-    ) -> Option<u8> {
+        result: Option<&Result<Answer, Refusal>>,
+        succeeds: bool,
+    ) -> Option<Fit> {
+        let is_in_time = entry.at <= operation.completed;
         match (completion(operation), result) {
-            (got @ (Completion::Answered(_) | Completion::Refused(_)), Ok(result)) => {
-                self.model.disagreement(call, result, got).is_none().then_some(0)
+            (got @ (Completion::Answered(_) | Completion::Refused(_)), Some(result)) => {
+                self.model.disagreement(call, result, got).is_none().then_some(Fit::Exact)
             }
-            (Completion::Answered(_), Err(true)) => Some(0),
-            (Completion::Failed, Err(false)) => (entry.at <= operation.completed).then_some(0),
-            (Completion::Unknown, _) => Some(1),
-            (Completion::Failed, _) => {
-                (self.is_guarded && entry.at <= operation.completed).then_some(2)
-            }
-            (Completion::Answered(_) | Completion::Refused(_), Err(_)) => None,
+            (Completion::Answered(_), None) if succeeds => Some(Fit::Exact),
+            (Completion::Failed, None) if !succeeds && is_in_time => Some(Fit::Exact),
+            (Completion::Unknown, _) => Some(Fit::Unknown),
+            (Completion::Failed, _) if self.is_guarded && is_in_time => Some(Fit::Denied),
+            _ => None,
         }
     }
 

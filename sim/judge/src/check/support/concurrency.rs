@@ -21,9 +21,8 @@ pub(in crate::check) fn expand(
     let mut added = Vec::new();
     let mut origins = Vec::new();
     for origin in &history.operations {
-        for (call, reply) in
-            requested(origin).into_iter().flat_map(|it| requests(&entrants, origin, it))
-        {
+        let Some(requested) = requested(origin) else { continue };
+        for (call, reply) in requests(&entrants, origin, requested) {
             let id = OpId((history.operations.len() + added.len()) as u32);
             let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
             let outcome = Some(reply.map_or_else(unknown, Outcome::Ok));
@@ -65,7 +64,8 @@ fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mu
         // entry.
         if let Some(found) = last(Call::eq).or_else(|| last(is_instance)) {
             let (operation, _) = free.remove(found);
-            (operation.call, entry.op) = (logged.clone(), Some(operation.id));
+            operation.call = logged.clone();
+            entry.op = Some(operation.id);
         }
     }
 }
@@ -94,7 +94,10 @@ impl Entrants {
     pub fn of(history: &History) -> Entrants {
         let mut keys: BTreeMap<Blob, Vec<_>> = BTreeMap::new();
         // An imported snapshot may have any key.
-        let operations = if history.preexisting() == 0 { &history.operations[..] } else { &[] };
+        if history.preexisting() != 0 {
+            return Entrants(keys);
+        }
+        let operations = &history.operations;
         for operation in operations {
             if let Some(
                 ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. },
@@ -105,8 +108,11 @@ impl Entrants {
                     .push((operation.client, operation.invoked));
             }
         }
-        let is_used = !keys.is_empty();
-        for operation in operations.iter().filter(|_| is_used) {
+        if keys.is_empty() {
+            return Entrants(keys);
+        }
+        // A plain put can create a contender's key too.
+        for operation in operations {
             for put in puts(&operation.call) {
                 if let Some(all) = keys.get_mut(&put.key) {
                     all.push((operation.client, operation.invoked));

@@ -27,8 +27,11 @@ impl<'a> Floors<'a> {
     pub fn of(history: &'a History) -> Floors<'a> {
         let mut all: BTreeMap<_, Vec<(Moment, Floor)>> = BTreeMap::new();
         let processes = &history.facts().processes;
-        // The restarts of an external cluster are not recorded.
-        for operation in history.operations.iter().filter(|_| history.external.is_none()) {
+        // The restarts of an external cluster are not recorded, so its processes have no floors.
+        if history.external.is_some() {
+            return Floors { history, all };
+        }
+        for operation in &history.operations {
             if let Some(floor) = shown(operation)
                 && let Some(since) = processes.serving(operation)
             {
@@ -62,6 +65,7 @@ impl<'a> Floors<'a> {
 }
 
 impl Floor {
+    /// The higher of each bound.
     fn join(self, other: Floor) -> Floor {
         Floor {
             revision: self.revision.max(other.revision),
@@ -81,7 +85,8 @@ fn shown(operation: &Operation) -> Option<Floor> {
     match (&operation.call, &reply.body) {
         (&Call::Compact { revision, .. }, _) => floor.compact_revision = revision,
         (_, &Body::Status { raft_index, raft_applied_index, .. }) => {
-            (floor.commit_index, floor.applied_index) = (raft_index, raft_applied_index)
+            floor.commit_index = raft_index;
+            floor.applied_index = raft_applied_index;
         }
         (
             Call::Range(_)

@@ -15,19 +15,21 @@ pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Op
     let run = View::of(history, Some(log));
     stores::split(&run, None).iter().filter(|store| store.has_served(lock.id)).any(|store| {
         let View { history, internals } = store.effects();
-        internals.as_ref().is_some_and(|log| is_in_log(history, log, lock))
+        internals.as_ref().is_some_and(|log| had_its_turn(history, log, lock))
     })
 }
 
 /// Replays one store's log, and tests whether the call's original place had reached the head of the
 /// queue at the revision of the response.
-fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {
+fn had_its_turn(history: &History, log: &Internals, lock: &Operation) -> bool {
     let (Some(ConcurrencyCall::Lock(contender)), Some(reply)) = (requested(lock), lock.reply())
     else {
         return false;
     };
-    let (key, first) = (contender.key(), Call::Range(oldest(&contender.name)));
-    let (mut model, mut replay) = (Model::of(history), Replay::new(history, log));
+    let key = contender.key();
+    let first = Call::Range(oldest(&contender.name));
+    let mut model = Model::of(history);
+    let mut replay = Replay::new(history, log);
     // The create revision of the call's original key. Calls with the same lease have equal entries,
     // so this is the earliest revision that the key can have had.
     let mut place = None;

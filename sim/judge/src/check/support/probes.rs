@@ -11,6 +11,7 @@ pub(in crate::check) struct Probe {
 }
 
 impl Probe {
+    /// `None` unless the operation is a health check that passed, or failed because of an alarm.
     pub fn of(operation: &Operation) -> Option<Probe> {
         let Call::Http { path } = &operation.call else { return None };
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
@@ -31,18 +32,16 @@ impl Probe {
             }
         };
         let is_respected =
-            |name| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
-        Some(Probe {
-            heeded: checks
-                .iter()
-                .filter_map(|&(alarm, name, _)| is_respected(name).then_some(alarm))
-                .collect(),
-            blamed,
-        })
+            |name: &str| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
+        let heeded = checks.iter().filter(|(_, name, _)| is_respected(name));
+        Some(Probe { heeded: heeded.map(|(alarm, ..)| *alarm).collect(), blamed })
     }
 
     /// Whether the response agrees with the active alarms.
     pub fn fits(&self, is_active: impl Fn(Alarm) -> bool) -> bool {
-        self.blamed.map_or_else(|| !self.heeded.iter().any(|it| is_active(*it)), &is_active)
+        match self.blamed {
+            Some(alarm) => is_active(alarm),
+            None => !self.heeded.iter().copied().any(is_active),
+        }
     }
 }

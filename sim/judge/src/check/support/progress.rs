@@ -11,7 +11,9 @@ use detsim_spec::model::Change;
 /// Before this release, the only voter of a cluster applies an entry while it is still writing it.
 const SYNCS_FIRST: Release = Release { minor: 5, patch: 5 };
 
-/// How many records of applied entries are searched backwards for a member's last one.
+/// How many records of applied entries are searched backwards for a member's last one. The limit
+/// is a chosen trade: it keeps each lookup cheap, and a member whose last record is older only gets
+/// a weaker bound.
 const LOOK_BACK: usize = 100;
 
 /// What an entry has done in the model.
@@ -50,13 +52,14 @@ impl<'a> Progress<'a> {
     ) -> Self {
         let syncs_first =
             history.processes.iter().filter_map(|it| it.release).all(|it| it >= SYNCS_FIRST);
-        let (applied_by, reached) = (applied_by(history, internals), BTreeMap::new());
+        let applied_by = applied_by(history, internals);
+        let reached = BTreeMap::new();
         let mut progress =
             Progress { history, internals, changes, effects, applied_by, reached, syncs_first };
         for status in &internals.statuses {
             // The process may have ended at the very instant of its response.
             let sent = Time(status.at.0.saturating_sub(1));
-            progress.note(status.member, sent, (status.at, status.applied));
+            progress.note(status.member, sent, status.at, status.applied);
         }
         for operation in
             history.operations.iter().filter(|it| it.reply().is_some() && it.call.is_linearizable())
@@ -64,7 +67,8 @@ impl<'a> Progress<'a> {
             progress.note(
                 operation.member,
                 operation.invoked,
-                (operation.completed, progress.committed(operation.invoked)),
+                operation.completed,
+                progress.committed(operation.invoked),
             );
         }
         for marks in progress.reached.values_mut() {
@@ -78,11 +82,13 @@ impl<'a> Progress<'a> {
         progress
     }
 
-    /// Records a `mark` for the process that the member ran at the time `running`.
-    fn note(&mut self, member: MemberIndex, running: Time, mark: (Time, u64)) {
-        self.reached.entry(self.process(member, running)).or_default().push(mark);
+    /// Records that the process which the member ran at the time `running` had applied `index` by
+    /// the time `by`.
+    fn note(&mut self, member: MemberIndex, running: Time, by: Time, index: u64) {
+        self.reached.entry(self.process(member, running)).or_default().push((by, index));
     }
 
+    /// The key of a process in `reached`: its member, and when it started.
     fn process(&self, member: MemberIndex, at: Time) -> (MemberIndex, Time) {
         (member, self.history.process_at(member, at).map_or(Time::ZERO, |it| it.started))
     }
@@ -124,6 +130,7 @@ impl<'a> Progress<'a> {
 
     /// The last index that any member can have applied by a time.
     pub fn written(&self, by: Time) -> u64 {
+        // A server that applies entries before it syncs them may be ahead of its whole WAL.
         self.internals.committed.partition_point(|it| it.at <= by || !self.syncs_first) as u64
     }
 

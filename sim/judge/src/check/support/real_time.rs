@@ -2,7 +2,8 @@
 
 use detsim_record::{History, Operation, Time};
 
-/// The operations that returned a higher revision than all before them, in the order of completion.
+/// The operations that returned a higher revision than all before them, each with that revision.
+/// Both the revisions and the completions ascend, so either can be searched.
 pub(crate) struct HighestRevisions<'a>(Vec<(i64, &'a Operation)>);
 
 impl<'a> HighestRevisions<'a> {
@@ -19,11 +20,11 @@ impl<'a> HighestRevisions<'a> {
         Self::of(history.operations.iter().filter_map(|it| Some((it.revision()?, it))))
     }
 
-    /// The newest revision that any client had seen by a time.
+    /// The newest revision that any client had seen by a time. It is at least 1, the revision of an
+    /// empty store.
     pub fn by(&self, at: Time) -> i64 {
-        self.0[..self.0.partition_point(|(_, operation)| operation.completed <= at)]
-            .last()
-            .map_or(1, |&(revision, _)| revision.max(1))
+        let seen = self.0.partition_point(|(_, operation)| operation.completed <= at);
+        self.0[..seen].last().map_or(1, |&(revision, _)| revision.max(1))
     }
 
     /// When a client first saw this revision or a later one; `Time::NEVER` if no client did.

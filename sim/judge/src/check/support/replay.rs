@@ -41,16 +41,15 @@ pub(in crate::check) struct Replay<'a> {
 impl<'a> Replay<'a> {
     /// Prepares to replay the log of these internals.
     pub fn new(history: &'a History, internals: &'a Internals) -> Replay<'a> {
-        let (revisions, access, refused_expiries) = Default::default();
         let alarms = history.initial().map(|it| it.alarms.clone()).unwrap_or_default();
         Replay {
             history,
             internals,
-            revisions,
+            revisions: OnceCell::new(),
             alarms,
-            access,
+            access: Access::default(),
             expired_since_auth: None,
-            refused_expiries,
+            refused_expiries: Vec::new(),
         }
     }
 
@@ -129,6 +128,7 @@ impl<'a> Replay<'a> {
         }
     }
 
+    /// The revision that members reported after the entry. `None` in an inferred log.
     fn recorded_revision(&self, entry: &Committed) -> Option<i64> {
         let revisions = self.revisions.get_or_init(|| revisions(self.internals));
         revisions.get(&(entry.cluster, entry.index)).copied()

@@ -30,13 +30,18 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// The pairs that the step returned, and whether their values were omitted.
-    pub fn kvs(&self) -> (&'a [KeyValue], bool) {
+    /// The pairs that the step returned.
+    pub fn kvs(&self) -> &'a [KeyValue] {
         match self {
-            Step::Range { range, reply, .. } => (&reply.kvs, range.keys_only),
-            Step::Put { prev_kv, .. } => (prev_kv.map_or(&[], std::slice::from_ref), false),
-            Step::Delete { prev_kvs, .. } => (prev_kvs, false),
+            Step::Range { reply, .. } => &reply.kvs,
+            Step::Put { prev_kv, .. } => prev_kv.map_or(&[], std::slice::from_ref),
+            Step::Delete { prev_kvs, .. } => prev_kvs,
         }
+    }
+
+    /// Whether the step returns its pairs without their values.
+    pub fn omits_values(&self) -> bool {
+        matches!(self, Step::Range { range, .. } if range.keys_only)
     }
 }
 

@@ -94,7 +94,7 @@ fn previous(history: &History, kv: &KeyValue) -> Option<KeyValue> {
         Completion::Answered(reply) => Some(taken(&operation.call, reply).steps),
         _ => None,
     });
-    let pairs = older.flatten().flat_map(|step| step.kvs().0.iter());
+    let pairs = older.flatten().flat_map(|step| step.kvs().iter());
     let of_key = pairs.filter(|older| older.key == kv.key && older.version == kv.version - 1);
     of_key.last().cloned()
 }
@@ -175,7 +175,7 @@ fn a_read_of_a_failed_write_is_found() {
             let is_read = history.operations.iter().any(|operation| match completion(operation) {
                 Completion::Answered(reply) if operation.id.0 as usize != at => {
                     let steps = taken(&operation.call, reply).steps;
-                    let mut kvs = steps.iter().flat_map(|step| step.kvs().0);
+                    let mut kvs = steps.iter().flat_map(|step| step.kvs());
                     kvs.any(|kv| kv.key == key && kv.mod_revision == revision)
                 }
                 _ => false,

@@ -105,7 +105,7 @@ fn contenders<'a>(history: &'a History) -> Contenders<'a> {
         }
         for step in steps {
             let is_current = !matches!(step, Step::Range { range, .. } if range.revision > 0);
-            for kv in step.kvs().0 {
+            for kv in step.kvs() {
                 let revision =
                     if is_current { before.max(kv.mod_revision) } else { kv.mod_revision };
                 note(&kv.key, kv.create_revision, revision, operation);

@@ -77,8 +77,8 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
         if let Some(claim) = written(step, revision) {
             view.confirm(unwritten, Claim { kv: masked(&claim.kv, claim.is_delete), ..claim })?;
         }
-        let (pairs, lacks_value) = step.kvs();
-        for kv in pairs {
+        let lacks_value = step.omits_values();
+        for kv in step.kvs() {
             let claim = Claim { kv: server.comparable(kv, false), is_delete: false, lacks_value };
             view.confirm(Rule::WrongReply, claim)?;
         }
@@ -104,7 +104,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
             if range.revision > 0 { &past } else { view }.range(range, reply)?;
             continue;
         }
-        for kv in step.kvs().0 {
+        for kv in step.kvs() {
             view.check_key(&kv.key, kv.mod_revision)?;
         }
         if let Step::Delete { delete, .. } = step {

@@ -79,11 +79,10 @@ fn claims(call: &Operation, reply: &Reply) -> Vec<Claim> {
     let mut claims = Vec::new();
     for step in taken(&call.call, reply).steps {
         claims.extend(written(step, reply.header.revision));
-        let (pairs, lacks_value) = step.kvs();
-        claims.extend(pairs.iter().map(|kv| Claim {
+        claims.extend(step.kvs().iter().map(|kv| Claim {
             kv: kv.clone(),
             is_delete: false,
-            lacks_value,
+            lacks_value: step.omits_values(),
         }));
     }
     claims

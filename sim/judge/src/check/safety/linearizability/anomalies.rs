@@ -64,6 +64,7 @@ fn suspect<'a>(history: &'a History, first: &Violation) -> Option<&'a Operation>
     refused.find(|it| it.call.may_put() || deletions(&it.call).next().is_some())
 }
 
+/// Finds unwritten and aborted values, lost updates, lost writes and stale reads.
 fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
     let writes = Writes::of(history, |_| true);
     let answered = history.operations.iter().filter(|it| it.call.is_linearizable());
@@ -74,9 +75,11 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
     let mut updaters = BTreeMap::new();
     let mut found = Vec::new();
     for (operation, taken) in answered.clone() {
-        for step in taken.steps.iter() {
-            let (pairs, lacks_values) = step.kvs();
-            for kv in pairs.iter().filter(|_| !lacks_values) {
+        for step in &taken.steps {
+            if step.omits_values() {
+                continue;
+            }
+            for kv in step.kvs() {
                 if last_shown.insert((&kv.key, &kv.value), operation).is_none() {
                     found.extend(unsourced(history, &writes, operation, kv));
                 }
@@ -126,20 +129,18 @@ fn unsourced(
     }
     let mut sources = writes.of_key(&kv.key).iter().filter(|(_, put)| put.value == kv.value);
     let fact = format!("shows {}, a value", describe::key_value(kv));
-    match sources.clone().next() {
+    let first = sources.clone().next();
+    match first {
         None => Some(Violation {
             rule: Rule::UnwrittenValue,
             evidence: Evidence::of(&[read]),
             explanation: format!("{read} {fact} that no request has written"),
         }),
-        Some((failed, _)) => sources.all(|(write, _)| had_no_effect(write)).then(|| {
-            with_cause(
-                Rule::AbortedRead,
-                read,
-                &format!("{fact} that was written only by the failed"),
-                failed,
-            )
-        }),
+        Some((failed, _)) if sources.all(|(write, _)| had_no_effect(write)) => {
+            let fact = format!("{fact} that was written only by the failed");
+            Some(with_cause(Rule::AbortedRead, read, &fact, failed))
+        }
+        Some(_) => None,
     }
 }
 

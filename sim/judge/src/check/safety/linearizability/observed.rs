@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, History, KeyValue, OpId, Put, Reply, UNRECORDED, Watch, WatchMessage,
+    Blob, Body, Call, Event, History, KeyValue, OpId, Put, Reply, UNRECORDED, Watch, WatchMessage,
 };
 use detsim_spec::answers::is_consistent_with;
 use detsim_spec::model::{Change, Model, Span};
@@ -45,7 +45,8 @@ impl RevisionRanges {
         while let Some((&from, &to)) = self.0.range(..=last.saturating_add(1)).next_back()
             && to.saturating_add(1) >= first
         {
-            (first, last) = (first.min(from), last.max(to));
+            first = first.min(from);
+            last = last.max(to);
             self.0.remove(&from);
         }
         self.0.insert(first, last);
@@ -56,6 +57,7 @@ impl RevisionRanges {
     }
 }
 
+/// A put, as a response has shown it.
 #[derive(Clone, Debug)]
 struct Seen {
     kv: KeyValue,
@@ -107,8 +109,9 @@ impl Observed {
                     observed.note_unchanged(previous, event.kv.mod_revision - 1);
                 }
             }
-            for pair in watched.message.events.windows(2) {
-                let (first, second) = (&pair[0].kv, &pair[1].kv);
+            for [Event { kv: first, .. }, Event { kv: second, .. }] in
+                watched.message.events.array_windows()
+            {
                 if first.mod_revision == second.mod_revision {
                     let order = observed.orders.entry(first.mod_revision).or_default();
                     order.insert((first.key.clone(), second.key.clone()));
@@ -225,9 +228,8 @@ impl Observed {
 
     fn note_reply(&mut self, call: &Call, reply: &Reply) {
         for step in taken(call, reply).steps {
-            let (pairs, lacks_values) = step.kvs();
-            for kv in pairs {
-                self.note_key_value(kv, lacks_values);
+            for kv in step.kvs() {
+                self.note_key_value(kv, step.omits_values());
             }
         }
         match &reply.body {
@@ -262,7 +264,8 @@ impl Observed {
             Some(known) => {
                 let (Some(known), Some(seen)) = (known, seen) else { return };
                 if known.is_stripped && !seen.is_stripped {
-                    (known.kv.value, known.is_stripped) = (seen.kv.value, false);
+                    known.kv.value = seen.kv.value;
+                    known.is_stripped = false;
                 }
                 if known.kv.version == UNRECORDED {
                     known.kv.version = seen.kv.version;

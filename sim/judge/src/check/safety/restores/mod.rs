@@ -367,7 +367,7 @@ fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Re
         let Some(reply) = operation.reply() else { continue };
         let steps = taken(&operation.call, reply).steps;
         let cluster = owners.store_of(operation);
-        for kv in steps.iter().flat_map(|step| step.kvs().0) {
+        for kv in steps.iter().flat_map(|step| step.kvs()) {
             // etcd's recipe names a contender's key `<name of the lock or election>/<lease ID in
             // hex>`.
             let name = kv.key.0.strip_suffix(format!("/{:x}", kv.lease).as_bytes());

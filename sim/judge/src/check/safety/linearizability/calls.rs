@@ -25,7 +25,8 @@ impl<T: Copy + Ord> Calls<T> {
     /// Builds the list from invocation and return times. At equal times, calls come before returns,
     /// since intervals are closed. `never` must be later than all these times.
     pub fn new(intervals: impl Iterator<Item = (T, T)>, never: T) -> Calls<T> {
-        let mut events: Vec<(T, bool, u32)> = Vec::new();
+        // Each event is a time, whether it is a return, and its operation. They sort in that order.
+        let mut events = Vec::new();
         for (item, (invoked, returned)) in (0..).zip(intervals) {
             events.push((invoked, false, item));
             events.push((returned, true, item));
@@ -33,8 +34,13 @@ impl<T: Copy + Ord> Calls<T> {
         events.sort_unstable();
         let count = events.len() as u32 + 1;
         let mut nodes = Vec::with_capacity(count as usize);
-        let (previous, next) = (count - 1, 1 % count);
-        nodes.push(ListEntry { previous, next, item: u32::MAX, is_return: true, at: never });
+        nodes.push(ListEntry {
+            previous: count - 1,
+            next: 1 % count,
+            item: u32::MAX,
+            is_return: true,
+            at: never,
+        });
         let mut ends = vec![(0, 0); events.len() / 2];
         for (index, &(at, is_return, item)) in (0..).zip(&events) {
             // The sentinel is node 0, so this event is node `index + 1`.

@@ -27,9 +27,18 @@ pub(super) struct Item<'a> {
     pub returned: Moment,
     /// The expected time of the effect: for an expiry, the last renewal plus the TTL.
     pub due: Time,
-    /// The lowest and highest revision that the store can have had just before the operation.
-    pub revisions_before: (i64, i64),
+    /// The revisions that the store can have had just before the operation.
+    pub revisions_before: Revisions,
 }
+
+/// A range of revisions that includes both ends.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Revisions {
+    pub low: i64,
+    pub high: i64,
+}
+
+const ANY_REVISION: Revisions = Revisions { low: i64::MIN, high: i64::MAX };
 
 impl Item<'_> {
     /// A description for findings.
@@ -68,7 +77,8 @@ pub(super) fn items(history: &History) -> Items<'_> {
             continue;
         }
         // A request that is invalid in every state needs no place in the order.
-        let stateless = empty.refusals(&operation.call).into_iter().find(|r| r.is_static());
+        let stateless =
+            empty.refusals(&operation.call).into_iter().find(|refusal| refusal.is_static());
         match (completion(operation), stateless) {
             (Completion::Failed, _) => {}
             (claim, Some(refusal)) => {
@@ -80,7 +90,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
                 items.required.push(required(operation, claim, revisions_before(reply)));
             }
             (claim @ Completion::Refused(_), None) => {
-                items.required.push(required(operation, claim, (i64::MIN, i64::MAX)));
+                items.required.push(required(operation, claim, ANY_REVISION));
             }
             (Completion::Unknown, None) => {
                 if let Some(call) = resolved(operation).filter(Call::is_mutation) {
@@ -131,7 +141,7 @@ impl Items<'_> {
         {
             let since =
                 kept.get(&id).map_or(operation.invoked, |kept| operation.invoked.max(*kept));
-            let due = since.after(Duration::from_secs(u64::try_from(ttl_s).unwrap_or(0)));
+            let due = since.after(Duration::from_secs(ttl_s.max(0) as u64));
             let call = Call::LeaseRevoke { id };
             self.optional.push(Item { due, ..optional(None, call, operation.invocation()) });
         }
@@ -153,23 +163,21 @@ fn kept_alive(history: &History) -> BTreeMap<i64, Time> {
 fn required<'a>(
     operation: &'a Operation,
     claim: Completion<'a>,
-    revisions_before: (i64, i64),
+    revisions_before: Revisions,
 ) -> Item<'a> {
     let call = resolved(operation).unwrap_or_else(|| operation.call.clone());
-    let (invoked, returned) = (operation.invocation(), operation.completion());
     Item {
         operation: Some(operation),
         call,
         claim,
-        invoked,
-        returned,
-        due: invoked.at,
+        invoked: operation.invocation(),
+        returned: operation.completion(),
+        due: operation.invoked,
         revisions_before,
     }
 }
 
 fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<'_> {
-    let revisions_before = (i64::MIN, i64::MAX);
     Item {
         operation,
         call,
@@ -177,24 +185,25 @@ fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<
         invoked,
         returned: Moment::NEVER,
         due: invoked.at,
-        revisions_before,
+        revisions_before: ANY_REVISION,
     }
 }
 
 /// The range of revisions that the reply allows for the state before the operation.
-pub(super) fn revisions_before(reply: &Reply) -> (i64, i64) {
+pub(super) fn revisions_before(reply: &Reply) -> Revisions {
     let after = reply.header.revision;
     let before = match &reply.body {
-        _ if after == UNRECORDED => return (i64::MIN, i64::MAX),
+        _ if after == UNRECORDED => return ANY_REVISION,
         Body::Put { .. } => after - 1,
         Body::DeleteRange { deleted, .. } => after - i64::from(*deleted > 0),
         Body::Txn(reply) => after - i64::from(has_changes(reply)),
-        Body::LeaseRevoke => return (after - 1, after),
+        // A revocation makes a revision only if the lease had keys.
+        Body::LeaseRevoke => return Revisions { low: after - 1, high: after },
         // A compaction reply carries the revision at the time it is sent.
-        Body::Compact => return (i64::MIN, after),
+        Body::Compact => return Revisions { low: i64::MIN, high: after },
         _ => after,
     };
-    (before, before)
+    Revisions { low: before, high: before }
 }
 
 /// State that can change without a new revision.

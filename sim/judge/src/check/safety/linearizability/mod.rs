@@ -24,7 +24,7 @@ use detsim_spec::model::Model;
 use detsim_spec::outcomes::Completion;
 pub(in crate::check) use timeline::{Basis, Timeline};
 
-use self::items::{Items, items};
+use self::items::{Items, Revisions, items};
 use self::observed::Observed;
 use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
@@ -40,7 +40,8 @@ const ORDER: &[Rule] = &[
     Rule::UnwrittenValue,
     Rule::LostUpdate,
 ];
-/// How many steps the search for the longest order may take for each operation.
+/// How many steps the search for the longest order may take for each operation. That order
+/// only illustrates a violation, so this is a chosen limit that keeps reports quick.
 const STEPS_PER_OPERATION: u64 = 200;
 /// The search for the longest order may always take this many steps.
 const STEPS_MIN: u64 = 200_000;
@@ -170,10 +171,11 @@ fn by_search(
             None
         }
         Decision::Undecided => {
-            report.unknown(Unknown::SearchLimit, format!(
+            let open = format!(
                 "whether {count} operations are linearizable: {steps} search steps were not enough \
                  to decide"
-            ));
+            );
+            report.unknown(Unknown::SearchLimit, open);
             None
         }
     }
@@ -189,23 +191,21 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
     let model = || Model::of(history);
     let timeline = |order: &[usize]| Box::new(timeline(items, &observed, history, order));
     // Each of the two searches gets half of the steps.
-    let (mut guided, mut free) = (steps / 2, steps / 2);
-    let is_contradicted = match search(items, model(), Some(&observed), &mut guided) {
+    let is_contradicted = match search(items, model(), Some(&observed), steps / 2) {
         Found::Order(order) => return Decision::Linearizable(Some(timeline(&order))),
         // Some observation fits no order, so any linearization will expose it.
         Found::Nothing(_) => true,
         Found::OutOfSteps => false,
     };
-    match search(items, model(), None, &mut free) {
-        Found::Order(order) => {
-            let mut timeline = is_contradicted.then(|| timeline(&order));
-            if let Some(timeline) = &mut timeline {
-                // No other order explains the observations either, so a guessed revision must not
-                // excuse a wrong event or read.
-                timeline.forget_guesses();
-            }
-            Decision::Linearizable(timeline)
+    match search(items, model(), None, steps / 2) {
+        Found::Order(order) if is_contradicted => {
+            let mut timeline = timeline(&order);
+            // No other order explains the observations either, so a guessed revision must not
+            // excuse a wrong event or read.
+            timeline.forget_guesses();
+            Decision::Linearizable(Some(timeline))
         }
+        Found::Order(_) => Decision::Linearizable(None),
         Found::Nothing(obstacle) => Decision::Violated(vec![violation(items, &obstacle)]),
         Found::OutOfSteps => Decision::Undecided,
     }
@@ -233,8 +233,8 @@ fn timeline(
                 && earliest <= item.returned,
             "an order that was found explains every reply in its interval"
         );
-        let (lowest, highest) = item.revisions_before;
-        if matches!(item.claim, Completion::Answered(_)) && lowest == highest {
+        let Revisions { low, high } = item.revisions_before;
+        if matches!(item.claim, Completion::Answered(_)) && low == high {
             certain = certain.max(item.invoked.at);
         }
         timeline.note(certain, item.invoked.at);

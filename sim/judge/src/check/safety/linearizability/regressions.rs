@@ -21,8 +21,9 @@ pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violat
     });
     let highest = HighestRevisions::of(shown.map(|(it, reply)| (reply.header.revision, it)));
     let violation = |(later, reply): (&Operation, &Reply)| {
-        let (revision, earlier) =
-            highest.before(later).filter(|(revision, _)| revisions_before(reply).1 < *revision)?;
+        let (revision, earlier) = highest
+            .before(later)
+            .filter(|(revision, _)| revisions_before(reply).high < *revision)?;
         let rule = if history.has_lost_quorum_data(earlier.invoked, later.completed) {
             Rule::LostWrite
         } else if later.call.is_mutation() {
@@ -42,6 +43,7 @@ pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violat
     answered.filter(|(it, _)| is_ordered(it)).filter_map(violation).collect()
 }
 
+/// Whether an operation has a place in the linear order.
 fn is_ordered(operation: &Operation) -> bool {
     operation.call.is_mutation() || operation.call.is_linearizable_read()
 }

@@ -24,7 +24,7 @@ use detsim_spec::outcomes::Completion;
 use detsim_spec::requests::{puts, ranges};
 
 use super::calls::{Calls, mix};
-use super::items::{Item, Items, resource, touches};
+use super::items::{Item, Items, Revisions, resource, touches};
 use super::observed::Observed;
 
 /// How a search ended.
@@ -56,9 +56,9 @@ pub(super) fn search(
     items: &Items<'_>,
     model: Model,
     observed: Option<&Observed>,
-    steps: &mut u64,
+    mut steps: u64,
 ) -> Found {
-    Search::new(items, model, observed).run(steps)
+    Search::new(items, model, observed).run(&mut steps)
 }
 
 /// The longest partial order of items that have no complete order, as indexes like those of
@@ -140,7 +140,7 @@ impl<'a> Search<'a> {
         assert!(items.required.iter().all(|item| !matches!(item.claim, Completion::Unknown)));
         let intervals = items.required.iter().map(|item| (item.invoked, item.returned));
         let mut by_due: Vec<usize> = (0..count).collect();
-        by_due.sort_by_key(|&item| items.required[item].revisions_before.1);
+        by_due.sort_by_key(|&item| items.required[item].revisions_before.high);
         let mut putters: BTreeMap<&Blob, Vec<usize>> = BTreeMap::new();
         for (index, item) in items.optional.iter().enumerate() {
             for put in puts(&item.call) {
@@ -174,6 +174,7 @@ impl<'a> Search<'a> {
         self.items.get(item)
     }
 
+    /// Searches until an order is found, every choice has been tried, or `steps` reaches 0.
     fn run(&mut self, steps: &mut u64) -> Found {
         loop {
             let mut next = Vec::new();
@@ -192,8 +193,11 @@ impl<'a> Search<'a> {
             match next.pop() {
                 Some(item) => {
                     if !next.is_empty() {
-                        let (steps, due) = (self.path.len(), self.due);
-                        self.choices.push(Choice { steps, due, untried: next });
+                        self.choices.push(Choice {
+                            steps: self.path.len(),
+                            due: self.due,
+                            untried: next,
+                        });
                     }
                     self.place(item);
                 }
@@ -223,7 +227,8 @@ impl<'a> Search<'a> {
 
     /// Why a required item has no place, now that the state has passed its revision.
     fn passed_over(&self, item: usize) -> Disagreement {
-        let Item { call, claim, revisions_before: (_, high), .. } = &self.items.required[item];
+        let Item { call, claim, revisions_before: Revisions { high, .. }, .. } =
+            &self.items.required[item];
         if let Completion::Answered(reply) = claim
             && call.is_linearizable_read()
             && self.model.refusals(call).is_empty()
@@ -246,16 +251,17 @@ impl<'a> Search<'a> {
         // missed.
         let passed = if self.longest.is_some() { self.model.revision() } else { i64::MIN };
         let is_settled = |item: &usize| {
-            self.is_placed[*item] || self.items.required[*item].revisions_before.1 < passed
+            self.is_placed[*item] || self.items.required[*item].revisions_before.high < passed
         };
         while self.by_due.get(self.due).is_some_and(is_settled) {
             self.due += 1;
         }
         self.by_due
             .get(self.due)
-            .map_or(i64::MAX, |&item| self.items.required[item].revisions_before.1)
+            .map_or(i64::MAX, |&item| self.items.required[item].revisions_before.high)
     }
 
+    /// Whether all required items are placed, and the order reaches every observed revision.
     fn is_done(&self) -> bool {
         let expected = self.observed.map_or(i64::MIN, |observed| observed.newest);
         self.left == 0 && self.model.revision() >= expected
@@ -272,7 +278,8 @@ impl<'a> Search<'a> {
     fn place_all_without_effect(&mut self, steps: &mut u64) {
         loop {
             let mut progress = false;
-            for item in self.callable().0 {
+            let (callable, _) = self.callable();
+            for item in callable {
                 if !self.may_run_now(item) {
                     continue;
                 }
@@ -293,8 +300,9 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Whether the item's reply allows it to run at the current revision.
     fn may_run_now(&self, item: usize) -> bool {
-        let (low, high) = self.item(item).revisions_before;
+        let Revisions { low, high } = self.item(item).revisions_before;
         (low..=high).contains(&self.model.revision())
     }
 
@@ -328,8 +336,10 @@ impl<'a> Search<'a> {
         let wrong = mismatching
             .iter()
             .copied()
-            .find(|&item| self.item(item).revisions_before.1 == revision);
-        if let Some(item) = wrong.filter(|_| without_revision.is_empty() && self.longest.is_none())
+            .find(|&item| self.item(item).revisions_before.high == revision);
+        if let Some(item) = wrong
+            && without_revision.is_empty()
+            && self.longest.is_none()
         {
             with_revision.clear();
             self.note_stuck(&[item]);
@@ -530,7 +540,7 @@ impl<'a> Search<'a> {
             return;
         };
         let revision = self.model.revision();
-        let (low, high) = self.item(item).revisions_before;
+        let Revisions { low, high } = self.item(item).revisions_before;
         let mismatch = if high < revision {
             self.passed_over(item)
         } else if low > revision {

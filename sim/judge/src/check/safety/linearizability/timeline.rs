@@ -47,6 +47,7 @@ pub(in crate::check) struct Timeline {
     earliest_time: Vec<(i64, Time)>,
     /// Actual and possible compactions: the revision and the earliest time.
     compactions: Vec<(i64, Time)>,
+    /// The compact revision at the last call of `note`; -1 for none.
     compacted_to: i64,
     /// The revisions that no client saw, and that the search filled with an operation of unknown
     /// outcome.
@@ -105,8 +106,11 @@ impl Timeline {
 
     /// The earliest time at which the revision can have existed; `None` if it never did.
     pub fn earliest_time(&self, revision: i64) -> Option<Time> {
+        if revision < 1 {
+            return None;
+        }
         let at = self.earliest_time.partition_point(|(known, _)| *known < revision);
-        self.earliest_time.get(at).filter(|_| revision >= 1).map(|(_, earliest)| *earliest)
+        self.earliest_time.get(at).map(|(_, earliest)| *earliest)
     }
 
     /// The earliest time of a compaction to this revision; `None` if there was none.

@@ -14,7 +14,7 @@ use detsim_record::{
 };
 use detsim_spec::answers::Disagreement;
 use detsim_spec::errors::error_of;
-use detsim_spec::model::{Model, Refusal};
+use detsim_spec::model::{Answer, Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
 
 use super::timeline::{Basis, Timeline};
@@ -92,6 +92,7 @@ struct Placed {
     returned: Moment,
 }
 
+/// The state of the one pass over the log.
 struct Pass<'a> {
     history: &'a History,
     entries: &'a [Committed],
@@ -114,7 +115,9 @@ struct Pass<'a> {
     /// settled.
     by_return: Vec<&'a Operation>,
     next_return: usize,
+    /// For each operation without an entry, whether it has been placed or reported.
     is_settled: Vec<bool>,
+    /// The operations that have been placed so far.
     order: Vec<Placed>,
     /// The entry of each operation, if any.
     entry_of: Vec<Option<usize>>,
@@ -221,6 +224,7 @@ impl<'a> Pass<'a> {
         self.by_return.sort_by_cached_key(|operation| operation.completion());
     }
 
+    /// Adds an operation to the order. See [`Placed`] for `gap` and `is_entry`.
     fn push(&mut self, operation: &Operation, gap: usize, is_entry: bool) {
         self.order.push(Placed {
             gap,
@@ -266,7 +270,7 @@ impl<'a> Pass<'a> {
         &mut self,
         operation: &'a Operation,
         entry: &Committed,
-        result: Option<Result<detsim_spec::model::Answer, Refusal>>,
+        result: Option<Result<Answer, Refusal>>,
     ) {
         let Some(result) = result else {
             if operation.reply().is_some() && operation.call.is_mutation() {
@@ -443,7 +447,8 @@ impl<'a> Pass<'a> {
 
     /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
     fn report_inversion(&mut self, first: Placed, second: Placed) {
-        let (early, late) = (self.history.operation(first.op), self.history.operation(second.op));
+        let early = self.history.operation(first.op);
+        let late = self.history.operation(second.op);
         let is_read = |operation: &Operation| {
             self.entry_of[operation.id.0 as usize].is_none()
                 && operation.call.is_linearizable_read()
@@ -485,7 +490,7 @@ fn revision_of(operation: &Operation) -> i64 {
 fn needless(refused: &Operation) -> Disagreement {
     let text = format!(
         "it failed with an error that does not apply: {}",
-        error_of(refused).unwrap_or_default()
+        error_of(refused).expect("a refusal has a text")
     );
     Disagreement { rule: Rule::WrongReply, text }
 }

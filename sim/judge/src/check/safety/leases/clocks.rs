@@ -16,11 +16,13 @@ pub(super) struct Clocks(Vec<FastPeriod>);
 struct FastPeriod {
     from: Time,
     to: Time,
+    /// How much too fast the clock ran, in parts per million.
     ppm: u64,
 }
 
 impl Clocks {
     pub fn of(history: &History) -> Clocks {
+        // The conversion fails for the negative rate of a slow clock, which shortens no lease.
         let fast = history.facts().faults.lasting.iter().filter_map(|drift| {
             let ppm = u64::try_from(drift.fault.rate_ppm?).ok().filter(|ppm| *ppm > 0)?;
             Some(FastPeriod { from: drift.from, to: drift.to, ppm })

@@ -39,7 +39,7 @@ pub(super) fn check(
     // have ended.
     for lifetime in lifetimes.iter().filter(|lifetime| {
         lifetime.until == Time::NEVER
-            && lifetime.renewals[0].completed <= from
+            && lifetime.grant.completed <= from
             && lifetime.ends.iter().all(|end| !end.is_definite)
     }) {
         if listed.contains(&lifetime.id) {
@@ -98,10 +98,11 @@ pub(super) fn longest_remaining(
         outcome: None,
         ..*answer
     };
-    let renewed =
-        Some(lifetime.last_renewal_before(&at_end, health)).filter(|it| *it < answer.invoked)?;
-    let excuse = health.excuse(answer.member, Needs::Quorum, renewed, answer.completed);
-    excuse
-        .is_none()
-        .then(|| renewed.after(health.bounds.lease_life(lifetime.ttl)).since(answer.invoked))
+    let renewed = lifetime.last_renewal_before(&at_end, health);
+    if answer.invoked <= renewed
+        || health.excuse(answer.member, Needs::Quorum, renewed, answer.completed).is_some()
+    {
+        return None;
+    }
+    Some(renewed.after(health.bounds.lease_life(lifetime.ttl)).since(answer.invoked))
 }

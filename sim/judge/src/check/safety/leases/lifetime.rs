@@ -18,6 +18,7 @@ use crate::check::health::{Health, Needs};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sighting<'a> {
     pub operation: &'a Operation,
+    /// What the operation did, as the rest of a sentence that begins with it.
     pub what: &'static str,
 }
 
@@ -36,6 +37,7 @@ pub(super) struct End<'a> {
 pub(super) struct Lifetime<'a> {
     pub id: i64,
     pub ttl: Duration,
+    pub grant: &'a Operation,
     /// The grant, and the renewals that were acknowledged.
     pub renewals: Vec<&'a Operation>,
     /// The unacknowledged renewals, which may have taken effect.
@@ -148,6 +150,7 @@ fn lifetime<'a>(
     Lifetime {
         id,
         ttl,
+        grant,
         renewals,
         doubtful: about.doubtful.clone(),
         revokes: about.revokes.iter().copied().filter(|op| !is_spent(op)).collect(),
@@ -245,9 +248,12 @@ fn note_missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvi
 /// The leases that a linearizable answer shows to be alive: those to which it has attached a key,
 /// and those of the current keys that it has read.
 fn used(operation: &Operation) -> Vec<(i64, Sighting<'_>)> {
-    let reply = operation.reply().filter(|_| operation.call.is_linearizable());
     let mut sightings = Vec::new();
-    for step in reply.into_iter().flat_map(|reply| taken(&operation.call, reply).steps) {
+    let steps = match operation.reply() {
+        Some(reply) if operation.call.is_linearizable() => taken(&operation.call, reply).steps,
+        _ => return sightings,
+    };
+    for step in steps {
         match step {
             Step::Put { put, .. } => {
                 let what = "attached a key to the lease";

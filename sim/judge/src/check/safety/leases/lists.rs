@@ -13,14 +13,15 @@ use crate::check::support::sorted;
 /// Adds to each lease the first list that shows that it has ended.
 pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
     let mut coming = Vec::from_iter(lifetimes);
-    coming.sort_by_key(|lifetime| Reverse(lifetime.renewals[0].invoked));
+    coming.sort_by_key(|lifetime| Reverse(lifetime.grant.invoked));
     // To save time, a lease that was in the last list is examined again only when a list lacks it.
-    let (mut unlisted, mut listed) = (Vec::new(), BTreeMap::<i64, Vec<&mut Lifetime<'a>>>::new());
+    let mut listed = BTreeMap::<i64, Vec<&mut Lifetime<'a>>>::new();
+    let mut unlisted = Vec::new();
     let mut last = Cow::Borrowed(&[][..]);
     for list in &history.operations {
         let Some(Body::LeaseLeases { ids }) = list.body() else { continue };
         let Some(agreed) = last_agreement(history, list) else { continue };
-        while let Some(granted) = coming.pop_if(|it| it.renewals[0].invoked <= list.invoked) {
+        while let Some(granted) = coming.pop_if(|it| it.grant.invoked <= list.invoked) {
             unlisted.push(granted);
         }
         let ids = sorted(ids);
@@ -28,7 +29,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>])
         for lifetime in
             std::mem::take(&mut unlisted).into_iter().filter(|it| list.invoked <= it.until)
         {
-            let grant = lifetime.renewals[0];
+            let grant = lifetime.grant;
             if ids.binary_search(&lifetime.id).is_ok() {
                 listed.entry(lifetime.id).or_default().push(lifetime);
             } else if (grant.id == agreed.id || grant.precedes(agreed))

@@ -23,9 +23,9 @@ pub(super) struct Logged<'a> {
 }
 
 impl Logged<'_> {
+    /// Follows each lease through the log, and checks its checkpoints and its expiry.
     pub fn check(&self, lifetimes: &[Lifetime<'_>], report: &mut Report) {
-        let by_grant: BTreeMap<OpId, _> =
-            lifetimes.iter().map(|it| (it.renewals[0].id, it)).collect();
+        let by_grant: BTreeMap<OpId, _> = lifetimes.iter().map(|it| (it.grant.id, it)).collect();
         let mut live: BTreeMap<i64, &Lifetime<'_>> = BTreeMap::new();
         for entry in &self.log.internals.committed {
             match &entry.command {
@@ -106,7 +106,7 @@ impl Logged<'_> {
         let (rule, last) = match self.promise(lifetime, self.proposed(entry), entry.at.after(left))
         {
             Some(last) => (Rule::TtlTooShort, last),
-            None if left > lifetime.ttl => (Rule::WrongTtl, lifetime.renewals[0]),
+            None if left > lifetime.ttl => (Rule::WrongTtl, lifetime.grant),
             None => return,
         };
         let text = format!(
@@ -136,7 +136,8 @@ impl Logged<'_> {
                 "whether later TTLs respect a checkpoint: a member is older than 3.6",
             );
         }
-        let (bounds, proposed) = (&self.health.bounds, self.proposed(entry));
+        let bounds = &self.health.bounds;
+        let proposed = self.proposed(entry);
         let sure =
             lifetime.renewals.iter().filter(|it| it.completed >= proposed).map(|it| it.invoked);
         let renewed =

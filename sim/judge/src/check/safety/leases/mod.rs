@@ -63,9 +63,11 @@ pub(in crate::check) fn check(
     if log.is_none() {
         add_vanished_keys(history, &mut lifetimes);
     }
-    let (clocks, terms) = (Clocks::of(history), Terms::of(history, health));
+    let clocks = Clocks::of(history);
+    let terms = Terms::of(history, health);
     let attachments = attachments(history);
-    let (mut renewals, mut ends) = (0, 0);
+    let mut renewals = 0;
+    let mut ends = 0;
     for lifetime in &lifetimes {
         renewals += lifetime.renewals.len();
         ends += lifetime.ends.len();
@@ -83,7 +85,6 @@ pub(in crate::check) fn check(
     report.note(ends, "answers that a lease is gone");
     report
         .summarize(Rule::ExpiredLate, "answers about a lease, checked against its expiry deadline");
-
     report.finish()
 }
 
@@ -99,7 +100,7 @@ fn add_vanished_keys<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
             }
             let is_own = |lifetime: &&mut Lifetime<'a>| {
                 lifetime.id == put.lease
-                    && lifetime.renewals[0].precedes(write)
+                    && lifetime.grant.precedes(write)
                     && read.completed <= lifetime.until
             };
             if let Some(lifetime) = lifetimes.iter_mut().find(is_own) {
@@ -143,7 +144,7 @@ fn check_not_early(
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    let may_lack_grant = |answer: &Operation| terms.may_lack_grant(lifetime.renewals[0], answer);
+    let may_lack_grant = |answer: &Operation| terms.may_lack_grant(lifetime.grant, answer);
     let answers = lifetime.sightings.iter().map(|it| it.operation);
     let answers = answers.chain(lifetime.ends.iter().map(|it| it.operation));
     report.count(&[Rule::GrantUnseen], answers.filter(|it| may_lack_grant(it)).count());
@@ -151,7 +152,7 @@ fn check_not_early(
         let operation = end.operation;
         // A revocation that may have come first explains the end.
         if lifetime.revokes.iter().any(|revoke| {
-            !operation.precedes(revoke) && !terms.was_applied_before(revoke, lifetime.renewals[0])
+            !operation.precedes(revoke) && !terms.was_applied_before(revoke, lifetime.grant)
         }) {
             continue;
         }
@@ -171,6 +172,11 @@ fn check_not_early(
         let exemption = match newest {
             _ if broken.is_some() => None,
             _ if known().any(|op| outlasts(op.invoked)) => {
+                report.not_checked(format!(
+                    "the last TTL of lease {}: the lease expired early, which etcd allows when a \
+                     deposed leader acknowledged the renewal (`deposed-renewal`)",
+                    lifetime.id
+                ));
                 Some(Exemption::DeposedRenewal.since(elected))
             }
             Some(newest) if !terms.is_known(newest, operation) => {
@@ -178,13 +184,6 @@ fn check_not_early(
             }
             _ => None,
         };
-        if exemption.is_some_and(|it| it.exemption == Exemption::DeposedRenewal) {
-            report.not_checked(format!(
-                "the last TTL of lease {}: the lease expired early, which etcd allows when a \
-                 deposed leader acknowledged the renewal (`deposed-renewal`)",
-                lifetime.id
-            ));
-        }
         if report.is_required(Rule::ExpiredEarly, exemption)
             && let Some(last) = broken
         {
@@ -209,14 +208,15 @@ fn check_not_early(
 
 /// `StaleLeader`, if the leader that gave the `answer` need not have applied an earlier `change`.
 fn unaware(answer: &Operation, change: &Operation, health: &Health<'_>) -> Option<Waiver> {
-    let is_renewal = matches!(answer.call, Call::LeaseKeepAlive { .. });
+    if !matches!(answer.call, Call::LeaseKeepAlive { .. }) && !Terms::is_deposed(answer, change) {
+        return None;
+    }
     let cause = health.excuse(
         answer.member,
         Needs::Quorum,
         answer.invoked.before(health.bounds.election()),
         answer.completed,
-    );
-    let cause = cause.filter(|_| is_renewal || Terms::is_deposed(answer, change))?;
+    )?;
     health.grant(Exemption::StaleLeader, cause.since)
 }
 
@@ -286,9 +286,8 @@ fn check_replies(
         // The answer may be about an earlier lease of this id.
         if !is_right
             && lifetime.earlier_ttls_s.contains(&reported)
-            && (may_overtake(operation, lifetime.renewals[0], health)
-                || !report
-                    .is_required(Rule::WrongTtl, unaware(operation, lifetime.renewals[0], health)))
+            && (may_overtake(operation, lifetime.grant, health)
+                || !report.is_required(Rule::WrongTtl, unaware(operation, lifetime.grant, health)))
         {
             continue;
         }

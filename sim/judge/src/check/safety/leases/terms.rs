@@ -20,7 +20,7 @@ pub(super) struct Terms {
     written: BTreeMap<u64, Time>,
     /// When the leader of each term was elected, if roles are recorded.
     elected: Option<BTreeMap<u64, Time>>,
-    /// For each term, when its leader was restarted, and when that process became ready.
+    /// For each term, when its leader was restarted, and when that process became ready or ended.
     restarts: BTreeMap<u64, (Time, Time)>,
     /// When the revokes in the log were first applied, if that is recorded.
     applied: BTreeMap<OpId, Time>,
@@ -39,15 +39,13 @@ fn term(operation: &Operation) -> u64 {
 
 /// See `Terms::restarts`.
 fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, (Time, Time)> {
+    let processes = &health.history.facts().processes;
     let restart = |led: &Leadership| {
-        let started =
-            health.history.facts().processes.starts(led.member).find(|at| led.from < *at)?;
+        let started = processes.starts(led.member).find(|at| led.from < *at)?;
         let ready = internals.ready.iter().find(|it| it.member == led.member && it.at >= started);
-        let ended = health.history.facts().processes.ends(led.member).find(|at| started < *at);
-        Some((
-            led.term,
-            (started, ready.map_or(Time::NEVER, |it| it.at).min(ended.unwrap_or(Time::NEVER))),
-        ))
+        let ended = processes.ends(led.member).find(|at| started < *at);
+        let until = ready.map_or(Time::NEVER, |it| it.at).min(ended.unwrap_or(Time::NEVER));
+        Some((led.term, (started, until)))
     };
     health.leaderships.iter().filter_map(restart).collect()
 }
@@ -73,12 +71,15 @@ impl Terms {
         };
         for operation in &history.operations {
             let term = term(operation);
+            if term == 0 {
+                continue;
+            }
             terms.newest = terms.newest.max(term);
-            if term > 0 && operation.call.is_linearizable() {
+            if operation.call.is_linearizable() {
                 let last = terms.agreed.entry(term).or_default();
                 *last = operation.invoked.max(*last);
             }
-            if term > 0 && operation.call.is_mutation() {
+            if operation.call.is_mutation() {
                 let last = terms.written.entry(term).or_default();
                 *last = operation.invoked.max(*last);
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{Blob, Body, Call, KeyValue, Operation, Range, RangeReply, Reply, Rule, TxnOp};
-use detsim_spec::answers::is_consistent_with;
+use detsim_spec::answers::{Disagreement, is_consistent_with};
 use detsim_spec::describe;
 use detsim_spec::model::{Model, Span};
 use detsim_spec::outcomes::Completion;
@@ -29,13 +29,10 @@ pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wr
     answers.sort_by_key(|(view, ..)| view.before);
     let mut model = Model::new(&server.history.settings);
     let checked = answers.into_iter().map(|(view, call, reply)| {
-        let result = against_changes(&view, call, reply).and_then(|()| {
-            if server.is_complete(view.after) {
-                against_model(&mut model, &view, &call.call, reply)
-            } else {
-                Ok(())
-            }
-        });
+        let mut result = against_changes(&view, call, reply);
+        if result.is_ok() && server.is_complete(view.after) {
+            result = against_model(&mut model, &view, &call.call, reply);
+        }
         (call, result.err())
     });
     checked.collect()
@@ -61,7 +58,10 @@ fn against_model(
     let result = model.apply(call);
     let wrong = model.disagreement(call, &result, Completion::Answered(&reply));
     model.undo(before);
-    wrong.map_or(Ok(()), |wrong| Err((wrong.rule, wrong.text, view.before)))
+    match wrong {
+        Some(Disagreement { rule, text }) => Err(Wrong { rule, text, revision: view.before }),
+        None => Ok(()),
+    }
 }
 
 /// Checks that a response contradicts no known change, and misses none. This runs before the
@@ -90,7 +90,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
             "it wrote revision {revision}, although revision {floor} had already been \
              acknowledged"
         );
-        return Err((Rule::WrongRevision, text, floor));
+        return Err(Wrong { rule: Rule::WrongRevision, text, revision: floor });
     }
     // The comparisons and the results must show each key's last known change.
     for compare in taken.held {
@@ -109,7 +109,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
         }
         if let Step::Delete { delete, .. } = step {
             view.check_no_others(Span::new(&delete.key, &delete.range_end), &[])
-                .map_err(|(_, text, revision)| (Rule::LostWrite, text, revision))?;
+                .map_err(|wrong| Wrong { rule: Rule::LostWrite, ..wrong })?;
         }
     }
     Ok(())
@@ -144,7 +144,7 @@ impl<'a> View<'a> {
             .model
             .change_at(&kv.key, revision)
             .filter(|it| it.kv.mod_revision == revision);
-        if let Some(known) = known.filter(|_| lacks_value) {
+        if lacks_value && let Some(known) = known {
             kv.value = known.kv.value.clone();
         }
         let instead = match known {
@@ -155,11 +155,9 @@ impl<'a> View<'a> {
             }
             Some(known) => format!("the change at that revision was {known}"),
         };
-        Err((
-            rule,
-            format!("the response reports {}, but {instead}", describe::change(&kv, is_delete)),
-            revision,
-        ))
+        let text =
+            format!("the response reports {}, but {instead}", describe::change(&kv, is_delete));
+        Err(Wrong { rule, text, revision })
     }
 
     /// Checks that a range returns only keys that were requested, and that none is stale or
@@ -167,14 +165,11 @@ impl<'a> View<'a> {
     fn range(&self, range: &Range, reply: &RangeReply) -> Result<(), Wrong> {
         let span = Span::new(&range.key, &range.range_end);
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
-            return Err((
-                Rule::WrongReply,
-                format!(
-                    "the response has the key {:?}, which is outside the requested range",
-                    kv.key
-                ),
-                0,
-            ));
+            let text = format!(
+                "the response has the key {:?}, which is outside the requested range",
+                kv.key
+            );
+            return Err(Wrong { rule: Rule::WrongReply, text, revision: 0 });
         }
         let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != 0);
         dated.try_for_each(|kv| self.check_key(&kv.key, kv.mod_revision))?;
@@ -200,7 +195,7 @@ impl<'a> View<'a> {
                 "the response shows {key:?} as modified at revision {modified}, although it is a \
                  read at revision {after}"
             );
-            return Err((Rule::WrongReply, text, modified));
+            return Err(Wrong { rule: Rule::WrongReply, text, revision: modified });
         }
         let Some(last) = server.timeline.model.change_at(key, before) else { return Ok(()) };
         let may_be_gone = || {
@@ -215,6 +210,6 @@ impl<'a> View<'a> {
             _ => return Ok(()),
         };
         let text = format!("the response shows {key:?} {shown}, although it comes after {last}");
-        Err((Rule::StaleRead, text, last.kv.mod_revision))
+        Err(Wrong { rule: Rule::StaleRead, text, revision: last.kv.mod_revision })
     }
 }

@@ -27,9 +27,14 @@ use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::Served;
 use crate::check::support::real_time::HighestRevisions;
 
-/// A violated rule, what is wrong with the call, and the revision of the change that the call
-/// contradicts.
-type Wrong = (Rule, String, i64);
+/// What is wrong with a call.
+struct Wrong {
+    rule: Rule,
+    /// A clause for the finding.
+    text: String,
+    /// The revision of the change that the call contradicts; 0 if there is no such change.
+    revision: i64,
+}
 
 /// What is known of one application that serves the API.
 struct Server<'a> {
@@ -148,8 +153,8 @@ impl Server<'_> {
 
     /// Reports a wrong response, and cites the write that it contradicts.
     fn report(&self, call: &Operation, at: Time, wrong: Wrong, report: &mut Report) {
-        let (rule, fact, revision) = wrong;
-        let History { operations, members, .. } = self.history;
+        let Wrong { rule, text: mut fact, revision } = wrong;
+        let operations = &self.history.operations;
         // The record numbers the calls between applications after the cluster's operations.
         let numbered = |own: &Operation| Operation {
             id: OpId(own.id.0 + operations.len() as u32),
@@ -160,9 +165,10 @@ impl Server<'_> {
         };
         let own =
             self.store.operations().filter(|it| it.id != call.id).find(is_cause).map(numbered);
-        let forwarded =
-            || operations.iter().find(is_cause).filter(|_| self.cluster.is_some()).cloned();
-        let cause = own.or_else(forwarded);
+        let cause = match own {
+            None if self.cluster.is_some() => operations.iter().find(is_cause).cloned(),
+            _ => own,
+        };
         // If a server with its own data restarted after the write, it has lost that write.
         let mut starts = self.history.facts().processes.starts(call.member);
         let has_forgotten = self.cluster.is_none()
@@ -174,15 +180,14 @@ impl Server<'_> {
         let caller = self.history.apps.get(call.client.0 as usize);
         let caller = caller.map_or("a client", |app| self.history.app_name(app));
         let mut power_losses = self.history.facts().processes.lost_power(call.member);
-        let fact = if has_forgotten && power_losses.any(|it| it < at) {
-            format!(
-                "{fact}. The server's disk lost the data that was not synced when the power \
-                 failed, as ext4 may"
-            )
-        } else {
-            fact
-        };
-        let text = format!("{call} of {caller} to {}: {fact}", members[call.member.0].0);
+        if has_forgotten && power_losses.any(|it| it < at) {
+            fact += ". The server's disk lost the data that was not synced when the power failed, \
+                     as ext4 may";
+        }
+        let text = format!(
+            "{call} of {caller} to {}: {fact}",
+            describe::member(self.history, call.member)
+        );
         let cited = Vec::from_iter(cause.iter().chain([&call]));
         let evidence = Evidence { at, members: vec![call.member], ..Evidence::of(&cited) };
         report.find(if has_forgotten { Rule::LostWrite } else { rule }, evidence, text);

@@ -14,7 +14,8 @@ use super::masked;
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::Served;
 
-/// How many of a proxy's first calls are used to infer its namespace.
+/// How many of a proxy's first calls are used to infer its namespace. The number is chosen: each
+/// call costs a scan of the history, and a few calls could match by chance.
 const NAMESPACE_CALLS: usize = 100;
 
 /// The known changes of a store. For a proxy, the timeline of its `cluster` supplies every revision
@@ -54,7 +55,11 @@ pub(super) fn timeline(
     claims.sort_by_key(|claim| claim.lacks_value);
     for Claim { kv, is_delete, .. } in claims {
         // kine reports mod revision 0 for the key in which Kubernetes records its compactions.
-        if cluster.map_or(kv.mod_revision > 0, |cluster| cluster.is_uncertain(kv.mod_revision)) {
+        let is_news = match cluster {
+            Some(cluster) => cluster.is_uncertain(kv.mod_revision),
+            None => kv.mod_revision > 0,
+        };
+        if is_news {
             add(masked(&kv, is_delete), is_delete);
         }
     }
@@ -71,6 +76,7 @@ pub(super) fn timeline(
 pub(super) struct Claim {
     pub kv: KeyValue,
     pub is_delete: bool,
+    /// Whether the response does not show the value, so that `kv.value` means nothing.
     pub lacks_value: bool,
 }
 

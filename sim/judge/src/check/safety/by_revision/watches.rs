@@ -40,13 +40,18 @@ pub(super) fn check(
         let mut response = response.clone();
         for event in &mut response.message.events {
             event.kv = server.comparable(&event.kv, event.is_delete);
-            event.prev_kv.take_if(|_| !watch.prev_kv);
+            if !watch.prev_kv {
+                event.prev_kv = None;
+            }
         }
         state.receive(&response);
     }
-    let mut violations = state.violations.iter();
-    if let Some((at, wrong)) = violations.find(|(_, wrong)| report.has_rule(wrong.rule)) {
-        return Some((*at, (wrong.rule, wrong.text.clone(), state.missed.unwrap_or(0))));
+    // Only some of the rules about watches apply to a program.
+    if let Some((at, wrong)) =
+        state.violations.iter().find(|(_, wrong)| report.has_rule(wrong.rule))
+    {
+        let revision = state.missed.unwrap_or(0);
+        return Some((*at, Wrong { rule: wrong.rule, text: wrong.text.clone(), revision }));
     }
 
     // If the run ended without faults, the watch must have received every change that was
@@ -62,10 +67,8 @@ pub(super) fn check(
     report.count(&[Rule::Undelivered], 1);
     let pending =
         state.first_undelivered(server.floor(&Operation { invoked: since, ..call.clone() }))?;
-    Some((
-        until,
-        (Rule::Undelivered, format!("the watch never received {pending}"), pending.kv.mod_revision),
-    ))
+    let text = format!("the watch never received {pending}");
+    Some((until, Wrong { rule: Rule::Undelivered, text, revision: pending.kv.mod_revision }))
 }
 
 /// Since when there has been no fault, and every process that the server may depend on has been

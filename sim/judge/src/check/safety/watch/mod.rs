@@ -67,10 +67,9 @@ pub(in crate::check) fn check(
             continue;
         }
         report.count(&[Rule::Undelivered], usize::from(silences.overdue.is_empty()));
-        report.count(
-            &[Rule::ProgressUnanswered],
-            if watch.request_progress_ms > 0 { reports } else { 0 },
-        );
+        if watch.request_progress_ms > 0 {
+            report.count(&[Rule::ProgressUnanswered], reports);
+        }
         if history.external.is_some() {
             silent.extend(silences.overdue.into_iter().find(|it| excuse(health, it).is_none()));
         } else {
@@ -109,11 +108,9 @@ fn count_events(events: usize, timeline: Option<&Timeline>, report: &mut Report)
         events,
         &format!("events of watches{basis}"),
     );
-    report.count(
-        &[Rule::Resumable, Rule::Reliable, Rule::WrongEvent],
-        timeline.map_or(0, |_| events),
-    );
-    if timeline.is_none() {
+    if timeline.is_some() {
+        report.count(&[Rule::Resumable, Rule::Reliable, Rule::WrongEvent], events);
+    } else {
         report.not_checked(
             "whether events match the writes: no linearization is known, so gaps, wrong values and \
              undelivered events cannot be detected",

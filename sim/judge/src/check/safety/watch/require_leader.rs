@@ -59,8 +59,11 @@ impl<'a> Leaders<'a> {
         let confirms = |status: &&StatusSample| {
             status.member == member && status.at <= from && status.leader != 0
         };
-        let confirmed = |all: &[StatusSample]| Some(all.iter().rfind(confirms)?.at);
-        let Some(from) = self.statuses.map_or(Some(from), confirmed) else { return false };
+        let from = match self.statuses.map(|all| all.iter().rfind(confirms)) {
+            None => from,
+            Some(Some(status)) => status.at,
+            Some(None) => return false,
+        };
         let states = &self.states[member];
         let first = states.partition_point(|state| state.at <= from);
         let last = states.partition_point(|state| state.at <= to);
@@ -77,22 +80,22 @@ impl<'a> Leaders<'a> {
         slow: Option<Waiver>,
         report: &mut Report,
     ) -> bool {
-        let (member, bound) = (operation.member, |at| self.history.recovery_within(at));
+        let member = operation.member;
+        let bound = |at| self.history.recovery_within(at);
         let delay = |at: Time| slow.or_else(|| self.health.delay(member, at.before(bound(at)), at));
         if let Some(Outcome::Fail(text)) = &operation.outcome
             && text == NO_LEADER
         {
             // A watch that joins a shared stream may get an error raised before it joined.
-            let (from, exemption) = match watch.stream {
-                0 => (operation.invoked, None),
-                _ => (operation.invoked.before(bound(operation.invoked)), delay(operation.invoked)),
-            };
+            let is_shared = watch.stream != 0;
+            let invoked = operation.invoked;
+            let from = if is_shared { invoked.before(bound(invoked)) } else { invoked };
             let is_needless =
                 !watch.require_leader || self.had_leader(member, from, operation.completed);
-            let exemption = exemption.filter(|_| watch.require_leader);
+            let exemption = if is_shared && watch.require_leader { delay(invoked) } else { None };
             if report.is_required(Rule::CancelReason, exemption) && is_needless {
-                let text = "was cancelled for lack of a leader, although its member had a leader or the \
-                     watch did not require one";
+                let text = "was cancelled for lack of a leader, although its member had a leader \
+                            or the watch did not require one";
                 self.find(Rule::CancelReason, operation, operation.completed, text, report);
             }
             return true;
@@ -110,8 +113,8 @@ impl<'a> Leaders<'a> {
             .is_required(Rule::KeptWithoutLeader, kept.map_or(slow, |(exemption, _)| exemption))
             && let Some((_, at)) = kept
         {
-            let text = "requires a leader and is still open, although its member has had no leader for \
-                 longer than allowed";
+            let text = "requires a leader and is still open, although its member has had no \
+                        leader for longer than allowed";
             self.find(Rule::KeptWithoutLeader, operation, at, text, report);
         }
         false

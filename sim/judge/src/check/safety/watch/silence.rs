@@ -17,16 +17,24 @@ pub(super) struct Silences<'a> {
     operation: &'a Operation,
     watch: &'a Watch,
     health: &'a Health<'a>,
-    /// When the watch got its last response, and when it got its last response that was not a
-    /// progress notification.
-    last: Option<(Time, Time)>,
+    /// When the watch got its last response.
+    last_response: Option<Time>,
+    /// When the watch got its last response that was not a progress notification.
+    last_delivery: Time,
     /// The gaps that are too long for a healthy member.
     pub overdue: Vec<Obligation<'a>>,
 }
 
 impl<'a> Silences<'a> {
     pub fn new(operation: &'a Operation, watch: &'a Watch, health: &'a Health<'a>) -> Silences<'a> {
-        Silences { operation, watch, health, last: None, overdue: Vec::new() }
+        Silences {
+            operation,
+            watch,
+            health,
+            last_response: None,
+            last_delivery: Time::ZERO,
+            overdue: Vec::new(),
+        }
     }
 
     /// Measures the gap before the `next` response, or before the end of the watch if `next` is
@@ -38,7 +46,6 @@ impl<'a> Silences<'a> {
         let mut require = |rule, from: Time, allowed, pending: &str| {
             if from.after(allowed) < until {
                 let fact = format!("has waited {} ms for {pending}", until.since(from).as_millis());
-                let grace = Duration::ZERO;
                 self.overdue.push(Obligation {
                     rule,
                     operation,
@@ -46,12 +53,13 @@ impl<'a> Silences<'a> {
                     from,
                     until,
                     allowed: Some(allowed),
-                    grace,
+                    grace: Duration::ZERO,
                     fact,
                 });
             }
         };
-        let Some((response, delivery)) = self.last.replace((until, until)) else {
+        let delivery = std::mem::replace(&mut self.last_delivery, until);
+        let Some(response) = self.last_response.replace(until) else {
             return require(
                 Rule::Undelivered,
                 operation.invoked,
@@ -60,7 +68,7 @@ impl<'a> Silences<'a> {
             );
         };
         if next.is_some_and(|it| it.message.progress) {
-            self.last = Some((until, delivery));
+            self.last_delivery = delivery;
         } else if (next.is_none() || delivery.after(silence) < until)
             && let Some(change) = state.first_undelivered(health.acknowledged().by(until))
         {
@@ -74,7 +82,9 @@ impl<'a> Silences<'a> {
                 require(Rule::Undelivered, since, health.history.recovery_within(until), &pending);
             }
         }
-        if let Some(next) = state.next().filter(|_| watch.request_progress_ms > 0) {
+        if watch.request_progress_ms > 0
+            && let Some(next) = state.next()
+        {
             // A member ignores a progress request while any watcher of the stream is behind. A
             // watcher whose filters drop all events sends nothing while it catches up.
             let catch_up = health.bounds.watch_catch_up(health.acknowledged().by(until) - next);

@@ -16,12 +16,12 @@ impl WatchState<'_> {
     pub(super) fn cancel(&mut self, message: &WatchMessage) {
         self.stage = WatchPhase::Cancelled;
         let reason = message.cancel_reason.as_str();
-
         let fits = match reason {
             // A cancellation must not also carry events, or both a reason and a compact revision.
             _ if !message.events.is_empty() || message.fragment => false,
             _ if !reason.is_empty() && message.compact_revision != 0 => false,
             "" if message.compact_revision != 0 => return self.check_compaction(message),
+            // Without a reason, the response must confirm the client's own cancellation.
             "" => {
                 !message.created
                     && (self.operation.completed < self.now || self.may_have_cancelled())
@@ -60,8 +60,9 @@ impl WatchState<'_> {
             );
             self.violate(Rule::CancelReason, text);
         }
-        let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
-        if happened.is_some_and(|earliest| earliest.is_none_or(|at| at > self.now)) {
+        if let Some(timeline) = self.timeline
+            && timeline.compacted(compacted).is_none_or(|earliest| earliest > self.now)
+        {
             let text = format!(
                 "the watch was cancelled because of a compaction at revision {compacted}, which \
                  never happened"

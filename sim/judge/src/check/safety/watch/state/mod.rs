@@ -53,8 +53,10 @@ pub(in crate::check) struct WatchState<'a> {
     header: i64,
     /// The revision up to which progress was reported.
     progress: i64,
-    /// The last event's revision and whether its response is complete.
-    last: Option<(i64, bool)>,
+    /// The last event's revision.
+    last: Option<i64>,
+    /// Whether more events of that revision may follow, because its response has not ended.
+    is_unfinished: bool,
     /// The key of each event of the last revision, and whether the event was a delete.
     of_last: BTreeSet<(Blob, bool)>,
     /// How many events the watch has received.
@@ -67,7 +69,7 @@ pub(in crate::check) struct WatchState<'a> {
 /// change of the key is a guess of the search. A wrong guess would explain that difference.
 fn differs_by_guess(timeline: &Timeline, event: &Event, change: &Change) -> bool {
     let Change { kv, is_delete } = change;
-    let (create_revision, version) = (kv.create_revision, kv.version);
+    let KeyValue { create_revision, version, .. } = *kv;
     let mut earlier = timeline.model.changes_between(1, kv.mod_revision - 1).iter();
     *is_delete == event.is_delete
         && *kv == KeyValue { create_revision, version, ..event.kv.clone() }
@@ -145,6 +147,7 @@ impl<'a> WatchState<'a> {
             header: 0,
             progress: 0,
             last: None,
+            is_unfinished: false,
             of_last: BTreeSet::new(),
             events: 0,
             has_diverged: false,
@@ -193,7 +196,7 @@ impl<'a> WatchState<'a> {
         }
         // All fragments of a response have its header, and nothing comes between them.
         let is_continuation = !message.events.is_empty() && message.revision == self.header;
-        if self.last.is_some_and(|(_, is_complete)| !is_complete) && !is_continuation {
+        if self.is_unfinished && !is_continuation {
             self.violate(Rule::Atomic, "the rest of a fragmented response is missing");
         }
         self.check_header(message);
@@ -215,7 +218,9 @@ impl<'a> WatchState<'a> {
         if message.canceled {
             self.cancel(message);
         }
-        if let Some(what) = malformation(message).filter(|_| !has_imported_watches(self.history)) {
+        if let Some(what) = malformation(message)
+            && !has_imported_watches(self.history)
+        {
             self.violate(
                 Rule::CancelReason,
                 format!("the watch received {}, {what}", words::message(message)),
@@ -255,7 +260,8 @@ impl<'a> WatchState<'a> {
     fn move_start_back(&mut self, revision: i64) {
         let is_first = self.watch.start_revision == 0 && self.last.is_none();
         if is_first && revision < self.first && revision > self.known_before() {
-            (self.first, self.next) = (revision, revision);
+            self.first = revision;
+            self.next = revision;
         }
     }
 
@@ -290,7 +296,7 @@ impl<'a> WatchState<'a> {
         // A watcher that is far behind gets its events in batches. If a batch had to wait for room
         // in the stream, its header has the last revision of the batch. Other batches have the
         // store's revision.
-        let delivered = self.last.map_or(self.first - 1, |(revision, _)| revision);
+        let delivered = self.last.unwrap_or(self.first - 1);
         let batch = self.history.settings.watch_batch_revisions as i64;
         let is_batch = newest_event.is_some() && message.revision - delivered >= batch;
         if message.revision < self.header && !message.created && !is_batch {
@@ -337,13 +343,16 @@ impl<'a> WatchState<'a> {
         self.move_start_back(revision);
         self.check_position(event);
         self.check_shape(event);
-        if self.last.is_none_or(|(last, _)| last != revision) {
+        if self.last != Some(revision) {
             self.of_last.clear();
         }
         self.of_last.insert((event.kv.key.clone(), event.is_delete));
-        self.last = Some((revision, false));
-        if !self.has_diverged && self.timeline.is_some() {
-            self.check_content(event);
+        self.last = Some(revision);
+        self.is_unfinished = true;
+        if !self.has_diverged
+            && let Some(timeline) = self.timeline
+        {
+            self.check_content(event, timeline);
         }
     }
 
@@ -359,14 +368,14 @@ impl<'a> WatchState<'a> {
                 format!("after a progress notification for revision {}", self.progress),
             )
         } else {
-            let Some((last, is_complete)) = self.last else { return };
+            let Some(last) = self.last else { return };
             if revision < last {
                 (Rule::Ordered, format!("after revision {last}"))
             } else if revision == last
                 && self.of_last.contains(&(event.kv.key.clone(), event.is_delete))
             {
                 (Rule::Unique, "twice".to_owned())
-            } else if revision == last && is_complete {
+            } else if revision == last && !self.is_unfinished {
                 (Rule::Atomic, format!("separately from the other events of revision {last}"))
             } else {
                 return;
@@ -414,8 +423,7 @@ impl<'a> WatchState<'a> {
     }
 
     /// Checks that the event is the watch's next change in the timeline.
-    fn check_content(&mut self, event: &Event) {
-        let Some(timeline) = self.timeline else { return };
+    fn check_content(&mut self, event: &Event, timeline: &Timeline) {
         let revision = event.kv.mod_revision;
         if let Some(skipped) = self.undelivered_before(revision) {
             let text = format!(
@@ -524,8 +532,8 @@ impl<'a> WatchState<'a> {
 
     /// Checks that a response that is not a fragment completes its last revision.
     fn check_batch_end(&mut self, message: &WatchMessage) {
-        let Some((revision, _)) = self.last else { return };
-        self.last = Some((revision, !message.fragment));
+        let Some(revision) = self.last else { return };
+        self.is_unfinished = message.fragment;
         if message.fragment || self.has_diverged || self.timeline.is_none() {
             return;
         }
@@ -548,7 +556,7 @@ impl<'a> WatchState<'a> {
         if !message.events.is_empty() {
             self.violate(Rule::Bookmarkable, "a progress notification contains events");
         }
-        if self.last.is_some_and(|(last, _)| reported < last) {
+        if self.last.is_some_and(|last| reported < last) {
             let text = format!(
                 "a progress notification for revision {reported} arrived after an event of a \
                  later revision"
@@ -593,6 +601,7 @@ impl<'a> WatchState<'a> {
         }
     }
 
+    /// Whether the range end is not above the key, so that no key can match.
     fn has_empty_range(&self) -> bool {
         let Watch { key, range_end, .. } = self.watch;
         !key.is_empty() && Span::new(key, range_end).bounds().is_none()

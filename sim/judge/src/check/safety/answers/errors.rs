@@ -121,11 +121,10 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     // The tokens of applications are not recorded, and a shared stream keeps its first token.
     let is_own = history.app_of(operation.client).is_none()
         && !matches!(&operation.call, Call::Watch(it) if it.stream > 0);
-    let Some(login) =
-        (is_own && text == INVALID_TOKEN).then(|| login_of(history, operation)).flatten()
-    else {
+    if !is_own || text != INVALID_TOKEN {
         return Ok(());
-    };
+    }
+    let Some(login) = login_of(history, operation) else { return Ok(()) };
 
     // Each of the following explains an invalid token. The lifetime of a JSON web token is not
     // checked.
@@ -150,13 +149,15 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
                 login.completed,
                 known.health.bounds.election(),
             );
-    let age = operation.completed.since(login.invoked);
+    // The age is rounded up to whole seconds.
+    let may_have_expired =
+        completed.since(login.invoked).as_secs() + 1 >= history.settings.auth_token_ttl_s;
     require!(
         is_unseen
             || has_waited
             || is_signed
-            || age.as_secs() + 1 >= history.settings.auth_token_ttl_s
-            || may_lose_tokens(known, operation.member, login.invoked, operation.completed)
+            || may_have_expired
+            || may_lose_tokens(known, member, login.invoked, completed)
             || may_lack_token(history, operation),
         "the token from op {} had neither expired nor been revoked",
         login.id.0
@@ -207,6 +208,7 @@ fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> 
             needed <= compacted && operation.call != Call::HashKv { revision: 0 },
             "the revision that the request needed was not compacted"
         ),
+        // The longest branch of these services' transactions has two operations.
         Refusal::TooManyOps => require!(
             known.history.process_of(operation).is_none_or(|it| it.settings.max_txn_ops < 2),
             "the transactions of that service are below --max-txn-ops"

@@ -21,6 +21,7 @@ use detsim_spec::model::Span;
 /// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).
 const UNAPPLIED_MAX: u64 = 5_000;
 
+/// Checks the header and the body of one response.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     header(known, operation, reply)?;
     match &reply.body {
@@ -188,7 +189,7 @@ fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fi
 
 /// Checks that a key-value pair has existed exactly like this.
 fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {
-    let timeline = known.timeline.filter(|it| it.is_certain_at(kv.mod_revision));
+    let timeline = known.timeline_up_to(kv.mod_revision);
     require!(
         timeline.is_none_or(|it| it.get_at(&kv.key, kv.mod_revision) == Some(kv)),
         "the response has {}, which never existed",
@@ -264,10 +265,8 @@ fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) 
     );
     // The recorded log lacks the entries that are committed but not yet applied by any member, so
     // the commit index may be beyond it.
-    let (least, most) = (
-        least.max(floor.commit_index),
-        most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX),
-    );
+    let least = least.max(floor.commit_index);
+    let most = most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX);
     require!(
         (least..=most).contains(&commit),
         "the response has commit index {commit}, but the member's commit index was at least \
@@ -332,9 +331,10 @@ fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fi
             alarm.name()
         );
     }
-    for raise in known.changes.iter().filter(|change| {
-        operation.call == Call::AlarmList && change.reply().is_some() && change.precedes(operation)
-    }) {
+    if operation.call != Call::AlarmList {
+        return Ok(());
+    }
+    for raise in known.changes.iter().filter(|it| it.reply().is_some() && it.precedes(operation)) {
         let Call::AlarmRaise(alarm) = raise.call else { continue };
         require!(
             listed.contains(&alarm)
@@ -354,10 +354,9 @@ fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64)
         return Ok(());
     }
     if let Some(log) = known.log {
-        let logged = (index <= log.own_indexes(operation).1)
-            .then(|| log.effect(log.inherited() + index).revision);
+        let (_, most) = log.own_indexes(operation);
         require!(
-            logged == Some(revision),
+            index <= most && log.effect(log.inherited() + index).revision == revision,
             "the snapshot has revision {revision} at index {index}, which contradicts the raft \
              log"
         );
@@ -382,11 +381,9 @@ fn acquired(
         "a response to Campaign must have a create revision, and a response to Lock must not"
     );
     let Some(created) = create_revision else { return Ok(()) };
-    let timeline = known.timeline.filter(|it| it.is_certain_at(created));
+    let Some(timeline) = known.timeline_up_to(created) else { return Ok(()) };
     require!(
-        timeline.is_none_or(|it| it
-            .get_at(key, created)
-            .is_some_and(|kv| kv.create_revision == created)),
+        timeline.get_at(key, created).is_some_and(|kv| kv.create_revision == created),
         "{key:?} was not created at revision {created}"
     );
     Ok(())
@@ -420,7 +417,7 @@ fn time_to_live(
 /// Checks, without a raft log, that a lease lists every key whose put a healthy leader must have
 /// applied.
 fn attached(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) -> Fit {
-    let Some(timeline) = known.timeline.filter(|it| it.is_certain_at(i64::MAX)) else {
+    let Some(timeline) = known.timeline_up_to(i64::MAX) else {
         return Ok(());
     };
     // A healthy leader has applied what was committed an election timeout earlier.

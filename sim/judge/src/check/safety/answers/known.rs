@@ -53,8 +53,9 @@ impl<'a> Known<'a> {
         floors: &'a Floors<'a>,
         health: &'a Health<'a>,
     ) -> Known<'a> {
-        let (mut changes, mut leases, mut first_list) =
-            (Vec::new(), BTreeMap::<_, Vec<_>>::new(), None);
+        let mut changes = Vec::new();
+        let mut leases = BTreeMap::<_, Vec<_>>::new();
+        let mut first_list = None;
         let mut statuses = Vec::new();
         for operation in &history.operations {
             match (&operation.call, operation.body()) {
@@ -85,7 +86,7 @@ impl<'a> Known<'a> {
         let mut terms = Vec::from_iter(states.map(|it| (it.at, it.term)));
         terms.dedup_by(|(_, next), (_, highest)| next <= highest);
         let has_fixed_members = has_fixed_members(history, &changes);
-        let identities = has_fixed_members.then(|| identities(history)).flatten();
+        let identities = if has_fixed_members { identities(history) } else { None };
         Known {
             history,
             timeline,
@@ -108,15 +109,18 @@ impl<'a> Known<'a> {
     /// if raft states are not recorded.
     pub(super) fn roles(&self, operation: &Operation) -> Vec<&'a RaftState> {
         let began = self.history.facts().processes.serving(operation);
-        let known = self.health.internals.zip(began);
-        let mut all = known
-            .map(|(internals, began)| roles(self.history, internals, began, operation))
-            .unwrap_or_default();
+        let Some((internals, began)) = self.health.internals.zip(began) else { return Vec::new() };
+        let mut all = roles(self.history, internals, began, operation);
         // Once a process has served a linearizable request, it can no longer act on its states from
         // before that request.
         let current_at = self.floors.before(operation).current_at.at;
         all.truncate(all.partition_point(|it| current_at <= it.at) + 1);
         all
+    }
+
+    /// The timeline, if no change up to the revision is a guess.
+    pub(super) fn timeline_up_to(&self, revision: i64) -> Option<&'a Timeline> {
+        self.timeline.filter(|timeline| timeline.is_certain_at(revision))
     }
 
     /// A revision that the cluster had certainly reached by a time.
@@ -141,9 +145,11 @@ impl<'a> Known<'a> {
 
     /// The names in `--initial-cluster`, if the membership never changed.
     pub(super) fn founders(&self) -> Option<BTreeSet<&'a str>> {
+        if !self.has_fixed_members {
+            return None;
+        }
         let flag = self.history.processes.first()?.flag("initial-cluster")?;
-        let names = flag.split(',').map(|it| Some(it.split_once('=')?.0));
-        self.has_fixed_members.then(|| names.collect())?
+        flag.split(',').map(|founder| founder.split_once('=').map(|(name, _)| name)).collect()
     }
 
     /// The highest term that had begun by a time, if that is recorded.

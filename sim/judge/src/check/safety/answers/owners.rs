@@ -22,6 +22,7 @@ use detsim_spec::requests::{Step, Taken, taken};
 /// the contender's key, and the operation with that response.
 type Contenders<'a> = BTreeMap<(&'a [u8], i64), (i64, &'a Operation)>;
 
+/// Checks each answered call of the two services against the contenders that other calls saw.
 pub(super) fn check(history: &History, report: &mut Report) {
     let calls = history.operations.iter().filter_map(|it| Some((it, requested(it)?, it.reply()?)));
     let calls = Vec::from_iter(calls);
@@ -88,9 +89,10 @@ fn contenders<'a>(history: &'a History) -> Contenders<'a> {
     let mut all = Contenders::new();
     let mut note = |key: &'a Blob, token: i64, revision: i64, by: &'a Operation| {
         if let Some(slash) = key.0.iter().rposition(|byte| *byte == b'/') {
-            let last = all.entry((&key.0[..slash], token)).or_insert((revision, by));
-            if last.0 < revision {
-                *last = (revision, by);
+            let (last, shown_by) = all.entry((&key.0[..slash], token)).or_insert((revision, by));
+            if *last < revision {
+                *last = revision;
+                *shown_by = by;
             }
         }
     };

@@ -32,7 +32,8 @@ impl<'a> Waits<'a> {
     /// Checks a call that has failed. `None` unless the call waited on a healthy member for longer
     /// than that member may take to notify it.
     pub fn check(&mut self, operation: &Operation) -> Option<Fit> {
-        let (call, health) = (requested(operation)?, self.known.health);
+        let call = requested(operation)?;
+        let health = self.known.health;
         let Operation { member, invoked, completed, .. } = *operation;
         let due = completed.before(health.bounds.silence());
         if due <= invoked
@@ -54,9 +55,10 @@ impl<'a> Waits<'a> {
     /// time `due`.
     fn is_queued(&mut self, operation: &Operation, contender: &Contender, due: Time) -> Fit {
         let Some(timeline) = self.known.timeline else { return Ok(()) };
-        let (model, key) = (&timeline.model, contender.key());
-        let (first, last) =
-            (self.known.revision_by(operation.invoked), self.known.revision_by(due));
+        let model = &timeline.model;
+        let key = contender.key();
+        let first = self.known.revision_by(operation.invoked);
+        let last = self.known.revision_by(due);
         require!(
             self.known.log.is_none()
                 || model.get_at(&key, first).is_some()
@@ -82,7 +84,9 @@ impl<'a> Waits<'a> {
 /// the queue.
 fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
     let range = oldest(name);
-    let (mut created, mut queue, mut turns) = (BTreeMap::new(), BTreeSet::new(), Turns::new());
+    let mut created = BTreeMap::new();
+    let mut queue = BTreeSet::new();
+    let mut turns = Turns::new();
     for change in model.changes_in(Span::new(&range.key, &range.range_end), 0, i64::MAX) {
         let key = &change.kv.key;
         if !change.is_delete {
@@ -101,7 +105,7 @@ fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
 /// Checks the claim that an election has no leader. The claim is false if one key led the election
 /// from the operation's invocation until `until`, and the member already knew that key.
 pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation, until: Time) -> Fit {
-    let timeline = known.timeline.filter(|it| it.is_certain_at(i64::MAX));
+    let timeline = known.timeline_up_to(i64::MAX);
     let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
     let current = known.log.map_or(0, |log| log.effect(log.committed(operation.invoked)).revision);
     let floor = known.floors.before(operation).revision.max(current);

@@ -11,6 +11,8 @@ use detsim_record::{History, Rule, Time, words};
 use super::evidence;
 use crate::check::report::Report;
 
+/// Checks the writes that reached the Kubernetes API server, if the run has one and its controller
+/// elects a leader.
 pub(super) fn check(history: &History, report: &mut Report) {
     let (Some(server), Some(lease)) = (history.api_server(), history.election_lease()) else {
         return;
@@ -47,20 +49,19 @@ pub(super) fn check(history: &History, report: &mut Report) {
             let is_late = ends.map(|it| it.to).fold(since, Time::max).after(lease) < at;
             let rule = if is_late { Rule::DeposedLeader } else { Rule::PausedHolder };
             if reported.insert(rule) {
-                let age = words::duration(at.since(since).as_nanos() as u64);
-                let text = format!(
-                    "{user} sent `{} {}` {age} after {successor} had taken over its Lease",
-                    request.verb, request.object
-                );
-                // Runs are grouped by the text of a warning, so the text must not have names or
-                // times.
-                let warning = "a replica of the controller wrote before it noticed that it had lost its \
-                     Lease";
-                report.find(
-                    rule,
-                    evidence(&[app], at),
-                    if is_late { text } else { warning.into() },
-                );
+                let text = if is_late {
+                    let age = words::duration(at.since(since).as_nanos() as u64);
+                    format!(
+                        "{user} sent `{} {}` {age} after {successor} had taken over its Lease",
+                        request.verb, request.object
+                    )
+                } else {
+                    // Runs are grouped by the text of a warning, so the text must not have names or
+                    // times.
+                    "a replica of the controller wrote before it noticed that it had lost its Lease"
+                        .to_owned()
+                };
+                report.find(rule, evidence(&[app], at), text);
             }
         }
     }

@@ -10,15 +10,21 @@ use detsim_spec::requests::leases_of;
 
 use crate::check::support::concurrency::requested;
 
-/// The lease with which an application held a resource, and whether that lease is alive at `at`. If
-/// the application was using several leases when it acquired the resource, a lease that has ended
-/// is preferred.
+/// The lease with which an application held a resource.
+#[derive(Clone, Copy)]
+pub(super) struct HeldLease {
+    pub id: i64,
+    pub is_alive: bool,
+}
+
+/// The holder's lease, and its state at `at`. If the application was using several leases when it
+/// acquired the resource, a lease that has ended is preferred.
 pub(super) fn of_holder(
     history: &History,
     internals: Option<&Internals>,
     tenure: &Tenure<'_>,
     at: Time,
-) -> Option<(i64, bool)> {
+) -> Option<HeldLease> {
     let mut used = BTreeSet::new();
     for operation in history.operations.iter().take_while(|it| it.invoked <= tenure.from) {
         let is_own = tenure.app.clients.contains(&operation.client);
@@ -32,8 +38,8 @@ pub(super) fn of_holder(
     }
     used.retain(|id| is_alive(history, internals, *id, tenure.from));
     used.into_iter()
-        .map(|id| (id, is_alive(history, internals, id, at)))
-        .min_by_key(|(_, is_alive)| *is_alive)
+        .map(|id| HeldLease { id, is_alive: is_alive(history, internals, id, at) })
+        .min_by_key(|lease| lease.is_alive)
 }
 
 /// Whether a lease exists at `at` according to the raft log. Without a log, whether its last

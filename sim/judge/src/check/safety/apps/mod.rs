@@ -18,6 +18,7 @@ use detsim_record::{
     App, AssertionKind, CheckReport, ExitCause, FaultKind, History, Internals, Rule, Tenure, Time,
 };
 
+use self::leases::HeldLease;
 use super::linearizability::Timeline;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
@@ -71,6 +72,7 @@ fn exits(history: &History, report: &mut Report) {
     }
 }
 
+/// Evidence that cites the applications' hosts.
 fn evidence(apps: &[&App], at: Time) -> Evidence {
     Evidence::internal(apps.iter().filter_map(|app| app.host).collect(), at)
 }
@@ -99,7 +101,8 @@ fn assertions(history: &History, report: &mut Report) {
     let all = history.apps.iter().flat_map(|app| app.assertions().map(move |it| (it, app)));
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|((at, _), _)| *at);
-    let (mut evaluated, mut violated) = (BTreeSet::new(), BTreeSet::new());
+    let mut evaluated = BTreeSet::new();
+    let mut violated = BTreeSet::new();
     for ((at, assertion), app) in all {
         let rule = match assertion.kind {
             AssertionKind::Always | AssertionKind::AlwaysOrUnreachable => Rule::Always,
@@ -140,19 +143,19 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
     for next in &all {
         let earlier = longest.insert(&next.holding.name, next);
         let Some(earlier) = earlier.filter(|it| next.from < it.until) else { continue };
+        let overlap = next.from..next.until.min(earlier.until);
         let text = format!(
             "{} acquires \"{}\" while {} holds it, and both hold it for {} ms",
             who(next),
             next.holding.name,
             who(earlier),
-            next.until.min(earlier.until).since(next.from).as_millis()
+            overlap.end.since(overlap.start).as_millis()
         );
         let lease = leases::of_holder(history, internals, earlier, next.from);
-        let overlap = next.from..next.until.min(earlier.until);
         let is_paused = |tenure: &Tenure<'_>| is_paused_throughout(history, tenure.app, &overlap);
         let (rule, text) = match lease {
             _ if is_paused(next)
-                || is_paused(earlier) && lease.is_none_or(|(_, is_alive)| !is_alive) =>
+                || is_paused(earlier) && lease.is_none_or(|lease| !lease.is_alive) =>
             {
                 let name = &next.holding.name;
                 (
@@ -163,10 +166,10 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
                     ),
                 )
             }
-            Some((id, true)) => {
+            Some(HeldLease { id, is_alive: true }) => {
                 (Rule::AppTwoLiveHolders, format!("{text}. The first holder's lease {id} is alive"))
             }
-            Some((id, false)) => {
+            Some(HeldLease { id, is_alive: false }) => {
                 (Rule::AppTwoHolders, format!("{text}. The first holder's lease {id} has ended"))
             }
             None => (Rule::AppTwoHolders, text),
@@ -182,9 +185,11 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
 /// lease. A short time after the pause counts too, because the application needs it to notice the
 /// loss.
 fn is_paused_throughout(history: &History, app: &App, period: &Range<Time>) -> bool {
+    // A chosen margin. A longer one turns more overlaps into mere warnings.
     const NOTICES_WITHIN: Duration = Duration::from_secs(2);
     history.facts().faults.of_kind(FaultKind::Pause).any(|pause| {
         app.host.is_some_and(|host| pause.fault.members.contains(&host))
+            // The lease may have had only a part of its TTL left, so half of the TTL suffices.
             && history
                 .ttl_of(app, pause.from)
                 .is_some_and(|ttl| pause.from.after(ttl / 2) <= period.start)

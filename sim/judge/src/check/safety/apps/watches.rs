@@ -10,7 +10,8 @@ use detsim_spec::watches::{AppWatch, watches_of};
 
 use crate::check::report::Report;
 
-/// An application may take this long to repeat a read that has failed.
+/// An application may take this long to repeat a read that has failed. It is a chosen margin: a
+/// longer one leaves more resumed watches unchecked.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// When the application's process that made this call ended.
@@ -23,11 +24,10 @@ fn end_of_process(history: &History, app: &App, call: &Operation) -> Time {
 pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report: &mut Report) {
     let watches = watches_of(history, app);
     for broken in watches.iter().filter(|it| it.is_broken(history)) {
-        let (ended, exited) =
-            (broken.operation.completed, end_of_process(history, app, broken.operation));
+        let exited = end_of_process(history, app, broken.operation);
         let successors = watches.iter().filter(|successor| {
             successor.span() == broken.span()
-                && ended < successor.operation.completed
+                && broken.operation.completed < successor.operation.completed
                 && successor.created < exited
         });
         let Some(next) = successors.clone().next() else { continue };
@@ -52,7 +52,8 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
                  the keys again",
             );
         } else if let Some((rule, how)) = violation {
-            let (name, key) = (history.app_name(app), words::blob(&broken.request.key));
+            let name = history.app_name(app);
+            let key = words::blob(&broken.request.key);
             report.find_in(
                 rule,
                 &[broken.operation, next.operation],
@@ -114,14 +115,13 @@ impl Gap<'_> {
             Some(_) if is_chosen => "at a revision that it took from another response",
             None => "at a later revision than the previous watch had reached",
             Some(Change { kv, .. }) => {
-                let (first, key, revision) = (next.first, words::blob(&kv.key), kv.mod_revision);
-                return Some((
-                    Rule::SkippedEvents,
-                    format!(
-                        "at revision {first}, and never learns that {key} changed at revision \
-                         {revision}"
-                    ),
-                ));
+                let how = format!(
+                    "at revision {}, and never learns that {} changed at revision {}",
+                    next.first,
+                    words::blob(&kv.key),
+                    kv.mod_revision
+                );
+                return Some((Rule::SkippedEvents, how));
             }
         };
         Some((Rule::WatchGap, format!("{how}, and does not read what has changed meanwhile")))

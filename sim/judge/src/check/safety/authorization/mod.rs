@@ -16,8 +16,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, Operation,
-    Outcome, Restored, Rule, Time, Unknown, Waiver, Watched,
+    AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, OpId,
+    Operation, Outcome, Restored, Rule, Time, Unknown, Waiver, Watched,
 };
 
 use self::explain::Case;
@@ -109,7 +109,7 @@ struct Authorization<'a> {
     /// that was acknowledged before `b`.
     known: BTreeMap<MemberIndex, Vec<(Time, Time)>>,
     /// When each watch received its `created` response.
-    created: BTreeMap<u32, Time>,
+    created: BTreeMap<OpId, Time>,
 }
 
 impl<'a> Authorization<'a> {
@@ -140,18 +140,17 @@ impl<'a> Authorization<'a> {
             known.sort_unstable();
             let mut newest = Time::ZERO;
             for (_, applied_up_to) in known {
-                // A restarted process may be behind its predecessor.
-                newest = if *applied_up_to == Time::ZERO {
-                    *applied_up_to
-                } else {
-                    newest.max(*applied_up_to)
+                // `Time::ZERO` marks a start. The new process may be behind its predecessor.
+                newest = match *applied_up_to {
+                    Time::ZERO => Time::ZERO,
+                    shown => newest.max(shown),
                 };
                 *applied_up_to = newest;
             }
         }
         for watched in history.watched.iter().filter(|it| it.message.created) {
             if !watched.message.canceled {
-                authorization.created.entry(watched.op.0).or_insert(watched.at);
+                authorization.created.entry(watched.op).or_insert(watched.at);
             }
         }
         authorization
@@ -177,7 +176,7 @@ impl<'a> Authorization<'a> {
     }
 
     fn note_change(&mut self, operation: &Operation, change: &'a AuthCall) {
-        let (invoked, completed) = (operation.invoked, operation.completed);
+        let Operation { invoked, completed, .. } = *operation;
         match (&operation.outcome, change) {
             (
                 Some(Outcome::Ok(_)),
@@ -204,7 +203,7 @@ impl<'a> Authorization<'a> {
     /// Checks that an operation was served or denied as its caller's permissions require.
     fn judge(&self, operation: &Operation, report: &mut Report) {
         let is_watch = matches!(operation.call, Call::Watch(_));
-        let created = self.created.get(&operation.id.0);
+        let created = self.created.get(&operation.id);
         let (is_answered, refusal) = match &operation.outcome {
             _ if is_watch => (created.is_some(), None),
             Some(Outcome::Ok(_)) => (true, None),
@@ -218,14 +217,17 @@ impl<'a> Authorization<'a> {
             return;
         }
         // A lagging member uses stale auth state, which others may then reject as old.
-        let from = if is_local(&operation.call) || refusal == Some(OLD) {
-            self.known_by(operation).min(operation.invoked)
-        } else {
-            operation.invoked
-        };
-        let signed = refusal.filter(|it| *it == OLD).and_then(|_| self.signed_at(operation));
-        let from = signed.map_or(from, |it| it.min(from));
-        let (needs, callers) = (needs(operation), self.callers(operation, ended));
+        let mut from = operation.invoked;
+        if is_local(&operation.call) || refusal == Some(OLD) {
+            from = from.min(self.known_by(operation));
+        }
+        if refusal == Some(OLD)
+            && let Some(signed) = self.signed_at(operation)
+        {
+            from = from.min(signed);
+        }
+        let needs = needs(operation);
+        let callers = self.callers(operation, ended);
         let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
         let may =
             |users: &Users, caller: Option<&str>| needs.iter().all(|need| users.may(caller, *need));
@@ -283,8 +285,8 @@ impl<'a> Authorization<'a> {
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
         let exemption = self.doubt.filter(|_| self.doubtful_since <= case.ended && !is_certain);
         if report.is_required(Rule::Outdated, exemption) && !is_certain {
-            let what = "was refused because the revision of the auth store is old, although no user or \
-                 role had changed";
+            let what = "was refused because the revision of the auth store is old, although no \
+                        user or role had changed";
             case.find(Rule::Outdated, what, None, report);
         }
     }
@@ -344,7 +346,8 @@ impl<'a> Authorization<'a> {
             return;
         }
         let from = self.known_by(operation).min(operation.invoked);
-        let (needs, callers) = (needs(operation), self.callers(operation, *at));
+        let needs = needs(operation);
+        let callers = self.callers(operation, *at);
         let states = self.phases_in(from, *at).iter().flat_map(|phase| &phase.states);
         let may = |state: &AuthState, caller: Option<&str>| {
             needs.iter().all(|need| state.users.may(caller, *need))
@@ -391,9 +394,11 @@ impl<'a> Authorization<'a> {
     /// revision of the auth store that it was issued at.
     fn signed_at(&self, operation: &Operation) -> Option<Time> {
         let process = self.history.process_at(operation.member, operation.invoked)?;
-        process.flag("auth-token").filter(|it| it.starts_with("jwt"))?;
+        if !process.flag("auth-token")?.starts_with("jwt") {
+            return None;
+        }
         let shared = self.logins[..self.logins_before(operation)].last().copied();
-        Some(self.own_login(operation).or(shared)?.0.completed)
+        self.own_login(operation).or(shared).map(|(login, _)| login.completed)
     }
 
     /// The number of logins completed by `time`.
@@ -427,7 +432,7 @@ impl<'a> Authorization<'a> {
     fn known_by(&self, operation: &Operation) -> Time {
         let Some(known) = self.known.get(&operation.member) else { return Time::ZERO };
         let by_then = known.partition_point(|(at, _)| *at <= operation.invoked);
-        by_then.checked_sub(1).map_or(Time::ZERO, |last| known[last].1)
+        known[..by_then].last().map_or(Time::ZERO, |(_, applied_up_to)| *applied_up_to)
     }
 }
 

@@ -12,7 +12,8 @@ use crate::check::support::progress::applied_by;
 use detsim_spec::model::users::Users;
 use detsim_spec::outcomes::{Completion, completion};
 
-/// The most possible states at one time. Beyond that, the rest of the run is not checked.
+/// The most possible states at one time. Beyond that, the rest of the run is not checked, and
+/// the run is undecided. The number is chosen to bound the time of the check.
 const STATES_MAX: usize = 512;
 
 /// If more changes than this have unknown outcomes, the raft log is used to find out whether and
@@ -75,16 +76,20 @@ fn events<'a>(
         _ => None,
     });
     let unknown = changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
-    let log = internals
-        .filter(|_| unknown > UNKNOWN_MAX && history.origin.is_none())
-        .and_then(|it| logged(history, it));
+    let log = match internals {
+        Some(internals) if unknown > UNKNOWN_MAX && history.origin.is_none() => {
+            logged(history, internals)
+        }
+        _ => None,
+    };
     let mut events = Vec::new();
     for (operation, change) in changes {
         let end = match log.as_ref().map(|log| log.get(&operation.id)) {
             _ if is_acknowledged(operation) => Some(operation.completed),
             // The log lacks the change, so it never took effect.
             Some(None) => continue,
-            applied => applied.flatten().copied().filter(|at| *at != Time::NEVER),
+            Some(Some(&applied)) if applied != Time::NEVER => Some(applied),
+            _ => None,
         };
         events.extend([operation.invoked].into_iter().chain(end).map(|at| (at, operation, change)));
     }
@@ -98,7 +103,10 @@ fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Tim
     if !internals.is_inferred {
         return Some(log.iter().filter_map(|entry| Some((entry.op?, entry.at))).collect());
     }
-    log.last().filter(|last| last.index == log.len() as u64)?;
+    // An incomplete log does not prove that a change is missing.
+    if log.last()?.index != log.len() as u64 {
+        return None;
+    }
     let is_open = |operation: &&Operation| {
         matches!(operation.call, Call::Auth(_)) && !is_acknowledged(operation)
     };

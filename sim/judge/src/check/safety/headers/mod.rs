@@ -52,22 +52,24 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
 /// Checks the status codes of refusals, by which clients decide whether to retry. A history records
 /// a code only if the code is unexpected.
 fn status_codes(history: &History, report: &mut Report) {
-    let (mut refusals, not_primary) = (0, with_code("Unknown", NOT_PRIMARY));
+    let not_primary = with_code("Unknown", NOT_PRIMARY);
+    let mut refusals = 0;
     for operation in &history.operations {
         let Some(Outcome::Fail(text) | Outcome::Unknown(text)) = &operation.outcome else {
             continue;
         };
+        // The lock and election services relay refusals with another code.
+        if matches!(operation.call, Call::Concurrency(_)) {
+            continue;
+        }
         // The expected code and the actual code, if they differ.
         let miscoded = if *text == not_primary {
             Some(("Unavailable", "Unknown"))
         } else {
             Refusal::from_miscoded(text).map(|(refusal, code)| (refusal.code(), code))
         };
-        // The lock and election services relay refusals with another code.
-        let is_relayed = matches!(operation.call, Call::Concurrency(_));
-        let is_refusal = miscoded.is_some() || Refusal::from_text(text).is_some();
-        refusals += usize::from(is_refusal && !is_relayed);
-        if let Some((due, code)) = miscoded.filter(|_| !is_relayed) {
+        refusals += usize::from(miscoded.is_some() || Refusal::from_text(text).is_some());
+        if let Some((due, code)) = miscoded {
             let fact = format!("is refused with the status code {code} instead of {due}");
             report.blame(Rule::StatusCode, operation, fact);
         }
@@ -75,8 +77,10 @@ fn status_codes(history: &History, report: &mut Report) {
     report.checked(&[Rule::StatusCode], refusals, "status codes of refusals");
 }
 
+/// `None` if the operation has no reply, or its header is empty.
 fn answered(operation: &Operation) -> Option<Answered<'_>> {
-    Some((operation, operation.reply()?.header)).filter(|(_, header)| header.cluster_id != 0)
+    let header = operation.reply()?.header;
+    (header.cluster_id != 0).then_some((operation, header))
 }
 
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.
@@ -98,9 +102,8 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
         history.members.indices().map(|member| processes.data_changed(member).collect()).collect();
     // The first response of each member after each number of changes to its data.
     let mut reported: BTreeMap<(MemberIndex, usize), Answered<'_>> = BTreeMap::new();
-    // For each pair of a cluster ID and a member ID, the host that has it and a response that shows
-    // this.
-    let mut owners: BTreeMap<(u64, u64), (MemberIndex, &Operation)> = BTreeMap::new();
+    // For each pair of a cluster ID and a member ID, a response from the host that has it.
+    let mut owners: BTreeMap<(u64, u64), &Operation> = BTreeMap::new();
     for &(operation, header) in answered {
         let member = operation.member;
         let Some(moments) = data_changes.at(member) else { continue };
@@ -124,10 +127,11 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
             report.find_in(Rule::HeaderIdentity, &[first, operation], text);
             continue;
         }
-        let (owner, by) = *owners.entry(identity).or_insert((member, operation));
+        let by = *owners.entry(identity).or_insert(operation);
+        let owner = by.member;
         // The IDs move with a data directory that is moved to another host.
         if owner != member && processes.host_of_data(owner, operation.invoked) == member {
-            owners.insert(identity, (member, operation));
+            owners.insert(identity, operation);
         } else if owner != member {
             let text = format!(
                 "{} and {} both say that they are member {:x}, in their responses to {by} and \

@@ -67,7 +67,10 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             check_leadership(scrape, &roles, &mut report);
             // A real server keeps running while it writes its metrics, so they need not agree with
             // each other.
-            if let Some(state) = roles.last().filter(|it| is_simulated && it.at < request.invoked) {
+            if is_simulated
+                && let Some(state) = roles.last()
+                && state.at < request.invoked
+            {
                 check_gauges(scrape, state, &mut report);
             }
         }
@@ -121,11 +124,11 @@ fn check_counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, repo
     for (series, was) in &before.counters {
         // A series may disappear, as those of a removed peer do. But a missing series of gRPC means
         // 0.
-        let is = after.counters.get(series).unwrap_or(if series.starts_with("grpc_") {
-            &0
-        } else {
-            was
-        });
+        let is = match after.counters.get(series) {
+            Some(value) => value,
+            None if series.starts_with("grpc_") => &0,
+            None => continue,
+        };
         if is < was {
             let text = format!("{series} fell from {was} to {is} within one process");
             return report.find_in(Rule::CallsMiscounted, &[first, second], text);
@@ -167,7 +170,8 @@ pub(super) fn roles<'a>(
     began: Time,
     operation: &Operation,
 ) -> Vec<&'a RaftState> {
-    let (member, mut from) = (operation.member, operation.invoked);
+    let member = operation.member;
+    let mut from = operation.invoked;
     if internals.is_inferred {
         from = from.before(TIMER_DELAY);
         for lasting in history.facts().faults.lasting.iter().rev() {
@@ -194,11 +198,11 @@ fn check_leadership((request, metrics): Scrape<'_>, roles: &[&RaftState], report
         ("etcd_server_has_leader", |it| it.leader != 0),
         ("etcd_server_is_leader", |it| it.role == RaftRole::Leader),
     ];
-    for (name, holds) in gauges.into_iter().filter(|_| !roles.is_empty()) {
+    let Some(RaftState { role, leader, term, .. }) = roles.first() else { return };
+    for (name, holds) in gauges {
         report.count(&[Rule::WrongGauge], 1);
         let shown = metrics.sum(name);
         if roles.iter().all(|it| shown != Some(holds(it).into())) {
-            let RaftState { role, leader, term, .. } = roles[0];
             let shown = shown.map_or("missing".to_owned(), |value| value.to_string());
             let text = format!(
                 "{name} is {shown}, but the member has the role {role:?} in term {term} with \
@@ -212,6 +216,7 @@ fn check_leadership((request, metrics): Scrape<'_>, roles: &[&RaftState], report
 /// Checks that gauges agree with each other, and with the member's raft `state` before the scrape.
 fn check_gauges((request, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     const COMMITTED: &str = "etcd_server_proposals_committed_total";
+    // A series that is missing counts as 0.
     let shown = |name: &str| (name.to_owned(), metrics.sum(name).unwrap_or(0));
     let known = |what: &str, value: u64| (what.to_owned(), value as i64);
     let has_other_leader = ![0, state.identity].contains(&state.leader);

@@ -126,7 +126,8 @@ impl<'a> Tallies<'a> {
         report: &mut Report,
     ) {
         report.count(&[Rule::CallsMiscounted], 1);
-        let (mut least, mut most) = ([0; TALLIES.len()], [0; TALLIES.len()]);
+        let mut least = [0; TALLIES.len()];
+        let mut most = [0; TALLIES.len()];
         for (operation, adds) in &self.added {
             if operation.completed < began || scrape.precedes(operation) {
                 continue;
@@ -148,9 +149,10 @@ impl<'a> Tallies<'a> {
         let bounds =
             bounds.map(|(it, (least, most))| (it.selector, least, it.is_exact.then_some(most)));
         for (selector, least, most) in bounds.chain([events]) {
-            let is_required = is_whole || selector.starts_with("grpc_");
-            let Some(counted) = metrics.sum(selector).or(is_required.then_some(0)) else {
-                continue;
+            let counted = match metrics.sum(selector) {
+                Some(sum) => sum,
+                None if is_whole || selector.starts_with("grpc_") => 0,
+                None => continue,
             };
             let text = match most {
                 _ if counted < least as i64 => format!("clients had already seen at least {least}"),

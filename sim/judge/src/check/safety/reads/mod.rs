@@ -84,7 +84,10 @@ fn wrong_reply(
     }
     let model = &timeline.model;
     let refusal = model.refusals(call).into_iter().find(|refusal| refusal.is_static());
-    let result = refusal.map_or_else(|| Ok(model.read_at(call, revision)), Err);
+    let result = match refusal {
+        Some(refusal) => Err(refusal),
+        None => Ok(model.read_at(call, revision)),
+    };
     Some(model.disagreement(call, &result, Completion::Answered(reply))?.text)
 }
 
@@ -98,30 +101,29 @@ fn wrong_refusal(
 ) -> Option<String> {
     let requested = Vec::from_iter(ranges(&operation.call).map(|range| range.revision));
     let newest = floor.revision.max(1);
-    match refusal {
+    let (fits, why) = match refusal {
         Refusal::Compacted => {
             let compacted = timeline.compact_revision_by(operation.completed);
             // Revision 0 means the newest. A plain range treats a negative revision like 0, but a
             // range in a transaction may be refused for it.
             let fits = requested.iter().any(|&at| at != 0 && at < compacted.max(0))
                 && !matches!(&operation.call, Call::Range(range) if range.revision < 0);
-            (!fits).then(|| {
-                format!(
-                    "it failed with the error that its revision is compacted, but the compact \
-                     revision is {compacted}"
-                )
-            })
+            let why = format!(
+                "the error that its revision is compacted, but the compact revision is {compacted}"
+            );
+            (fits, why)
         }
-        Refusal::FutureRevision => {
-            let fits = requested.iter().any(|&at| at > newest);
-            (!fits).then(|| format!(
-                "it failed with the error that its revision is a future revision, but the member \
-                 had reached revision {newest}"))
-        }
-        refusal => {
-            let fits = timeline.model.refusals(&operation.call).contains(&refusal);
-            (!fits)
-                .then(|| format!("it failed with an error that does not apply: {}", refusal.text()))
-        }
-    }
+        Refusal::FutureRevision => (
+            requested.iter().any(|&at| at > newest),
+            format!(
+                "the error that its revision is a future revision, but the member had reached \
+                 revision {newest}"
+            ),
+        ),
+        refusal => (
+            timeline.model.refusals(&operation.call).contains(&refusal),
+            format!("an error that does not apply: {}", refusal.text()),
+        ),
+    };
+    (!fits).then(|| format!("it failed with {why}"))
 }

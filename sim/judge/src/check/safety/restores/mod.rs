@@ -19,7 +19,7 @@ use detsim_record::{
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::describe;
 use detsim_spec::model::Model;
-use detsim_spec::requests::taken;
+use detsim_spec::requests::{Step, taken};
 
 use crate::check::Checker;
 use crate::check::report::Report;
@@ -35,7 +35,7 @@ pub(in crate::check) fn check(
     timelines: &[Option<&Timeline>],
 ) -> CheckReport {
     let mut report = Report::new(Checker::Restores);
-    let saves = history.operations.iter().filter_map(|save| Some((save, saved(save)?.0)));
+    let saves = history.operations.iter().filter_map(|save| Some((save, saved(save)?)));
     let saves: Vec<(&Operation, i64)> = saves.collect();
     if saves.is_empty() && history.restored.is_empty() {
         return report.finish();
@@ -65,10 +65,10 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// The revision and the index that a snapshot claims.
-fn saved(operation: &Operation) -> Option<(i64, u64)> {
-    let Body::Snapshot { revision, index, .. } = operation.reply()?.body else { return None };
-    Some((revision, index))
+/// The revision that a snapshot claims. `None` unless the operation has saved a snapshot.
+fn saved(operation: &Operation) -> Option<i64> {
+    let Body::Snapshot { revision, .. } = operation.reply()?.body else { return None };
+    Some(revision)
 }
 
 /// Checks that a snapshot includes every revision that its member returned before the snapshot was
@@ -130,16 +130,10 @@ fn check_stale_file(
     let is_first = history.operations[..save.id.0 as usize]
         .iter()
         .filter_map(saved)
-        .all(|(earlier, _)| earlier != revision);
-    let Some(least) = history
-        .processes
-        .iter()
-        .filter(|it| it.started < began)
-        .map(newest)
-        .min()
-        .flatten()
-        .filter(|_| is_first)
-    else {
+        .all(|earlier| earlier != revision);
+    // `None` sorts first, so there is no bound if some member has reported no revision.
+    let least = history.processes.iter().filter(|it| it.started < began).map(newest).min();
+    let (true, Some(least)) = (is_first, least.flatten()) else {
         return report.not_checked(format!(
             "whether the snapshot from {save} is stale: a script saved it, so only its file was \
              seen"
@@ -191,6 +185,7 @@ fn check_content(history: &History, restored: &Restored, source: &Timeline, repo
     }
 }
 
+/// The revision in the reply's header, unless the header has none.
 fn reported_revision(operation: &Operation) -> Option<i64> {
     operation.revision().filter(|revision| *revision > 0)
 }
@@ -205,7 +200,7 @@ fn check_revision_at_index(
     report: &mut Report,
 ) {
     let save = history.operation(op);
-    let Some(((source, index), (revision, _))) = from.zip(saved(save)) else { return };
+    let Some(((source, index), revision)) = from.zip(saved(save)) else { return };
     let log = timelines[source].filter(|_| stores[source].source_log(op).is_ok());
     let entries =
         log.and_then(|timeline| timeline.effects.get(..(stores[source].shift + index) as usize));
@@ -264,16 +259,14 @@ fn check_hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
         }
     }
     let mut compared = 0;
-    for (at, restored) in history.restored.iter().enumerate() {
+    for (number, restored) in (1..).zip(&history.restored) {
         let save = history.operation(restored.saved);
-        let (Some((parent, _)), Some((newest, _))) =
-            (origin(history, restored, owners), saved(save))
+        let (Some((parent, _)), Some(newest)) = (origin(history, restored, owners), saved(save))
         else {
             continue;
         };
-        // The restored cluster is store `at + 1`.
         for ((_, revision, compacted), (hash, by)) in
-            reported.range((at + 1, 0, i64::MIN)..(at + 2, 0, i64::MIN))
+            reported.range((number, 0, i64::MIN)..(number + 1, 0, i64::MIN))
         {
             let Some((before, first)) = reported.get(&(parent, *revision, *compacted)) else {
                 continue;
@@ -324,11 +317,13 @@ fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut 
         let operation = history.operation(watched.op);
         all.push(reported(operation, watched.at, watched.message.revision));
     }
+    // Independent clusters have unrelated revisions.
     all.retain(|reported| reported.generation <= history.restored.len());
     all.sort_by_cached_key(|reported| reported.at);
     let mut newest: BTreeMap<ClientId, &ReportedRevision<'_>> = BTreeMap::new();
     // The clients that have moved to a restored cluster, and those of them that were reported.
-    let (mut carrying, mut found) = (BTreeSet::new(), BTreeSet::new());
+    let mut carrying = BTreeSet::new();
+    let mut found = BTreeSet::new();
     for reported in &all {
         let before = newest.entry(reported.client).or_insert(reported);
         let is_carried =
@@ -365,13 +360,16 @@ fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Re
     let mut given = BTreeMap::new();
     for operation in &history.operations {
         let Some(reply) = operation.reply() else { continue };
-        let steps = taken(&operation.call, reply).steps;
         let cluster = owners.store_of(operation);
-        for kv in steps.iter().flat_map(|step| step.kvs()) {
+        // An independent cluster has its own tokens.
+        if cluster > history.restored.len() {
+            continue;
+        }
+        for kv in taken(&operation.call, reply).steps.iter().flat_map(Step::kvs) {
             // etcd's recipe names a contender's key `<name of the lock or election>/<lease ID in
             // hex>`.
-            let name = kv.key.0.strip_suffix(format!("/{:x}", kv.lease).as_bytes());
-            let Some(name) = name.filter(|_| cluster <= history.restored.len()) else { continue };
+            let suffix = format!("/{:x}", kv.lease);
+            let Some(name) = kv.key.0.strip_suffix(suffix.as_bytes()) else { continue };
             let token = kv.create_revision;
             let (first, shown) = *given.entry((name, token)).or_insert((&kv.key, operation));
             if *first != kv.key && owners.store_of(shown) != cluster {

@@ -10,13 +10,16 @@ use detsim_spec::model::Span;
 use detsim_spec::watches::{delivered_up_to, position, responses};
 
 use crate::check::report::Report;
-use crate::check::restores::Timeline;
+use crate::check::safety::linearizability::Timeline;
 use crate::check::stores::{Owners, begun_at};
 
 /// A client's position in the event stream of a key range.
 struct Cursor<'a> {
+    /// The revision up to which the client knows the keys.
     known: i64,
+    /// The store that `operation` went to.
     generation: usize,
+    /// The range or watch that brought the client to `known`.
     operation: &'a Operation,
 }
 

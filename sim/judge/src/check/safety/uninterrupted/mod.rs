@@ -14,7 +14,6 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::check::stores::{self, Store, View};
 use detsim_record::{
     Applied, Finding, Internals, MemberIndex, Operation, Outcome, RaftEvent, Rule, RunRecord, Time,
     words,
@@ -23,7 +22,7 @@ use detsim_spec::describe;
 use detsim_spec::model::Model;
 
 use self::keys::Touched;
-use crate::check::stores::Owners;
+use crate::check::stores::{self, Owners, Store, View};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas;
 
@@ -42,15 +41,16 @@ pub struct Uninterrupted<'a> {
 impl<'a> Uninterrupted<'a> {
     /// Indexes the reference run.
     pub fn new(record: &'a RunRecord) -> Uninterrupted<'a> {
-        let (history, internals) = (&record.history, &record.internals);
+        let RunRecord { history, internals, .. } = record;
         let owners = Owners::of(history, Some(internals));
         let mut applied = BTreeMap::new();
         for application in &internals.applied {
             applied.entry(place(&owners, application)).or_insert(*application);
         }
         let run = View::of(history, Some(internals));
-        let known = |store: &Store<'_>| {
-            model(record, store.effects().internals.as_deref().filter(|_| store.unknown.is_none())?)
+        let known = |store: &Store<'_>| match &store.effects().internals {
+            Some(log) if store.unknown.is_none() => model(record, log),
+            _ => None,
         };
         let models = stores::split(&run, None).iter().map(known).collect();
         Uninterrupted { record, models, applied }
@@ -78,7 +78,8 @@ impl<'a> Uninterrupted<'a> {
 
     /// The first difference before the crash.
     fn difference_before(&self, other: &RunRecord, until: Time) -> Option<String> {
-        let (ours, theirs) = (&self.record.history, &other.history);
+        let ours = &self.record.history;
+        let theirs = &other.history;
         let requested = |operation: &&Operation| operation.invoked < until;
         let mut others = theirs.operations.iter().take_while(requested);
         for operation in ours.operations.iter().take_while(requested) {
@@ -213,8 +214,8 @@ impl<'a> Uninterrupted<'a> {
         }
         // The restored cluster had applied nothing before the crash, so it must preserve what both
         // runs' snapshots had of its source.
-        let (ours, theirs) =
-            (&self.record.history.restored[before], &other.history.restored[before]);
+        let ours = &self.record.history.restored[before];
+        let theirs = &other.history.restored[before];
         if ours.bumped > 0 || theirs.bumped > 0 || before > 0 {
             return None;
         }
@@ -239,20 +240,14 @@ impl<'a> Uninterrupted<'a> {
         if other.history.restored.len() != last || changes(self.record) || changes(other) {
             return None;
         }
-        let (ours, theirs) = (configuration(self.record, last)?, configuration(other, last)?);
-        (ours != theirs).then(|| {
-            let show = |(voters, learners): &(Vec<u64>, Vec<u64>)| {
-                let (voters, learners) =
-                    (describe::identities(voters), describe::identities(learners));
-                format!("voters {voters} and learners {learners}")
-            };
-            let what = format!(
-                "the cluster ends with {}, but without the crash it ends with {}",
-                show(&theirs),
-                show(&ours)
-            );
-            (what, Vec::new())
-        })
+        let ours = configuration(self.record, last)?;
+        let theirs = configuration(other, last)?;
+        if ours == theirs {
+            return None;
+        }
+        let what =
+            format!("the cluster ends with {theirs}, but without the crash it ends with {ours}");
+        Some((what, Vec::new()))
     }
 }
 
@@ -297,17 +292,21 @@ fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
     Some(model)
 }
 
-/// Voters and learners of the newest configuration that any member of the cluster adopted.
-fn configuration(record: &RunRecord, generation: usize) -> Option<(Vec<u64>, Vec<u64>)> {
+/// Lists the voters and learners of the newest configuration that any member of the cluster adopted.
+/// The text has every ID, so two texts are equal only if their configurations are.
+fn configuration(record: &RunRecord, generation: usize) -> Option<String> {
     let owners = Owners::of(&record.history, Some(&record.internals));
     let facts = record.internals.facts.iter();
     let facts = facts.filter(|fact| owners.store_at(fact.member, fact.at) == generation);
     let taken_up = facts.filter_map(|fact| match &fact.event {
         RaftEvent::Configured { index, voters, learners }
-        | RaftEvent::Loaded { index, voters, learners } => {
-            Some((*index, (voters.clone(), learners.clone())))
-        }
+        | RaftEvent::Loaded { index, voters, learners } => Some((*index, voters, learners)),
         _ => None,
     });
-    taken_up.max_by_key(|(index, _)| *index).map(|(_, configuration)| configuration)
+    let (_, voters, learners) = taken_up.max_by_key(|(index, ..)| *index)?;
+    Some(format!(
+        "voters {} and learners {}",
+        describe::identities(voters),
+        describe::identities(learners)
+    ))
 }

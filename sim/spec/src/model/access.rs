@@ -13,13 +13,19 @@ use crate::requests::leases_of;
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     users: Users,
+    /// How many changes have raised the auth revision.
     changes: u64,
 }
 
 impl Access {
-    /// Whether authentication is enabled, and the auth revision.
-    pub fn status(&self) -> (bool, u64) {
-        (self.users.is_enabled, self.changes + 1)
+    /// Whether authentication is enabled.
+    pub fn is_enabled(&self) -> bool {
+        self.users.is_enabled
+    }
+
+    /// The auth revision, which begins at 1.
+    pub fn revision(&self) -> u64 {
+        self.changes + 1
     }
 
     /// Whether an entry about keys or leases is permitted in the state `model`.
@@ -38,7 +44,7 @@ impl Access {
             let keys = leases.into_iter().filter_map(|id| model.lease(id)).flat_map(|it| &it.keys);
             needs.extend(keys.map(|key| Need::Write(key, &NO_END)));
         }
-        let is_current = caller.is_some_and(|it| it.auth_revision >= self.status().1);
+        let is_current = caller.is_some_and(|it| it.auth_revision >= self.revision());
         needs.into_iter().all(|need| is_current && self.may(caller, need))
     }
 
@@ -67,12 +73,13 @@ impl Access {
         if !self.accepts(change, caller) {
             return;
         }
-        self.changes += u64::from(match change {
+        let raises_revision = match change {
             AuthCall::Enable => false,
             AuthCall::Disable => self.users.is_enabled,
             AuthCall::UserGrant { user, role } => !self.users.has_role(user, role),
             _ => true,
-        });
+        };
+        self.changes += u64::from(raises_revision);
         self.users.change(change);
     }
 

@@ -13,6 +13,7 @@ use crate::check::support::attribution::is_same_request;
 use crate::check::support::progress::Progress;
 use detsim_spec::describe;
 
+/// Checks the cluster's own entries in order. Those that it has inherited were checked before.
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let history = log.history;
     let is_of_operator = |operation: &&Operation| {
@@ -111,6 +112,7 @@ impl<'a> Reasons<'a> {
         })
     }
 
+    /// Follows the members and versions past an entry.
     fn note(&mut self, command: &'a Command) {
         match command {
             Command::Attributes { member, name, .. } => {
@@ -132,12 +134,11 @@ impl<'a> Reasons<'a> {
             .unused
             .iter()
             .position(|it| it.invoked <= entry.at && asks_for(&it.call, &entry.command));
-        if let Some(at) =
-            found.filter(|at| !matches!(self.unused[*at].call, Call::MemberPromote { .. }))
-        {
+        let Some(at) = found else { return false };
+        if !matches!(self.unused[at].call, Call::MemberPromote { .. }) {
             self.unused.remove(at);
         }
-        found.is_some()
+        true
     }
 
     /// The processes that had started by the time of an entry, and may have this name.
@@ -159,6 +160,7 @@ fn addresses(urls: &str) -> BTreeSet<&str> {
     urls.split(',').filter_map(|it| it.trim().rsplit("://").next()).collect()
 }
 
+/// Whether a request can have caused this entry.
 fn asks_for(call: &Call, command: &Command) -> bool {
     match (call, command) {
         (_, Command::Client(logged)) => is_same_request(logged, call),

@@ -67,11 +67,11 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     if coming.is_empty() {
         return;
     }
-    let (model, replay) = (Model::of(history), Replay::new(history, internals));
+    let model = Model::of(history);
     let mut state = State {
         leases: lease_ids(&model),
         model,
-        replay,
+        replay: Replay::new(history, internals),
         next: None,
         version: None,
         is_downgrading: Some(false),
@@ -97,7 +97,10 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
             report.find_in(rule, &[operation], text);
         }
 
-        let Some(entry) = next.filter(|_| coming.len() + open.len() > 0) else { return };
+        let Some(entry) = next else { return };
+        if coming.is_empty() && open.is_empty() {
+            return;
+        }
         state.replay.apply(&mut state.model, entry);
         match entry.command {
             Command::Client(Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id })
@@ -113,7 +116,10 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
             Command::Imported(_) => state.leases = lease_ids(&state.model),
             Command::ClusterVersion(minor) => state.version = Some(minor),
             Command::Downgrade(target) => state.is_downgrading = Some(target.is_some()),
-            Command::Restored { .. } => (state.version, state.is_downgrading) = (None, None),
+            Command::Restored { .. } => {
+                state.version = None;
+                state.is_downgrading = None;
+            }
             _ => {}
         }
     }
@@ -123,6 +129,7 @@ fn lease_ids(model: &Model) -> Vec<i64> {
     model.leases().map(|(id, _)| id).collect()
 }
 
+/// Turns responses into claims.
 struct Claims<'a> {
     log: &'a Progress<'a>,
     /// The members that have ever led.
@@ -130,6 +137,7 @@ struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
+    /// `None` if the operation's outcome says nothing about the state that is checked here.
     fn of(&self, operation: &'a Operation) -> Option<Claim<'a>> {
         let local = || self.log.reached(operation.member, operation);
         match (&operation.call, operation.outcome.as_ref()?) {
@@ -164,10 +172,13 @@ impl<'a> Claims<'a> {
         call: &'a ConcurrencyCall,
         text: &str,
     ) -> Option<Claim<'a>> {
-        let (rule, from) = (Rule::FalseError, self.log.committed(operation.invoked));
+        let rule = Rule::FalseError;
+        let from = self.log.committed(operation.invoked);
         let Some(contender) = call.contender() else {
-            return claim(rule, from, |it| it.owner(call.name()).is_none())
-                .filter(|_| text == "election: no leader");
+            return match text {
+                "election: no leader" => claim(rule, from, |it| it.owner(call.name()).is_none()),
+                _ => None,
+            };
         };
         match call {
             _ if text == Refusal::LeaseNotFound.text() => {
@@ -195,8 +206,10 @@ impl<'a> Claims<'a> {
     }
 
     fn of_reply(&self, operation: &'a Operation, reply: &'a Reply) -> Option<Claim<'a>> {
-        let (local, current) =
-            (self.log.reached(operation.member, operation), self.log.committed(operation.invoked));
+        // A local response shows at least what its member had applied. A linearizable one shows at
+        // least what was committed.
+        let local = self.log.reached(operation.member, operation);
+        let current = self.log.committed(operation.invoked);
         match (&operation.call, &reply.body) {
             (call, Body::Alarms(listed)) => claim(Rule::WrongAlarms, current, move |state| {
                 let active = &state.replay.alarms;
@@ -233,7 +246,8 @@ impl<'a> Claims<'a> {
                 if self.log.history.preexisting() == 0 =>
             {
                 claim(Rule::WrongStatus, current, move |state| {
-                    state.replay.access.status() == (is_enabled, revision)
+                    let access = &state.replay.access;
+                    access.is_enabled() == is_enabled && access.revision() == revision
                 })
             }
             (
@@ -336,8 +350,11 @@ impl State<'_> {
                 None => "there is no contender".to_owned(),
             },
             Call::Auth(_) => {
-                let (is_enabled, revision) = replay.access.status();
-                format!("authentication is {} at auth revision {revision}", switch(is_enabled))
+                format!(
+                    "authentication is {} at auth revision {}",
+                    switch(replay.access.is_enabled()),
+                    replay.access.revision()
+                )
             }
             Call::Downgrade { .. } => format!(
                 "the cluster version is 3.{} and a downgrade is {}",

@@ -5,6 +5,7 @@ use detsim_record::{Body, Call, History, Operation, Rule, Time, Uptime};
 
 use crate::check::report::Report;
 
+/// Checks that no member list after a start with the flag has more members than were added since.
 pub(super) fn check(history: &History, report: &mut Report) {
     for operation in &history.operations {
         let Some(Body::Members { members, .. }) = operation.body() else {

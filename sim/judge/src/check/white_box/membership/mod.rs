@@ -19,8 +19,8 @@ use std::cmp::max_by_key;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Body, Call, CheckReport, History, Internals, MemberEntry, MemberIndex, Operation, RaftEvent,
-    Rule, Time,
+    Applied, Body, Call, CheckReport, History, Internals, MemberEntry, MemberIndex, Operation,
+    RaftEvent, Rule, Time,
 };
 
 pub(super) use self::log::Log;
@@ -103,7 +103,10 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
 pub(crate) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec<u64>)> {
     let logs = logs(history, internals, &mut Report::new(Checker::Membership));
     let mut voters = Vec::new();
-    for state in logs.values().filter(|_| logs.len() == 1).flat_map(Log::changes) {
+    if logs.len() != 1 {
+        return voters;
+    }
+    for state in logs.values().flat_map(Log::changes) {
         voters.retain(|(since, _)| *since < state.at);
         voters.extend([(state.at, Vec::new()), (state.applied_by, state.members.voters())]);
     }
@@ -163,7 +166,8 @@ fn check_configurations(
         compared += 1;
         let state = log.after(index);
         let evidence = || Evidence::internal(vec![fact.member], fact.at);
-        let (due_voters, due_learners) = (state.members.voters(), state.members.learners());
+        let due_voters = state.members.voters();
+        let due_learners = state.members.learners();
         if *voters != due_voters || *learners != due_learners {
             let text = format!(
                 "{how} index {index}, {} has voters {} and learners {}; the log implies voters {} \
@@ -195,6 +199,7 @@ fn check_configurations(
 
 /// Checks that a member that applies an effective change updates its configuration.
 fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut Report) {
+    // Each configuration that a process has adopted, by cluster, member, incarnation and index.
     let carried: BTreeSet<(u64, MemberIndex, u32, u64)> = internals
         .facts
         .iter()
@@ -205,6 +210,7 @@ fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, repo
             _ => None,
         })
         .collect();
+    // The changes that take effect in the model, by cluster and index.
     let due: BTreeSet<(u64, u64)> = logs
         .iter()
         .flat_map(|(cluster, log)| log.changes().map(|state| (*cluster, state.index)))
@@ -213,19 +219,19 @@ fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, repo
     let reported: BTreeSet<(MemberIndex, u32)> =
         carried.iter().map(|(_, member, incarnation, _)| (*member, *incarnation)).collect();
     for applied in &internals.applied {
-        let (cluster, index) = (applied.cluster, applied.index);
+        let Applied { cluster, member, incarnation, index, at, .. } = *applied;
         if !due.contains(&(cluster, index))
-            || !reported.contains(&(applied.member, applied.incarnation))
-            || carried.contains(&(cluster, applied.member, applied.incarnation, index))
+            || !reported.contains(&(member, incarnation))
+            || carried.contains(&(cluster, member, incarnation, index))
         {
             continue;
         }
         let text = format!(
             "{} applies the membership change at index {index}, but its configuration does not \
              change",
-            describe::member(history, applied.member)
+            describe::member(history, member)
         );
-        let evidence = Evidence::internal(vec![applied.member], applied.at);
+        let evidence = Evidence::internal(vec![member], at);
         report.find(Rule::IgnoredChange, evidence, text);
     }
 }

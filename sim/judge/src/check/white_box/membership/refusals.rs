@@ -7,6 +7,8 @@ use super::log::{Change, Configuration, Members};
 use crate::check::report::Report;
 use detsim_spec::errors::LEARNER;
 
+/// Checks an operation that failed with `text`. `states` returns the configurations that its member
+/// can have had, and is called only if the error is about members.
 pub(super) fn check<'a>(
     history: &History,
     internals: &Internals,
@@ -67,6 +69,7 @@ fn holds(
             !members.voters().contains(target)
         }
         (Call::MemberAdd { is_learner, .. }, "too many learner members in cluster") => {
+            // If the process's limit is not recorded, any number of learners may reach it.
             let limit = history.process_of(operation).map_or(0, |it| it.settings.max_learners);
             *is_learner && members.learners().len() >= limit
         }

@@ -12,6 +12,7 @@ use super::Raft;
 /// index and the term of each run of entries with the same term.
 struct LeaderLog<'a> {
     member: MemberIndex,
+    term: u64,
     runs: &'a [(u64, u64)],
     last: u64,
     committed: u64,
@@ -19,10 +20,9 @@ struct LeaderLog<'a> {
 }
 
 impl LeaderLog<'_> {
-    /// The first committed index at which this log differs from the log of a `later` leader. `term`
-    /// is this leader's term.
-    fn difference(&self, term: u64, later: &LeaderLog<'_>) -> Option<u64> {
-        let own = [(self.last + 1, term)];
+    /// The first committed index at which this log differs from the log of a `later` leader.
+    fn difference(&self, later: &LeaderLog<'_>) -> Option<u64> {
+        let own = [(self.last + 1, self.term)];
         let runs = || self.runs.iter().chain(&own);
         let end = self.committed;
         let later_term_at = |index: u64| {
@@ -43,7 +43,9 @@ impl LeaderLog<'_> {
 impl Raft<'_> {
     /// Checks that a term begins at the same index, and after the same term, in every log.
     pub(super) fn runs(&mut self, facts: &[RaftFact]) {
-        let mut known: BTreeMap<(u64, u64), (u64, u64, MemberIndex)> = BTreeMap::new();
+        // By cluster and term: the term's first index, the term before it, and the member whose log
+        // first showed this.
+        let mut known = BTreeMap::new();
         for fact in facts {
             let RaftEvent::Run { first, term, before } = fact.event else { continue };
             if before > term {
@@ -95,14 +97,15 @@ impl Raft<'_> {
     /// Checks that a leader's log has every entry committed in earlier terms, including entries
     /// that were committed after its election.
     pub(super) fn leaders_complete(&mut self, facts: &[RaftFact]) {
+        // The leaders so far, by cluster and term.
         let mut led: BTreeMap<(u64, u64), LeaderLog<'_>> = BTreeMap::new();
         for fact in facts {
             let cluster = fact.cluster;
-            let first_of = (cluster, 0);
             match &fact.event {
                 RaftEvent::Elected { term, log, last } => {
                     let own = LeaderLog {
                         member: fact.member,
+                        term: *term,
                         runs: log,
                         last: *last,
                         committed: 0,
@@ -110,28 +113,24 @@ impl Raft<'_> {
                     };
                     // Compare the new leader's log with that of the last earlier leader that has
                     // committed anything.
-                    let mut earlier = led.range(first_of..(cluster, *term)).rev();
-                    let earlier = earlier.find(|(_, led)| led.committed > 0);
-                    let missing = earlier.and_then(|(&(_, before), one)| {
-                        one.difference(before, &own).map(|index| (before, one.committed, index))
-                    });
-                    led.entry((cluster, *term)).or_insert(own);
-                    if let Some(missing) = missing {
-                        self.incomplete(fact.member, *term, fact.at, missing);
+                    let mut earlier = led.range((cluster, 0)..(cluster, *term));
+                    if let Some((_, earlier)) = earlier.rfind(|(_, led)| led.committed > 0)
+                        && let Some(index) = earlier.difference(&own)
+                    {
+                        self.incomplete(&own, earlier, index);
                     }
+                    led.entry((cluster, *term)).or_insert(own);
                 }
                 RaftEvent::Committed { term, index, .. } => {
                     let Some(own) = led.get_mut(&(cluster, *term)) else { continue };
                     own.committed = own.committed.max(*index);
                     let own = &led[&(cluster, *term)];
                     // A deposed leader may still commit, so compare with the later leaders too.
-                    let mut later = led.range((cluster, *term + 1)..=(cluster, u64::MAX));
-                    let missing = later.find_map(|(&(_, after), later)| {
-                        let index = own.difference(*term, later)?;
-                        Some((later.member, after, later.at, index))
-                    });
-                    if let Some((member, after, at, at_index)) = missing {
-                        self.incomplete(member, after, at, (*term, *index, at_index));
+                    for (_, later) in led.range((cluster, *term + 1)..=(cluster, u64::MAX)) {
+                        if let Some(index) = own.difference(later) {
+                            self.incomplete(later, own, index);
+                            break;
+                        }
                     }
                 }
                 _ => {}
@@ -139,19 +138,13 @@ impl Raft<'_> {
         }
     }
 
-    /// Reports a leader whose log differs at `index` from what the leader of term `before` had
-    /// committed.
-    fn incomplete(
-        &mut self,
-        member: MemberIndex,
-        term: u64,
-        at: Time,
-        (before, committed, index): (u64, u64, u64),
-    ) {
+    /// Reports a `leader` whose log differs at `index` from what an `earlier` leader had committed.
+    fn incomplete(&mut self, leader: &LeaderLog<'_>, earlier: &LeaderLog<'_>, index: u64) {
         let text = format!(
-            "leads term {term}, but its log differs at index {index} from the entries that \
-             the leader of term {before} had committed up to index {committed}"
+            "leads term {}, but its log differs at index {index} from the entries that the leader \
+             of term {} had committed up to index {}",
+            leader.term, earlier.term, earlier.committed
         );
-        self.blame(Rule::LeaderCompleteness, member, at, text);
+        self.blame(Rule::LeaderCompleteness, leader.member, leader.at, text);
     }
 }

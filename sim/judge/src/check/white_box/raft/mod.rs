@@ -142,6 +142,7 @@ fn count_facts(facts: &[RaftFact], report: &mut Report) {
     }
 }
 
+/// The report that the rules of all submodules add to.
 struct Raft<'a> {
     history: &'a History,
     report: Report,
@@ -163,7 +164,8 @@ impl Raft<'_> {
 
     /// Checks election safety: a term has at most one leader, and all members agree on it.
     fn elections(&mut self, states: &[RaftState]) {
-        let mut leaders: BTreeMap<(u64, u64), (u64, MemberIndex)> = BTreeMap::new();
+        // By cluster and term: the leader's ID, and the member that first named it.
+        let mut leaders = BTreeMap::new();
         for state in states {
             let claimed = match state.role {
                 RaftRole::Leader => state.identity,
@@ -187,7 +189,7 @@ impl Raft<'_> {
 
     /// Checks that a member votes at most once per term, even across restarts.
     fn votes(&mut self, internals: &Internals) {
-        let mut votes: BTreeMap<(u64, u64, u64), u64> = BTreeMap::new();
+        let mut votes = BTreeMap::new();
         for vote in &internals.votes {
             let ballot = (vote.cluster, vote.identity, vote.term);
             let first = *votes.entry(ballot).or_insert(vote.candidate);
@@ -240,10 +242,11 @@ impl Raft<'_> {
     /// Checks that all members apply the same entry at each index, and that terms never decrease
     /// along the log.
     fn log(&mut self, internals: &Internals) {
-        let mut terms: BTreeMap<(u64, u64), (u64, MemberIndex)> = BTreeMap::new();
+        // The first application of each entry, by cluster and index.
+        let mut first: BTreeMap<(u64, u64), &Applied> = BTreeMap::new();
         for applied in &internals.applied {
-            let reported = (applied.term, applied.member);
-            let (term, by) = *terms.entry((applied.cluster, applied.index)).or_insert(reported);
+            let Applied { term, member: by, .. } =
+                **first.entry((applied.cluster, applied.index)).or_insert(applied);
             if term != applied.term {
                 let text = format!(
                     "at index {}, {} applies an entry of term {}, but {} applied one of term \
@@ -257,23 +260,19 @@ impl Raft<'_> {
             }
         }
         // The map is sorted by cluster and index, so compare each entry with the next.
-        for (
-            (&(earlier_cluster, earlier_index), &(earlier_term, _)),
-            (&(cluster, index), &(term, member)),
-        ) in terms.iter().zip(terms.iter().skip(1))
-        {
-            if earlier_cluster == cluster && term < earlier_term {
+        for (earlier, later) in first.values().zip(first.values().skip(1)) {
+            if earlier.cluster == later.cluster && later.term < earlier.term {
                 let text = format!(
-                    "the entry at index {} has term {term}, which is below term {earlier_term} \
-                     of the earlier entry at index {}",
-                    index, earlier_index
+                    "the entry at index {} has term {}, which is below term {} of the earlier \
+                     entry at index {}",
+                    later.index, later.term, earlier.term, earlier.index
                 );
-                self.violate(Rule::LogMatching, vec![member], Time::ZERO, text);
+                // The order of the log is wrong as a whole, so the finding has no time of its own.
+                self.violate(Rule::LogMatching, vec![later.member], Time::ZERO, text);
             }
         }
         for entry in &internals.committed {
-            let applied = terms.get(&(entry.cluster, entry.index));
-            if let Some(&(term, member)) = applied
+            if let Some(&&Applied { term, member, .. }) = first.get(&(entry.cluster, entry.index))
                 && term != entry.term
             {
                 let text = format!(
@@ -288,7 +287,7 @@ impl Raft<'_> {
 
     /// Checks that a process applies each entry once, in order.
     fn applied_in_order(&mut self, applied: &[Applied]) {
-        let mut last: BTreeMap<(MemberIndex, u32, u64), u64> = BTreeMap::new();
+        let mut last = BTreeMap::new();
         for applied in applied {
             let process = (applied.member, applied.incarnation, applied.cluster);
             let before = last.insert(process, applied.index).unwrap_or(0);
@@ -314,10 +313,10 @@ impl Raft<'_> {
                 _ => continue,
             };
             self.report.count(&[Rule::PromotedUnready], 1);
-            let held = internals.raft.iter().filter(|state| {
+            let mut held = internals.raft.iter().filter(|state| {
                 state.cluster == entry.cluster && state.at <= entry.at && state.identity == voter
             });
-            if held.map(|state| state.last_index).max().unwrap_or(0) == 0 {
+            if held.all(|state| state.last_index == 0) {
                 let text = format!(
                     "the learner {voter:x} is promoted at index {}, although its log is still \
                      empty",

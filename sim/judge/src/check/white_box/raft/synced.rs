@@ -42,11 +42,12 @@ impl Cluster<'_> {
                 .then(|| format!("only {count} of {} voters", voters.len()))
         };
         let mut earlier = self.voters.iter().rev().filter(|(changed_at, _)| *changed_at < index);
-        let last = earlier.next()?;
+        let last @ (changed_at, _) = earlier.next()?;
         // The initial members apply all changes of term 1 before any election, so the voters before
         // such a change do not count.
-        if self.log[last.0 as usize - 1].term > 1 {
-            shortfall(earlier.next()?)?;
+        let may_use_previous = self.log[*changed_at as usize - 1].term > 1;
+        if may_use_previous && earlier.next().and_then(shortfall).is_none() {
+            return None;
         }
         shortfall(last)
     }
@@ -99,11 +100,11 @@ impl Raft<'_> {
             let (_, last_index) = next.last;
             self.report.count(&[Rule::TermMonotone, Rule::VoteOnce, Rule::CommitMonotone], 1);
             let (rule, what) = if next_term < term {
-                (Rule::TermMonotone, format!("term {} after term {term}", next_term))
+                (Rule::TermMonotone, format!("term {next_term} after term {term}"))
             } else if next_term == term && vote != 0 && next_vote != vote {
                 (
                     Rule::VoteOnce,
-                    format!("a vote for {:x} after a vote for {vote:x} in term {term}", next_vote),
+                    format!("a vote for {next_vote:x} after a vote for {vote:x} in term {term}"),
                 )
             } else if next.commit < before.commit && !has_restarted {
                 (
@@ -113,7 +114,7 @@ impl Raft<'_> {
             } else if last_index < before.commit.min(before.last.1) && !has_restarted {
                 (
                     Rule::CommittedReplaced,
-                    format!("entry {} again, although that entry was committed,", last_index),
+                    format!("entry {last_index} again, although that entry was committed,"),
                 )
             } else if longest < Some(next.commit) && before.commit < next.commit {
                 (
@@ -157,9 +158,12 @@ impl Raft<'_> {
         };
         // A snapshot raises the commit index of a WAL, but not its last entry.
         let is_complete = entry.index <= own.commit || (entry.term, entry.index) <= own.last;
-        let is_required = !self.history.has_lost_quorum_data(Time::ZERO, at);
-        self.report.count(&[Rule::LeaderCompleteness], is_required.into());
-        if is_required && !is_complete {
+        // Raft promises nothing once a quorum has lost its disks.
+        if self.history.has_lost_quorum_data(Time::ZERO, at) {
+            return;
+        }
+        self.report.count(&[Rule::LeaderCompleteness], 1);
+        if !is_complete {
             let (last_term, last_index) = own.last;
             let text = format!(
                 "becomes leader of term {term} with a log that ends at entry {last_index} of \
@@ -192,9 +196,11 @@ impl Raft<'_> {
         };
         for sync in syncs {
             // The initial members write the entries of term 1 as committed, without a leader.
-            let entry =
-                log.get((sync.commit as usize).wrapping_sub(1)).filter(|entry| entry.term > 1);
-            if let Some(too_few) = entry.and_then(|entry| shortfall(entry, sync.at)) {
+            if let Some(position) = sync.commit.checked_sub(1)
+                && let Some(entry) = log.get(position as usize)
+                && entry.term > 1
+                && let Some(too_few) = shortfall(entry, sync.at)
+            {
                 let text = format!(
                     "the WAL of {} has commit index {}, but {too_few} have synced that entry",
                     self.name(sync.member),

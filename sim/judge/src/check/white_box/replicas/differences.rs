@@ -34,13 +34,13 @@ pub(super) struct Difference {
 pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> Option<Difference> {
     // A process may raise a TTL to its own minimum, so accept the sample's TTL where that explains
     // it.
-    let as_known = |id: i64, granted_s: i64| {
-        let known =
-            sample.leases.binary_search_by_key(&id, |(id, _)| *id).map(|at| sample.leases[at]);
-        known
-            .ok()
-            .filter(|(_, ttl_s)| may_have_ttl(history, granted_s, *ttl_s))
-            .unwrap_or((id, granted_s))
+    let as_known = |id: i64, granted_s: i64| match sample
+        .leases
+        .binary_search_by_key(&id, |(id, _)| *id)
+        .map(|at| sample.leases[at])
+    {
+        Ok((_, ttl_s)) if may_have_ttl(history, granted_s, ttl_s) => (id, ttl_s),
+        _ => (id, granted_s),
     };
     let leases: Vec<_> = model.leases().map(|(id, lease)| as_known(id, lease.ttl_s)).collect();
     let number = |name: &str, found: i64, expected: i64| {
@@ -68,8 +68,10 @@ fn flipped_bits(sample: &Sample, model: &Model) -> Option<u32> {
         let bytes = found.value.0.iter().zip(expected.value.0.iter());
         is_alike.then(|| bytes.map(|(one, other)| (one ^ other).count_ones()).sum::<u32>())
     };
-    let bits: Option<u32> = sample.keys.iter().zip(model.live()).map(bits).sum();
-    bits.filter(|_| sample.keys.len() == model.live().count())
+    if sample.keys.len() != model.live().count() {
+        return None;
+    }
+    sample.keys.iter().zip(model.live()).map(bits).sum()
 }
 
 /// A differing row, as found and as expected; `None` where a list lacks it.
@@ -139,8 +141,8 @@ fn describe_cause(internals: &Internals, applied: &Applied) -> String {
         return format!("it installed a snapshot at {seconds:.3} s (entry {index})");
     }
     let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == (cluster, index));
-    let describe_part = |entry: &Committed| format!(" ({})", describe::command(&entry.command));
-    format!("entry {index}{} at {seconds:.3} s", entry.map_or(String::new(), describe_part))
+    let command = |entry: &Committed| format!(" ({})", describe::command(&entry.command));
+    format!("entry {index}{} at {seconds:.3} s", entry.map_or(String::new(), command))
 }
 
 /// Describes the part of the state that differs, and its first differing row.
@@ -171,19 +173,20 @@ fn describe_difference(
         return "a part of the state that was not recorded".to_owned();
     };
     let members = first_differing_row(one.members.iter(), other.members.iter(), |it| &it.id);
-    let alarms = || one.alarms.iter().find(|it| !other.alarms.contains(it));
-    let lacking = || other.alarms.iter().find(|it| !one.alarms.contains(it));
+    let extra = one.alarms.iter().find(|it| !other.alarms.contains(it));
+    let lacking = other.alarms.iter().find(|it| !one.alarms.contains(it));
     // The two samples may be from different indexes, so a part is comparable only if no entry
     // between them changes it.
-    match members.filter(|_| !has_changed(internals, one, other, is_about_members)) {
-        Some(row) => describe_part("members", row, member),
-        None if has_changed(internals, one, other, is_about_alarms) => {
-            "members or alarms".to_owned()
-        }
-        None => match (alarms(), lacking()) {
-            (None, None) => "the history of its keys; the current values are equal".to_owned(),
-            row => describe_part("alarms", row, alarm),
-        },
+    if let Some(row) = members
+        && !has_changed(internals, one, other, is_about_members)
+    {
+        describe_part("members", row, member)
+    } else if has_changed(internals, one, other, is_about_alarms) {
+        "members or alarms".to_owned()
+    } else if extra.or(lacking).is_some() {
+        describe_part("alarms", (extra, lacking), alarm)
+    } else {
+        "the history of its keys; the current values are equal".to_owned()
     }
 }
 
@@ -194,7 +197,8 @@ fn has_changed(
     other: &Sample,
     predicate: fn(&Command) -> bool,
 ) -> bool {
-    let (first, last) = (one.index.min(other.index), one.index.max(other.index));
+    let first = one.index.min(other.index);
+    let last = one.index.max(other.index);
     let between = |entry: &&Committed| {
         entry.cluster == one.cluster && (first + 1..=last).contains(&entry.index)
     };

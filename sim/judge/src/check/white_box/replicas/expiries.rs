@@ -37,9 +37,12 @@ pub(super) fn check(
     for (position, entry) in log.iter().enumerate() {
         let Command::LeaseExpired { id } = entry.command else { continue };
         let is_refused = refused.contains(&entry.index);
-        let is_in_flight =
-            is_refused && is_in_flight(history, internals, &log[..=position], health);
-        let exemption = health.grant(Exemption::ExpiryInFlight, entry.at).filter(|_| is_in_flight);
+        let exemption = if is_refused && is_in_flight(history, internals, &log[..=position], health)
+        {
+            health.grant(Exemption::ExpiryInFlight, entry.at)
+        } else {
+            None
+        };
         if report.is_required(Rule::ExpiryRefused, exemption) && is_refused {
             let text = format!(
                 "the expiry of lease {id} at index {} has no effect: the leader proposed it \

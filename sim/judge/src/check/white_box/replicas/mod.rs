@@ -12,7 +12,6 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-use crate::check::support::replay::logs_by_cluster;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
@@ -20,13 +19,13 @@ use detsim_record::{
 };
 use detsim_spec::describe;
 use detsim_spec::model::Model;
-use differences::Difference;
 
+use self::differences::Difference;
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report, Violation};
 use crate::check::support::progress::Progress;
-use crate::check::support::replay::Replay;
+use crate::check::support::replay::{Replay, logs_by_cluster};
 
 /// Compares members with each other.
 pub(in crate::check) fn check(
@@ -101,7 +100,8 @@ impl Hashed {
 
 /// Checks that HashKV replies for the same revision and compact revision are equal.
 fn check_hashes(history: &History, health: &Health<'_>, report: &mut Report) {
-    let mut first: BTreeMap<(u64, i64, i64), (u32, &Operation)> = BTreeMap::new();
+    // The first hash and its operation, by cluster, revision and compact revision.
+    let mut first = BTreeMap::new();
     let mut compared = 0;
     for operation in &history.operations {
         let Some((reply, Hashed { revision, compacted, hash })) =
@@ -136,8 +136,8 @@ fn check_hashes(history: &History, health: &Health<'_>, report: &mut Report) {
     report.checked(&[Rule::HashMismatch], compared, "HashKV answers compared with an earlier one");
 }
 
-/// Checks that the state after each entry is the same in every process. Returns whether any
-/// diverged.
+/// Checks that the state after each entry is the same in every process. Returns whether
+/// members may have differed: one diverged, or its database had bit rot.
 fn check_digests(
     history: &History,
     internals: &Internals,
@@ -147,7 +147,8 @@ fn check_digests(
 ) -> bool {
     let mut first: BTreeMap<(u64, u64), &Applied> = BTreeMap::new();
     let mut diverged = BTreeSet::new();
-    let (mut rotten, mut compared) = (false, 0);
+    let mut rotten = false;
+    let mut compared = 0;
     for applied in &internals.applied {
         if let Some(exemption) = health.bit_rot(applied.member, applied.at, applied.at) {
             report.exempt(Rule::ReplicaDivergence, exemption);
@@ -216,7 +217,8 @@ fn against_model(
     report: &mut Report,
 ) -> FromModel {
     let mut found = FromModel::default();
-    let (mut revisions, mut samples) = (0, 0);
+    let mut revisions = 0;
+    let mut samples = 0;
     for (&cluster, log) in &logs_by_cluster(internals) {
         if log.iter().zip(1..).any(|(entry, index)| entry.index != index) {
             report.not_checked(format!(

@@ -30,6 +30,7 @@ const KEPT_ENTRIES: u64 = 5_000;
 const LAG: usize = 1;
 const REAL_LAG: usize = 4;
 
+/// The most space that the row of a change takes.
 fn bytes(change: &Change) -> u64 {
     row_bytes(change.kv.key.0.len() + change.kv.value.0.len())
 }
@@ -100,7 +101,7 @@ impl Space<'_> {
         self.most_kept = self.most_kept.max(self.kept.values().sum());
         self.freeing.push_back(removed);
         if self.freeing.len() > self.lag {
-            self.used -= self.freeing.pop_front().unwrap_or(0);
+            self.used -= self.freeing.pop_front().expect("a compaction was just added");
         }
     }
 
@@ -168,7 +169,9 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
 
 /// Checks each NOSPACE alarm against the size that the database needs if it reuses freed pages.
 fn check_reuse(log: &Progress<'_>, report: &mut Report) {
-    let (history, is_real) = (log.history, log.internals.is_inferred);
+    let history = log.history;
+    let is_real = log.internals.is_inferred;
+    let quota = history.settings.quota_bytes;
     let lag = if is_real { REAL_LAG } else { LAG };
     let mut space =
         Space { unwritten: log.changes, uncompacted: log.changes, lag, ..Space::default() };
@@ -177,7 +180,7 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
         while let Some(entry) = entries.next_if(|it| it.index < alarm.index) {
             space.apply(entry, log);
         }
-        let (readers, quota) = (readers(log, alarm), history.settings.quota_bytes);
+        let readers = readers(log, alarm);
         let most = space.file_bytes(readers) + request_bytes(history, alarm.at).max().unwrap_or(0);
         // While a reader is open, bbolt never reuses the pages by which it has grown the file. And
         // while etcd pauses between two batches of a compaction, it applies any number of entries.

@@ -1,7 +1,9 @@
 //! Checks file purging. Every 30 s by its own clock, a member deletes old files beyond
 //! `--max-snapshots` and `--max-wals`, except log segments that a snapshot still needs.
 
-use detsim_record::{FileStats, ResourceSample, Rule};
+use std::collections::BTreeMap;
+
+use detsim_record::{ResourceSample, Rule};
 use detsim_spec::deadlines::{PURGE_INTERVAL, TIMER_DELAY};
 
 use super::Process;
@@ -11,9 +13,10 @@ impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.
     pub(super) fn files(&self, report: &mut Report) {
         // The first sample that showed the current number of requested purges.
-        let mut requested: Option<(&ResourceSample, FileStats)> = None;
-        // For each requested purge, the newest snapshot index that the member had at that time.
-        let mut known: Vec<(u64, u64)> = Vec::new();
+        let mut requested: Option<&ResourceSample> = None;
+        // For each number of requested purges, the newest snapshot index that the member had before
+        // it requested the next one.
+        let mut snapshots: BTreeMap<u64, u64> = BTreeMap::new();
         // The number of finished purges in the previous sample.
         let mut done = None;
         for sample in self.measurements {
@@ -24,7 +27,7 @@ impl Process<'_> {
             let files = sample.files;
             report.count(&[Rule::FilesKept], 1);
             match requested {
-                Some((since, before)) if files.requested == before.requested => {
+                Some(since) if files.requested == since.files.requested => {
                     let waited = sample.clock_ms.saturating_sub(since.clock_ms);
                     if u128::from(waited) > (PURGE_INTERVAL + TIMER_DELAY).as_millis() {
                         let text = format!(
@@ -34,29 +37,25 @@ impl Process<'_> {
                         return self.find(Rule::FilesKept, sample, &text, report);
                     }
                 }
-                _ => requested = Some((sample, files)),
+                _ => requested = Some(sample),
             }
             // Only a purge that has just finished must have left no excess.
             if done != Some(files.done) {
                 done = Some(files.done);
-                let snapshot = known.iter().rev().find(|(requested, _)| *requested < files.done);
-                if let Some(text) = excess(sample, files, snapshot.map(|(_, snapshot)| *snapshot)) {
+                let snapshot = snapshots.range(..files.done).next_back().map(|(_, index)| *index);
+                if let Some(text) = excess(sample, snapshot) {
                     return self.find(Rule::FilesKept, sample, &text, report);
                 }
             }
-            match known.last_mut() {
-                Some((requested, snapshot)) if *requested == files.requested => {
-                    *snapshot = sample.log.snapshot
-                }
-                _ => known.push((files.requested, sample.log.snapshot)),
-            }
+            snapshots.insert(files.requested, sample.log.snapshot);
         }
     }
 }
 
 /// Describes the files that a purge should have deleted. `snapshot` is the newest snapshot index
 /// when the purge was requested.
-fn excess(sample: &ResourceSample, files: FileStats, snapshot: Option<u64>) -> Option<String> {
+fn excess(sample: &ResourceSample, snapshot: Option<u64>) -> Option<String> {
+    let files = sample.files;
     let (snapshots_max, segments_max) = sample.files_max;
     let kinds = [(files.snapshots, "snapshots"), (files.received, "received snapshot databases")];
     for (count, what) in kinds {

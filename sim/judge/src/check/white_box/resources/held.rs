@@ -8,8 +8,10 @@ use super::Process;
 use crate::check::health::Health;
 use crate::check::report::Report;
 
+/// Reads the number of resources of one kind.
 type Count = fn(&Held) -> u64;
 
+/// The kinds of resources, each with its name in a finding.
 const KINDS: [(&str, Count); 3] = [
     ("open read views of its database", |held| held.pins),
     ("partly received snapshot databases", |held| held.receipts),

@@ -25,14 +25,15 @@ use crate::check::report::Report;
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::requests::{Step, taken};
 
-/// A member refuses writes when it has more committed entries than this left to apply.
+/// A member refuses writes when it has more committed entries than this left to apply
+/// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).
 const BEHIND_MAX: u64 = 5_000;
 
 /// If a member compacts its log between snapshots, the number of entries that it applies between
 /// attempts.
 const CUT_EVERY: u64 = 100;
 
-/// etcd's limit on in-flight appends to one peer.
+/// etcd's limit on in-flight appends to one peer (`maxInflightMsgs` of etcd's server).
 const INFLIGHT_MAX: u64 = 512;
 
 /// The samples of each process, by member and incarnation.
@@ -99,7 +100,7 @@ impl Process<'_> {
             // A log that is retained for a peer need not be compacted, so start anew after that.
             let was_held = since.is_some_and(|since| since.holds != log.holds);
             if log.is_held || was_held {
-                since = Some(log).filter(|log| !log.is_held);
+                since = (!log.is_held).then_some(log);
                 continue;
             }
             let Some(before) = since else {
@@ -240,10 +241,13 @@ fn has_put(operation: &Operation) -> bool {
 /// The index that the database covered at the last log compaction between two samples. `None`
 /// unless a compaction was certainly due.
 fn covered_at_compaction(before: &LogStats, now: &LogStats) -> Option<u64> {
-    let is_looked_at = now.is_cut_early && now.applied > before.applied + CUT_EVERY;
-    let early = is_looked_at.then(|| before.applied.min(before.covered));
-    let saved = (now.snapshot > before.snapshot).then_some(now.snapshot);
     // Prefer the snapshot. Saving one restarts the count of entries, although on a slow disk the
     // snapshot is older than the database.
-    saved.or(early)
+    if now.snapshot > before.snapshot {
+        Some(now.snapshot)
+    } else if now.is_cut_early && now.applied > before.applied + CUT_EVERY {
+        Some(before.applied.min(before.covered))
+    } else {
+        None
+    }
 }

@@ -64,12 +64,15 @@ impl CodeCoverage {
             own.runs += runs;
             for (file, lines) in lines {
                 let own = own.lines.entry(file).or_default();
-                lines.into_iter().for_each(|(line, was)| *own.entry(line).or_default() |= was);
+                for (line, is_executed) in lines {
+                    *own.entry(line).or_default() |= is_executed;
+                }
             }
         }
         self.runs += other.runs;
         if other.changed.is_some() {
-            (self.changed, self.unmatched) = (other.changed, other.unmatched);
+            self.changed = other.changed;
+            self.unmatched = other.unmatched;
         }
     }
 
@@ -77,7 +80,9 @@ impl CodeCoverage {
     pub fn lines(&self) -> Lines<'_> {
         let mut all = Lines::new();
         for (file, lines) in self.functions.values().flat_map(|function| &function.lines) {
-            lines.iter().for_each(|(line, was)| *all.entry((file, *line)).or_default() |= was);
+            for (line, is_executed) in lines {
+                *all.entry((file, *line)).or_default() |= is_executed;
+            }
         }
         all
     }
@@ -88,7 +93,8 @@ pub fn package(file: &str) -> &str {
     file.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-/// Whether a file is in `etcdserver`, `storage` or `lease`, and is no part of the v2 store or API.
+/// Whether a file is in one of the directories with the server's logic, and is no part
+/// of the v2 store or API.
 pub fn is_core(file: &str) -> bool {
     let path =
         file.strip_prefix("go.etcd.io/etcd/").map(|path| path.trim_start_matches("server/v3/"));

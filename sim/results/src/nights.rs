@@ -334,9 +334,11 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     for history in &mut all {
         history.state = history.state(nights);
         if history.state.is_seen() {
-            let reason = nights.last().and_then(|tonight| tonight.reason(history.name));
-            history.lapse = reason.and_then(|_| history.lapse(nights));
-            history.is_red = reason.is_none() || history.lapse.is_some();
+            let is_muted = nights.last().is_some_and(|last| last.muted.contains_key(history.name));
+            if is_muted {
+                history.lapse = history.lapse(nights);
+            }
+            history.is_red = !is_muted || history.lapse.is_some();
         }
     }
     all.sort_by_key(|history| {
@@ -384,6 +386,7 @@ impl<'a> FailureHistory<'a> {
         format!("{}  # {SEEN_IN}{}{value}", self.name, self.last)
     }
 
+    /// The failure's status after the last of the `nights`.
     fn state(&self, nights: &[Night]) -> FailureStatus {
         let (tonight, earlier) = nights.split_last().expect("a failure comes from a nightly run");
         match self.runs_missing(nights) {
@@ -447,9 +450,13 @@ impl<'a> FailureHistory<'a> {
         let needed = self.runs_to_resolve(nights)?;
         let last = nights.iter().rposition(|night| night.failures.contains_key(self.name))?;
         let later = nights[last + 1..].iter().filter(|night| night.gaps.is_empty());
-        let passed = later.map(|night| match night.refuted.contains(self.name) {
-            true => needed,
-            false => night.runs_of(&self.failure.test),
+        let passed = later.map(|night| {
+            // A retry that passes resolves the failure at once.
+            if night.refuted.contains(self.name) {
+                needed
+            } else {
+                night.runs_of(&self.failure.test)
+            }
         });
         (last + 1 < nights.len()).then(|| needed.saturating_sub(passed.sum()))
     }

@@ -299,7 +299,10 @@ impl RunSummary {
         let serde_json::Value::Object(fields) = serde_json::from_str(line).ok()? else {
             return None;
         };
-        fields.get("verdict")?;
+        if !fields.contains_key("verdict") {
+            return None;
+        }
+        // A line has only some of the fields, so start from an empty summary.
         let mut all = serde_json::to_value(RunSummary::of(&RunRecord::of("", 0))).ok()?;
         for (name, value) in fields {
             match name.as_str() {
@@ -482,7 +485,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         avoided: &run.avoided,
         verdict: run.verdict,
         signature: signature(run),
-        reason: Some(run.reason.clone()).filter(|reason| !reason.is_empty()),
+        reason: (!run.reason.is_empty()).then(|| run.reason.clone()),
         sentence,
         also: also.unwrap_or_default(),
         trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),

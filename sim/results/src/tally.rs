@@ -8,8 +8,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::run_summary::{DefectMet, RunSummary};
-use detsim_record::Verdict;
 use detsim_record::words::counted;
+use detsim_record::{Policy, Verdict};
 
 /// The name of all generated scenarios.
 pub const GENERATED: &str = "swarm";
@@ -57,6 +57,7 @@ pub struct Counted<T> {
 }
 
 impl<T> Counted<T> {
+    /// `None` if there are no runs.
     fn of(item: T, runs: &[&RunSummary]) -> Option<Counted<T>> {
         let first = runs.iter().min_by_key(|run| run.key())?;
         Some(Counted {
@@ -161,7 +162,9 @@ pub fn precautions<'a>(
     avoided: impl IntoIterator<Item = &'a String>,
 ) -> Vec<String> {
     let explained = accepts.into_iter().map(|name| match name.as_str() {
-        "unfixed" => "unfixed (the known bugs that no patch release of this minor version fixes)",
+        Policy::UNFIXED => {
+            "unfixed (the known bugs that no patch release of this minor version fixes)"
+        }
         name => name,
     });
     let names = Vec::from_iter(explained).join(", ");

@@ -64,6 +64,7 @@ impl Model {
     }
 }
 
+/// Whether a request with this reply may have changed the state.
 fn has_effect(body: &Body) -> bool {
     match body {
         Body::DeleteRange { deleted, .. } => *deleted > 0,
@@ -106,6 +107,8 @@ impl Answer {
     }
 }
 
+/// Compares the reply that a client `got` with the model's `usual` reply, whose ties are in the
+/// order of their keys. `sorted` yields the lists of `Answer::sorted` that no range has used.
 fn txns(
     txn: &Txn,
     got: &TxnReply,
@@ -154,18 +157,21 @@ fn txns(
     })
 }
 
+/// Like [`txns`], for one range.
 fn ranges(
     range: &Range,
     got: &RangeReply,
     usual: &RangeReply,
     sorted: &mut Iter<'_, Vec<KeyValue>>,
 ) -> Agreement {
-    let candidates = (range.sort_target != SortTarget::Key).then(|| sorted.next()).flatten();
-    pairs(&got.kvs, &usual.kvs).or_else(|wrong| {
+    let candidates = if range.sort_target == SortTarget::Key { None } else { sorted.next() };
+    if let Err(wrong) = pairs(&got.kvs, &usual.kvs) {
         let is_allowed = got.kvs.len() == usual.kvs.len()
             && candidates.is_some_and(|candidates| differs_in_ties(range, &got.kvs, candidates));
-        if is_allowed { Ok(()) } else { Err(wrong) }
-    })?;
+        if !is_allowed {
+            return Err(wrong);
+        }
+    }
     field("count", got.count, usual.count)?;
     field("more", got.more, usual.more)
 }
@@ -182,6 +188,7 @@ fn differs_in_ties(range: &Range, got: &[KeyValue], candidates: &[KeyValue]) -> 
     })
 }
 
+/// Compares two lists of pairs, and describes the first difference.
 fn pairs(got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
     let same =
         got.iter().zip(usual).take_while(|(got, usual)| is_consistent_with(usual, got)).count();
@@ -212,8 +219,11 @@ fn revision(got: i64, due: i64) -> Agreement {
 }
 
 fn field<T: Debug + PartialEq>(name: &str, got: T, due: T) -> Agreement {
-    let text = || format!("{name} is {got:?} instead of {due:?}");
-    if got == due { Ok(()) } else { Err(Disagreement { rule: Rule::WrongReply, text: text() }) }
+    if got == due {
+        return Ok(());
+    }
+    let text = format!("{name} is {got:?} instead of {due:?}");
+    Err(Disagreement { rule: Rule::WrongReply, text })
 }
 
 /// Whether the model's pair `kv` equals the pair that a client has `seen`, in every field that the

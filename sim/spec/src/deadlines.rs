@@ -120,10 +120,8 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
     }
     // The check is slow only while it waits for a peer that does not answer.
     let has_peer = history.processes.iter().any(|it| it.member != member);
-    process
-        .flag("corrupt-check-time")
-        .filter(|it| has_peer && !["0", "0s"].contains(it))
-        .map(|_| "its periodic corruption check")
+    let is_checking = !matches!(process.flag("corrupt-check-time"), None | Some("0" | "0s"));
+    (has_peer && is_checking).then_some("its periodic corruption check")
 }
 
 /// How long a link with this bandwidth takes to carry all the data that clients have put.
@@ -131,6 +129,7 @@ pub fn transfer(history: &History, bytes_per_s: u64) -> Duration {
     time_for(Bounds::of(history, None).database_bytes, bytes_per_s)
 }
 
+/// How long `bytes` take at this rate, rounded down to milliseconds.
 fn time_for(bytes: u64, bytes_per_s: u64) -> Duration {
     Duration::from_millis(bytes.saturating_mul(1_000) / bytes_per_s.max(1))
 }
@@ -176,6 +175,7 @@ impl Bounds {
         let mut leases = 0;
         let mut compactions = 0;
         let is_physical = |call: &Call| matches!(call, Call::Compact { physical: true, .. });
+        // Only the deadline of a physical compaction depends on the number of keys.
         let needs_keys = history.operations.iter().any(|it| is_physical(&it.call));
         let mut keys = BTreeSet::new();
         let bulk =
@@ -191,7 +191,9 @@ impl Bounds {
                 rows += 2;
                 bulk_bytes += bulk(&put.value);
                 bytes += row_bytes(put_bytes(put));
-                keys.extend(needs_keys.then_some(&put.key));
+                if needs_keys {
+                    keys.insert(&put.key);
+                }
             }
         }
         let mut keys = keys.len() as u64;
@@ -323,7 +325,8 @@ impl Bounds {
 
     /// How long it takes to read and write the whole database once.
     fn rewrite(&self) -> Duration {
-        Duration::from_millis(self.database_bytes.saturating_mul(1_000) / REWRITE_RATE + 1)
+        // Add a millisecond, because `time_for` rounds down.
+        time_for(self.database_bytes, REWRITE_RATE) + Duration::from_millis(1)
     }
 
     /// An exclusive bound on the time that a leader change adds to a lease. The new leader adds an

@@ -53,15 +53,17 @@ pub fn key_value(kv: &KeyValue) -> String {
 
 /// Describes a put or a delete. `kv` is the key-value pair as a watch event has it.
 pub fn change(kv: &KeyValue, is_delete: bool) -> String {
-    match is_delete {
-        true => format!("the delete of {:?} at revision {}", kv.key, kv.mod_revision),
-        false => format!("the put of {}", key_value(kv)),
+    if is_delete {
+        format!("the delete of {:?} at revision {}", kv.key, kv.mod_revision)
+    } else {
+        format!("the put of {}", key_value(kv))
     }
 }
 
 /// Describes two key-value pairs that differ. A long common prefix of the values is left out, so
 /// that truncation does not hide the first difference.
 pub fn differing(one: &KeyValue, other: &KeyValue) -> (String, String) {
+    // How many equal bytes are shown before the first difference.
     const CONTEXT: usize = 40;
     let same = one.value.0.iter().zip(other.value.0.iter()).take_while(|(a, b)| a == b).count();
     let show = |kv: &KeyValue| match same.checked_sub(CONTEXT) {
@@ -76,6 +78,7 @@ pub fn differing(one: &KeyValue, other: &KeyValue) -> (String, String) {
 
 /// A value, truncated if long.
 fn value(value: &Blob) -> String {
+    // A value of up to this many bytes is shown whole. Of a longer one, a quarter as many show.
     const SHOWN_MAX: usize = 400;
     match value.0.len() {
         ..=SHOWN_MAX => format!("{value:?}"),

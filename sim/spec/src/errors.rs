@@ -48,6 +48,8 @@ pub enum Meaning {
     Other,
 }
 
+/// The HTTP paths that every release serves.
+const ALWAYS_SERVED: [&str; 3] = ["/health", "/metrics", "/version"];
 /// Substrings of the errors that mean `Connection`.
 const OF_CONNECTIONS: [&str; 4] = [REFUSED, CONNECTION_LOST, UNCONNECTED, "not capable"];
 /// Substrings of the failed health checks that assert an alarm or a role.
@@ -77,7 +79,7 @@ pub fn bare(text: &str) -> &str {
     let text = text.strip_prefix(STREAM_BROKE).unwrap_or(text);
     text.strip_prefix("rpc error: ")
         .and_then(|it| it.split_once(" desc = "))
-        .map_or(text, |it| it.1)
+        .map_or(text, |(_, description)| description)
 }
 
 /// Classifies the error `text` that a call has received.
@@ -103,12 +105,10 @@ pub fn meaning(call: &Call, text: &str) -> Meaning {
 /// Whether an error shows that the cluster does not serve, even if what the error asserts is true.
 /// For requests that are not about keys or leases, only a timeout shows that.
 pub fn is_unserved(call: &Call, text: &str) -> bool {
-    match Model::covers(call) {
-        true => {
-            meaning(call, text) != Meaning::Assertion
-                || [NO_SPACE, CORRUPT, LEARNER].contains(&text)
-        }
-        false => is_timeout(&Outcome::Fail(text.to_owned())) && !waits(call),
+    if Model::covers(call) {
+        meaning(call, text) != Meaning::Assertion || [NO_SPACE, CORRUPT, LEARNER].contains(&text)
+    } else {
+        is_timeout(&Outcome::Fail(text.to_owned())) && !waits(call)
     }
 }
 
@@ -179,27 +179,30 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
         "unhealthy cluster" | "re-configuration failed due to not enough started members" => {
             matches!(call, MemberAdd { .. } | MemberRemove { .. } | MemberPromote { .. })
         }
-        it if it.starts_with("can only promote a learner member") => {
+        error if error.starts_with("can only promote a learner member") => {
             matches!(call, MemberPromote { .. })
         }
         UNHEALTHY_FOR_NO_REASON => is_http,
         "not leader" | "bad leader transferee" => matches!(call, Call::MoveLeader { .. }),
-        it if it.contains("downgrade") => matches!(call, Call::Downgrade { .. }),
-        it if it.starts_with("election: ") || it.starts_with("mutex: ") => {
-            service_error_applies(call, it)
+        error if error.contains("downgrade") => matches!(call, Call::Downgrade { .. }),
+        error if error.starts_with("election: ") || error.starts_with("mutex: ") => {
+            service_error_applies(call, error)
         }
-        it if it.starts_with("HTTP 503") && OF_STATE.iter().any(|part| it.contains(part)) => {
+        error
+            if error.starts_with("HTTP 503")
+                && OF_STATE.iter().any(|part| error.contains(part)) =>
+        {
             is_http
         }
-        it if it.starts_with("HTTP 4") => {
-            matches!(call, Call::Http { path } if !["/health", "/metrics", "/version"].contains(&&**path))
+        error if error.starts_with("HTTP 4") => {
+            matches!(call, Call::Http { path } if !ALWAYS_SERVED.contains(&path.as_str()))
         }
         // gRPC's own limits, and methods that a release lacks.
-        it if it.contains("message larger than max") => !is_http,
-        it if it.starts_with("RangeStream ") => {
-            matches!(call, Call::Range(range) if stream_refusal(range) == Some(it))
+        error if error.contains("message larger than max") => !is_http,
+        error if error.starts_with("RangeStream ") => {
+            matches!(call, Call::Range(range) if stream_refusal(range) == Some(error))
         }
-        it if it.starts_with("unknown method") => {
+        error if error.starts_with("unknown method") => {
             matches!(call, Call::Range(it) if it.streamed)
                 || matches!(call, Call::Downgrade { .. } | Call::Auth(_))
         }
@@ -207,15 +210,12 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
     })
 }
 
+/// Whether a call can get one of the model's refusals.
 fn refusal_applies(call: &Call, refusal: Refusal) -> bool {
     match call {
         Call::HashKv { .. } => matches!(refusal, Refusal::Compacted | Refusal::FutureRevision),
-        Call::Concurrency(call) if refusal == Refusal::Compacted => matches!(
-            **call,
-            ConcurrencyCall::Lock(_)
-                | ConcurrencyCall::Campaign { .. }
-                | ConcurrencyCall::Observe { .. }
-        ),
+        // A call that waits does so with a watch, which a compaction can cancel.
+        Call::Concurrency(_) if refusal == Refusal::Compacted => waits(call),
         Call::Concurrency(call) => {
             call.contender().is_some()
                 && matches!(refusal, Refusal::LeaseNotFound | Refusal::TooManyOps)
@@ -224,6 +224,7 @@ fn refusal_applies(call: &Call, refusal: Refusal) -> bool {
     }
 }
 
+/// Whether a call can get this error of the `Lock` or the `Election` service.
 fn service_error_applies(call: &Call, text: &str) -> bool {
     let Call::Concurrency(call) = call else { return false };
     match **call {

@@ -74,6 +74,7 @@ impl AppWatch<'_> {
         position(self.request, &self.messages)
     }
 
+    /// Whether the member cancelled the watch because its next revision was compacted.
     pub fn is_compacted(&self) -> bool {
         self.messages.iter().any(|it| it.message.compact_revision > 0)
     }
@@ -81,8 +82,8 @@ impl AppWatch<'_> {
     /// Whether the member or a fault may have ended the watch. Otherwise the application closed it
     /// on purpose.
     pub fn is_broken(&self, history: &History) -> bool {
-        let (facts, Operation { invoked, completed, member, .. }) =
-            (history.facts(), self.operation);
+        let facts = history.facts();
+        let Operation { invoked, completed, member, .. } = self.operation;
         let is_lost = self.operation.reply().is_none()
             && (facts.disturbances().any(|at| (*invoked..*completed).contains(&at))
                 || facts.faults.instant.iter().any(|it| it.at == *completed)

@@ -41,6 +41,7 @@ pub(crate) struct Data {
     pub(super) voters: OnceCell<Vec<(Time, Vec<u64>)>>,
 }
 
+/// All regressions of a history, in the order of invocation.
 fn regressions(history: &History) -> Vec<Regression> {
     let requests = history.operations.iter().filter(|it| it.call.is_linearizable());
     let returned = requests.clone().filter_map(|it| Some((it.revision()?, it)));
@@ -51,8 +52,12 @@ fn regressions(history: &History) -> Vec<Regression> {
         if let Some((revision, earlier)) =
             highest.before(later).filter(|(highest, _)| served_at < *highest)
         {
-            let (ahead, behind, at) = (earlier.member, later.member, later.completed);
-            found.push(Regression { ahead, behind, at, by: (revision - served_at) as usize });
+            found.push(Regression {
+                ahead: earlier.member,
+                behind: later.member,
+                at: later.completed,
+                by: (revision - served_at) as usize,
+            });
         }
     }
     found
@@ -113,8 +118,11 @@ impl<'a> Case<'a> {
         let is_about = |write: &&Operation| {
             self.cited().any(|it| it.id == write.id || shares_a_key(&it.call, &write.call))
         };
-        self.regression_after(at).map_or_else(|| writes.iter().any(is_about), fits)
-            && !self.lacks_older_data(first.invoked, writes)
+        let is_explained = match self.regression_after(at) {
+            Some(regression) => fits(regression),
+            None => writes.iter().any(is_about),
+        };
+        is_explained && !self.lacks_older_data(first.invoked, writes)
     }
 
     /// Whether a member may have skipped an entry in a crash. Each crash skips at most one entry.

@@ -1,6 +1,7 @@
 //! Decides whether a finding has the evidence of a known bug of etcd. Each predicate looks only at
 //! the finding's own members, operations, watch or lease, so an unrelated fault cannot match.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
@@ -18,7 +19,8 @@ use crate::check::support::replay::compactions;
 use crate::check::voters;
 
 /// How long after its response a member may still be applying or saving a request. etcd commits its
-/// database every 100 ms.
+/// database every 100 ms. The rest is a chosen margin for slow disks: a longer one would let a bug's
+/// label cover more unrelated failures.
 pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
 /// The keys in the first chunk of a streamed range.
 const FIRST_CHUNK_KEYS: usize = 10;
@@ -120,6 +122,7 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// The crashes that may have interrupted the compaction of a deletion.
     pub fn crashes_after_compacting_a_deletion(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
         self.crashes().filter(|&(_, crashed)| {
             self.compacted_deletions()
@@ -251,9 +254,9 @@ impl<'a> Case<'a> {
     /// Whether the read includes everything from before the removal of member `id`. The last voter
     /// knows that the removal is committed, so the bug cannot hide earlier writes.
     fn lacks_only_what_followed_a_removal(&self, read: &Operation, id: u64) -> bool {
-        let removals =
-            self.earlier().filter(|it| it.call == Call::MemberRemove { id } && !had_no_effect(it));
-        removals.take(1).any(|removal| {
+        let removal =
+            self.earlier().find(|it| it.call == Call::MemberRemove { id } && !had_no_effect(it));
+        removal.is_some_and(|removal| {
             self.earlier()
                 .filter(|it| it.precedes(removal))
                 .all(|it| it.revision() <= read.revision())
@@ -426,7 +429,7 @@ impl<'a> Case<'a> {
 
     /// Whether the watch has received two events for the same key and revision.
     pub fn watch_repeats_an_event(&self) -> bool {
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         let mut events = self.received().flat_map(|it| it.message.events.iter());
         events.any(|it| !seen.insert((it.kv.mod_revision, &it.kv.key)))
     }
@@ -445,7 +448,8 @@ impl<'a> Case<'a> {
 
     /// The first revision that the watch had to deliver.
     fn start(&self) -> Option<i64> {
-        match self.watch()?.1.start_revision {
+        let (_, watch) = self.watch()?;
+        match watch.start_revision {
             0 => Some(self.received().next()?.message.revision + 1),
             start => Some(start),
         }

@@ -18,7 +18,6 @@ pub use detsim_spec::defects::*;
 pub(crate) use self::divergence::Data;
 use self::evidence::Case;
 use self::signs::{SIGNS, Symptoms};
-use crate::check::Checker;
 
 /// Returns a label for each known bug whose evidence the finding has. `data` is a cache, and must
 /// be used for one run only.

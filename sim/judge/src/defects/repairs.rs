@@ -13,6 +13,7 @@ use detsim_spec::requests::{edit_ranges, ranges};
 use super::evidence::Case;
 use crate::check::{self, Checker, Selection};
 
+/// The request and the mutable body of an answered operation.
 fn body(operation: &mut Operation) -> Option<(&Call, &mut Body)> {
     let Some(Outcome::Ok(reply)) = &mut operation.outcome else { return None };
     Some((&operation.call, &mut reply.body))
@@ -31,7 +32,7 @@ fn forget_leases(range: &Range, reply: &mut RangeReply) {
 impl Case<'_> {
     /// Runs the checkers again on a repaired copy of the history.
     fn findings_in(&self, repaired: &History, checkers: &[Checker]) -> Vec<Finding> {
-        let internals = Some(self.internals).filter(|it| !it.committed.is_empty());
+        let internals = (!self.internals.committed.is_empty()).then_some(self.internals);
         let reports = check::unabridged(repaired, internals, &Selection::of(checkers));
         reports.into_iter().flat_map(|report| report.findings).collect()
     }

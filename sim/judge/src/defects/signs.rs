@@ -1,12 +1,11 @@
 //! How each known bug shows in a finding. A bug that is not listed cannot be distinguished from
 //! real corruption, so a run that hits it fails without a label.
 
-use detsim_record::{ExitCause, Rule};
+use detsim_record::{Checker, ExitCause, Rule};
 
 use self::Symptoms::Rules;
 use super::evidence::Case;
 use super::leases::Race;
-use crate::defects::Checker;
 
 /// The findings that a known bug can cause.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +41,7 @@ const REPEATED_EVENTS: Symptoms =
 /// evidence.
 type Sign = (&'static str, Symptoms, fn(&Case<'_>) -> bool);
 
+/// The signs of each known bug that can be recognized, under its name in `DEFECTS`.
 pub(super) const SIGNS: &[Sign] = &[
     ("13632", Rules(&[Rule::CallsMiscounted]), |case| case.renewal_was_cancelled()),
     ("13766", WRONG_DATA, |case| case.skipped_an_entry_in_a_crash()),

@@ -83,8 +83,10 @@ impl Defect {
     /// The first release after an affected `release` that no longer has the bug, if there is one.
     pub fn fixed_after(&self, release: Release) -> Option<Release> {
         (release.minor..=NEWEST_MINOR).find_map(|minor| {
-            let range = self.range_of(release.max(Release { minor, patch: 0 }));
-            Some(Release { minor, patch: range.map_or(Some(0), |it| it.fixed)? })
+            match self.range_of(release.max(Release { minor, patch: 0 })) {
+                Some(affected) => affected.fixed.map(|patch| Release { minor, patch }),
+                None => Some(Release { minor, patch: 0 }),
+            }
         })
     }
 }

@@ -25,6 +25,7 @@ use detsim_record::{
 };
 use lease::Leases;
 pub use lease::{Lease, TTL_MAX_S};
+use queues::Queues;
 pub(crate) use range::{by_target, shown, stream_refusal};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use store::Change;
@@ -82,7 +83,7 @@ pub struct Model {
     revision: i64,
     compact_revision: i64,
     store: Store,
-    queues: queues::Queues,
+    queues: Queues,
     leases: Leases,
     /// The number of changes in the store when the current request began.
     begun: usize,
@@ -96,7 +97,7 @@ impl Model {
             revision: 1,
             compact_revision: -1,
             store: Store::default(),
-            queues: Default::default(),
+            queues: Queues::default(),
             leases: Leases::default(),
             begun: 0,
         }
@@ -302,7 +303,8 @@ impl Model {
         for kv in self.store.live().filter(|kv| kv.lease != 0) {
             self.leases.reattach(&kv.key, 0, kv.lease);
         }
-        (self.revision, self.compact_revision) = (imported.revision, imported.compact_revision);
+        self.revision = imported.revision;
+        self.compact_revision = imported.compact_revision;
         self.begun = self.store.changes().len();
     }
 
@@ -346,8 +348,8 @@ impl Model {
             self.leases.undo();
         }
         while self.store.changes().len() > to.changes {
-            let (key, from, to) = self.store.undo();
-            self.leases.reattach(&key, from, to);
+            let (key, undone_lease, restored_lease) = self.store.undo();
+            self.leases.reattach(&key, undone_lease, restored_lease);
         }
         self.queues.truncate(to.changes);
         self.revision = to.revision;
@@ -470,6 +472,7 @@ impl Model {
         prev_kv
     }
 
+    /// Executes a deletion. Returns the number of deleted keys, and their pairs if requested.
     fn delete_range(&mut self, delete: &DeleteRange) -> (i64, Vec<KeyValue>) {
         let span = Span::new(&delete.key, &delete.range_end);
         let found: Vec<KeyValue> = self.store.range(span).cloned().collect();

@@ -9,10 +9,12 @@ use detsim_record::{Blob, Range, RangeReply, SortOrder, SortTarget};
 use super::store::Store;
 use super::{Span, range};
 
-/// A span with at most this many keys gets no index, and is sorted for each request.
+/// A span with at most this many keys gets no index, and is sorted for each request. The
+/// number is chosen, and affects only speed.
 const KEYS_MIN: usize = 32;
 
 /// The indexed queues of contenders, by the `key` and `range_end` of the ranges that read them.
+/// The mutex lets a read, which has only `&Model`, bring an index up to date.
 #[derive(Debug, Default)]
 pub(super) struct Queues(Mutex<BTreeMap<(Blob, Blob), Queue>>);
 
@@ -45,7 +47,7 @@ impl Queues {
         if !is_of_queue || store.range(span).nth(KEYS_MIN).is_none() {
             return None;
         }
-        let mut all = self.0.lock().ok()?;
+        let mut all = self.0.lock().expect("no reply has panicked");
         let queue = all.entry((range.key.clone(), range.range_end.clone())).or_insert_with(|| {
             let mut queue = Queue { changes: store.changes().len(), ..Queue::default() };
             store.range(span).for_each(|kv| queue.set(&kv.key, Some(kv.create_revision)));
@@ -66,7 +68,7 @@ impl Queues {
             SortOrder::Descend => all.rev().take(2).collect(),
             _ => all.take(2).collect(),
         };
-        if matches!(ends[..], [first, second] if first.0 == second.0) {
+        if matches!(ends[..], [(first, _), (second, _)] if first == second) {
             return None;
         }
         let kvs = ends.into_iter().filter_map(|(_, key)| Some(store.last(store.find(key)?)));
@@ -83,6 +85,7 @@ impl Queues {
 }
 
 impl Queue {
+    /// Records a key's create revision, or its deletion for `None`.
     fn set(&mut self, key: &Blob, created: Option<i64>) {
         if let Some(before) = self.created.remove(key) {
             self.order.remove(&(before, key.clone()));

@@ -27,6 +27,7 @@ pub(super) fn reply<'a>(range: &Range, kvs: impl Iterator<Item = &'a KeyValue>) 
     }
     let mut found: Vec<&KeyValue> = kvs.collect();
     let count = found.len() as i64;
+    // Like 0, a negative limit means no limit.
     let limit = usize::try_from(range.limit).unwrap_or(0);
     let is_filtered = has_filters(range);
     let is_ordered = range.sort_order != SortOrder::None;
@@ -63,6 +64,7 @@ pub fn stream_refusal(range: &Range) -> Option<&'static str> {
     }
 }
 
+/// Whether a pair passes the range's filters on revisions. A bound of 0 is no bound.
 fn passes(range: &Range, kv: &KeyValue) -> bool {
     let within =
         |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);

@@ -9,6 +9,7 @@ pub fn with_code(code: &str, text: &str) -> String {
     format!("rpc error: code = {code} desc = {text}")
 }
 
+/// Defines `Refusal` from a table. Each row has a variant, its gRPC status code and its text.
 macro_rules! refusals {
     ($($(#[$doc:meta])* $name:ident $code:ident $text:literal;)*) => {
         /// An error that the request and the state of the store determine.
@@ -73,7 +74,8 @@ impl Refusal {
     /// with.
     pub fn from_miscoded(text: &str) -> Option<(Refusal, &str)> {
         let (code, text) = text.strip_prefix("rpc error: code = ")?.split_once(" desc = ")?;
-        Refusal::from_text(text).filter(|it| it.code() != code).zip(Some(code))
+        let refusal = Refusal::from_text(text)?;
+        (refusal.code() != code).then_some((refusal, code))
     }
 
     /// Whether the refusal depends only on the request, not on the state.

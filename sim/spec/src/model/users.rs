@@ -57,9 +57,9 @@ impl Users {
             AuthCall::UserDelete { user }
             | AuthCall::UserPassword { user, .. }
             | AuthCall::UserGet { user } => no_user(user),
-            AuthCall::UserGrant { user, role } => {
-                no_user(user).or(no_role(role).filter(|_| role != ROOT))
-            }
+            // The root role can be granted before it exists.
+            AuthCall::UserGrant { user, role } if role == ROOT => no_user(user),
+            AuthCall::UserGrant { user, role } => no_user(user).or(no_role(role)),
             AuthCall::UserRevoke { user, role } => no_user(user)
                 .or_else(|| (!self.users[user].contains(role)).then_some(ROLE_NOT_GRANTED)),
             AuthCall::RoleDelete { role }
@@ -146,7 +146,9 @@ impl Users {
             AuthCall::UserRevoke { user, role } => {
                 self.users.entry(user.clone()).or_default().remove(role);
             }
-            AuthCall::RoleAdd { role } => drop(self.roles.insert(role.clone(), Vec::new())),
+            AuthCall::RoleAdd { role } => {
+                self.roles.insert(role.clone(), Vec::new());
+            }
             AuthCall::RoleDelete { role } => {
                 self.roles.remove(role);
                 for roles in self.users.values_mut() {
@@ -178,12 +180,13 @@ impl Users {
         }
         let Some(roles) = user.and_then(|user| self.users.get(user)) else { return false };
         let grants = || roles.iter().filter_map(|role| self.roles.get(role)).flatten();
-        let with = |other: Right| grants().filter(move |grant| grant.right != other);
+        // The grants with `ReadWrite` count for both needs, so select by the right that does not.
+        let except = |other: Right| grants().filter(move |grant| grant.right != other);
         roles.contains(ROOT)
             || match need {
                 Need::Root => false,
-                Need::Read(key, range_end) => cover(with(Right::Write), key, range_end),
-                Need::Write(key, range_end) => cover(with(Right::Read), key, range_end),
+                Need::Read(key, range_end) => cover(except(Right::Write), key, range_end),
+                Need::Write(key, range_end) => cover(except(Right::Read), key, range_end),
             }
     }
 }
@@ -193,7 +196,7 @@ fn cover<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_end
     let grants: Vec<_> = grants.map(|grant| limits(&grant.key, &grant.range_end)).collect();
     let (mut reached, mut end) = limits(key, range_end);
     if end.as_ref().is_some_and(|end| *end <= reached) {
-        end = limits(key, &Blob::default()).1;
+        (_, end) = limits(key, &NO_END);
     }
     while end.as_ref().is_none_or(|end| reached < *end) {
         let here = grants.iter().filter(|(start, _)| *start <= reached);

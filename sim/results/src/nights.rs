@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_record::words::counted;
+use detsim_record::{Build, Environment, Verdict};
 use serde::{Deserialize, Serialize};
 
 pub use crate::tally::GENERATED;
 use crate::tally::Tally;
-use detsim_record::words::counted;
-use detsim_record::{Build, Environment, Verdict};
 
 /// The entry in [`Night::gaps`] for a nightly run that a signal ended.
 pub const INTERRUPTED: &str = "the night was interrupted";

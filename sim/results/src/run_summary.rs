@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use detsim_record::diagnosis::{self, Diagnosis};
+use detsim_record::{Obligations, RunRecord, ServerBinary, Situation, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::command;
-use detsim_record::diagnosis::{self, Diagnosis};
-use detsim_record::{Obligations, RunRecord, ServerBinary, Situation, Verdict};
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

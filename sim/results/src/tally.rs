@@ -5,11 +5,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use detsim_record::words::counted;
+use detsim_record::{Policy, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::run_summary::{DefectMet, RunSummary};
-use detsim_record::words::counted;
-use detsim_record::{Policy, Verdict};
 
 /// The name of all generated scenarios.
 pub const GENERATED: &str = "swarm";

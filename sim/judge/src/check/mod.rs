@@ -27,14 +27,6 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Call, CheckReport, External, History, Internals, Unknown};
 pub use detsim_record::{Checker, Exemption, UnknownChecker};
-pub use safety::linearizability::calls::{Calls, mix};
-pub use safety::linearizability::longest_order;
-pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;
-pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
-pub use selection::Selection;
-pub(crate) use stores::Owners;
-pub use support::attribution::attribute_entries;
-pub(crate) use white_box::membership::voters;
 
 use self::health::Health;
 use self::liveness::{recovery, responsiveness};
@@ -51,6 +43,14 @@ use self::stores::{Forced, Served, Store, Undecoded, View};
 use self::support::floors::Floors;
 use self::support::progress::Progress;
 use self::white_box::{flags, log, membership, raft, replicas, resources};
+pub use safety::linearizability::calls::{Calls, mix};
+pub use safety::linearizability::longest_order;
+pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;
+pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
+pub use selection::Selection;
+pub(crate) use stores::Owners;
+pub use support::attribution::attribute_entries;
+pub(crate) use white_box::membership::voters;
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first
 /// few findings of each rule, and counts the others.

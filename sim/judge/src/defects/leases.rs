@@ -6,12 +6,12 @@ use detsim_record::{
     Body, Call, Command, Committed, FaultKind, LastingFault, MemberIndex, Operation, Outcome,
     Release, Rule, Time,
 };
-
-use super::evidence::{Case, IN_PROGRESS};
-use crate::check::UNAVAILABLE_RENEWALS;
 use detsim_spec::deadlines::{catch_up, request_timeout};
 use detsim_spec::model::{NOT_PRIMARY, TTL_MAX_S};
 use detsim_spec::outcomes::is_client_timeout;
+
+use super::evidence::{Case, IN_PROGRESS};
+use crate::check::UNAVAILABLE_RENEWALS;
 
 /// Whether a leader of this release revokes nothing while its raft loop is stuck on the disk
 /// (etcd-io/etcd#17465 and #17425).

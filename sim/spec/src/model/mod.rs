@@ -17,12 +17,14 @@ mod txn;
 pub mod users;
 mod validate;
 
-pub use crate::span::Span;
-pub use access::Access;
 use detsim_record::{
     Blob, Body, Call, Command, DeleteRange, History, Imported, KeyValue, Put, Range, RangeReply,
     Restored, Settings, SortTarget,
 };
+
+use crate::requests::edit_ranges;
+pub use crate::span::Span;
+pub use access::Access;
 use lease::Leases;
 pub use lease::{Lease, TTL_MAX_S};
 use queues::Queues;
@@ -30,8 +32,6 @@ pub(crate) use range::{by_target, shown, stream_refusal};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use store::Change;
 use store::Store;
-
-use crate::requests::edit_ranges;
 
 /// The successful replies that the model allows for a request. They differ only in ties, which are
 /// keys with equal sort values: in their order, and in which of them a limit drops.

@@ -14,9 +14,9 @@ use std::time::Duration;
 use detsim_record::{
     Call, Exemption, FaultKind, History, MemberIndex, Operation, PerMember, Time, Waiver,
 };
+use detsim_spec::deadlines::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
 
 use super::{Health, Scope, Span, Window, load, service};
-use detsim_spec::deadlines::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
 
 /// The parts of the cluster that must work for a member to meet an obligation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use detsim_record::{
     Exemption, History, Internals, MemberIndex, PerMember, Processes, RaftEvent, RaftFact,
     RaftRole, RaftState, Time, Waiver,
 };
+use detsim_spec::deadlines::REDIAL;
 
 use super::Health;
 use super::windows::{Scope, Window};
 use crate::check::white_box::membership;
-use detsim_spec::deadlines::REDIAL;
 
 /// An interval in which a member has the same working leader, or lacks one for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,6 @@ use detsim_record::{
     Call, Exemption, FaultKind, History, InstantFault, Internals, LastingFault, LinkEnd,
     MemberIndex, OpId, Outcome, PerMember, Time, Waiver,
 };
-
 use detsim_spec::deadlines::{IN_FLIGHT, READ_INDEX_RETRY, REDIAL, RETRANSMISSION, stop};
 
 /// What a window covers.

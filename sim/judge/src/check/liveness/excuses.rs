@@ -4,11 +4,6 @@
 
 use std::time::Duration;
 
-use Exemption::{
-    BusyHarness, ClientTimeout, CompactedObserver, FutureRevision, LeaderTransfer,
-    MembershipChange, OvertakenProposal, Quota, SlowHardware, SlowReader, StreamLimit,
-    WatcherLimit,
-};
 use detsim_record::{
     Call, ConcurrencyCall, Exemption, FaultKind, History, Operation, QuietPeriod, Rule, Waiver,
 };
@@ -22,6 +17,11 @@ use crate::check::Health;
 use crate::check::health::{Needs, Scope, Window};
 use crate::check::support::concurrency::requested;
 use crate::check::support::replay::compactions;
+use Exemption::{
+    BusyHarness, ClientTimeout, CompactedObserver, FutureRevision, LeaderTransfer,
+    MembershipChange, OvertakenProposal, Quota, SlowHardware, SlowReader, StreamLimit,
+    WatcherLimit,
+};
 
 /// A row of the table.
 type Excuse = fn(&Health<'_>, &Obligation<'_>) -> Option<Waiver>;

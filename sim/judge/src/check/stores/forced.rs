@@ -4,8 +4,9 @@
 
 use std::ops::RangeInclusive;
 
-use super::Store;
 use detsim_record::{History, Internals, Time};
+
+use super::Store;
 
 /// A run in which `--force-new-cluster` may have discarded committed entries, or reused a term.
 pub(in crate::check) struct Forced {

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{Committed, History, Internals, MemberIndex, Operation, Release, Time};
-
 use detsim_spec::model::Change;
 
 /// Before this release, the only voter of a cluster applies an entry while it is still writing it.

@@ -2,11 +2,11 @@
 //! enlarged voter set, even if other voters are down.
 
 use detsim_record::{Body, Call, History, OpId, Operation, Outcome, Rule, Time, Waiver};
+use detsim_spec::deadlines::REDIAL;
+use detsim_spec::describe;
 
 use crate::check::health::Health;
 use crate::check::report::Report;
-use detsim_spec::deadlines::REDIAL;
-use detsim_spec::describe;
 
 /// The error with which `--strict-reconfig-check` refuses an addition.
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";

@@ -1,10 +1,10 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
 use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Time, Waiver};
+use detsim_spec::describe;
 
 use crate::check::health::{Health, Scope, Window};
 use crate::check::report::{Evidence, Report};
-use detsim_spec::describe;
 
 /// Checks each member that was asked to stop while it led several voters.
 pub(super) fn check(

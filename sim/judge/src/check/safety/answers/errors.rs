@@ -7,17 +7,17 @@
 use detsim_record::{
     Alarm, AuthCall, Call, Command, FaultKind, MemberIndex, Operation, RaftRole, Time,
 };
-
-use super::{Fit, Known, members, require, waits};
-use crate::check::health::Needs;
-use crate::check::support::probes::Probe;
-use crate::check::support::progress::Progress;
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::errors::{
     CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
 };
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{INVALID_TOKEN, NO_SPACE};
+
+use super::{Fit, Known, members, require, waits};
+use crate::check::health::Needs;
+use crate::check::support::probes::Probe;
+use crate::check::support::progress::Progress;
 
 /// Checks the error `text`, which etcd can return for this kind of call in some state.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {

@@ -8,14 +8,14 @@ use detsim_record::{
     AlarmEntry, Blob, Body, Call, ConcurrencyCall, Header, KeyValue, Observation, Operation,
     Release, Reply,
 };
+use detsim_spec::describe;
+use detsim_spec::model::Span;
 
 use super::errors::may_have_alarm;
 use super::members::{member_list, moved_leader, named_leader};
 use super::{Fit, Known, require};
 use crate::check::health::Needs;
 use crate::check::support::concurrency::requested;
-use detsim_spec::describe;
-use detsim_spec::model::Span;
 
 /// A member accepts no proposals while it has this many committed entries left to apply
 /// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).

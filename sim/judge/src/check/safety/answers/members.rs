@@ -1,11 +1,11 @@
 //! Checks what responses say about the members and their leader.
 
 use detsim_record::{Body, Call, MemberEntry, Operation, RaftRole};
+use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 use super::fields::are_distinct;
 use super::{Fit, Known, require};
 use crate::check::health::Needs;
-use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 /// Checks a member list against its request and against the run's first list. With a raft log, the
 /// checker `membership` also compares it with the exact state.

@@ -12,11 +12,11 @@ use std::ops::RangeInclusive;
 use detsim_record::{
     Blob, Body, ConcurrencyCall, History, Observation, Operation, Operator, Rule, Target,
 };
+use detsim_spec::requests::{Step, Taken, taken};
 
 use crate::check::Report;
 use crate::check::support::concurrency::{Entrants, requested};
 use crate::check::support::real_time::HighestRevisions;
-use detsim_spec::requests::{Step, Taken, taken};
 
 /// For each name of a lock or election and each token: the last revision at which a response showed
 /// the contender's key, and the operation with that response.

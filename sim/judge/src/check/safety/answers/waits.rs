@@ -6,11 +6,11 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{Blob, Body, Call, ConcurrencyCall, Contender, Operation, Time};
+use detsim_spec::model::{Model, Span};
 
 use super::{Fit, Known, require};
 use crate::check::health::Needs;
 use crate::check::support::concurrency::{Entrants, oldest, requested};
-use detsim_spec::model::{Model, Span};
 
 /// For each contender's key and create revision, the revision at which that contender became the
 /// oldest.

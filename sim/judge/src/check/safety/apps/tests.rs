@@ -4,10 +4,10 @@ use detsim_record::{
     Assertion, Blob, Body, Call, Claim, ClientId, Command, Holding, MemberIndex, MemberName, Put,
     TimedClaim, Watch, WatchMessage,
 };
+use detsim_spec::model::Model;
 
 use super::*;
 use crate::check::tests::script::{Script, begins, ends, put, us};
-use detsim_spec::model::Model;
 
 /// The explanations for two applications' claims, each with its earliest and latest time in ms.
 fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{Call, Operation, Outcome, Rule, Time};
-
-use super::{Authorization, needs};
-use crate::check::report::{Evidence, Report};
 use detsim_spec::describe;
 use detsim_spec::model::users::Users;
 use detsim_spec::outcomes::DENIED;
+
+use super::{Authorization, needs};
+use crate::check::report::{Evidence, Report};
 
 /// An operation that is being checked.
 #[derive(Clone, Copy)]

@@ -19,6 +19,10 @@ use detsim_record::{
     AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, OpId,
     Operation, Outcome, Restored, Rule, Time, Unknown, Waiver, Watched,
 };
+use detsim_spec::errors::{NO_USER, bare};
+use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
+use detsim_spec::outcomes::{DENIED, OLD};
+use detsim_spec::requests::leases_of;
 
 use self::explain::Case;
 use self::phases::{AuthState, Phase};
@@ -26,10 +30,6 @@ use self::replies::Claim;
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::Report;
-use detsim_spec::errors::{NO_USER, bare};
-use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
-use detsim_spec::outcomes::{DENIED, OLD};
-use detsim_spec::requests::leases_of;
 
 /// The start key of a watch whose key is empty.
 static FIRST: Blob = Blob::short(b"\0");

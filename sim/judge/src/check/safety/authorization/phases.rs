@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{AuthCall, Call, Command, History, Internals, OpId, Operation, Outcome, Time};
+use detsim_spec::model::users::Users;
+use detsim_spec::outcomes::{Completion, completion};
 
 use crate::check::support::attribution::is_same_request;
 use crate::check::support::progress::applied_by;
-use detsim_spec::model::users::Users;
-use detsim_spec::outcomes::{Completion, completion};
 
 /// The most possible states at one time. Beyond that, the rest of the run is not checked, and
 /// the run is undecided. The number is chosen to bound the time of the check.

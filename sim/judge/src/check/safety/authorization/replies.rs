@@ -1,7 +1,6 @@
 //! Turns `Auth` responses into conditions that some possible state of users and roles must meet.
 
 use detsim_record::{Body, Call, Operation, Outcome, Reply, Rule};
-
 use detsim_spec::errors::NOT_ENABLED;
 use detsim_spec::model::users::{REFUSALS, Users};
 

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use detsim_record::{
     Call, CheckReport, Header, History, MemberIndex, Operation, Outcome, PerMember, Rule, Time,
 };
+use detsim_spec::describe;
+use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 
 use crate::check::Checker;
 use crate::check::report::Report;
 use crate::check::support::real_time::HighestRevisions;
-use detsim_spec::describe;
-use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 
 /// An operation that was answered, with the header of its reply.
 type Answered<'a> = (&'a Operation, Header);

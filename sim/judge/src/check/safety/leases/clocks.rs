@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use detsim_record::{History, Time};
-
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 /// The periods in which monotonic clocks ran fast.

@@ -22,13 +22,13 @@ use detsim_record::{
 };
 use detsim_spec::model::Model;
 use detsim_spec::outcomes::Completion;
-pub(in crate::check) use timeline::{Basis, Timeline};
 
 use self::items::{Items, Revisions, items};
 use self::observed::Observed;
 use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report, Violation};
+pub(in crate::check) use timeline::{Basis, Timeline};
 
 /// The rules that are checked for each operation that gets a place in the linear order.
 const ORDER: &[Rule] = &[

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{Blob, KeyValue, Time};
+use detsim_spec::model::Model;
 
 use crate::check::support::progress::Effect;
-use detsim_spec::model::Model;
 
 /// The source of a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

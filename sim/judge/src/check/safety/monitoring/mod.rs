@@ -14,12 +14,12 @@ use detsim_record::{
     Body, Call, CheckReport, History, Internals, Metrics, Operation, PerMember, RaftRole,
     RaftState, Rule, Time,
 };
+use detsim_spec::deadlines::TIMER_DELAY;
 
 use self::tallies::Tallies;
 use crate::check::Checker;
 use crate::check::report::Report;
 use crate::check::support::probes::Probe;
-use detsim_spec::deadlines::TIMER_DELAY;
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const REVISION: &str = "etcd_debugging_mvcc_current_revision";

@@ -2,11 +2,11 @@
 //! alerts treat that code as a failure of the cluster.
 
 use detsim_record::{Call, History, Operation, Rule, Time};
+use detsim_spec::deadlines::REQUEST_TIMEOUT_MIN;
+use detsim_spec::outcomes::is_client_timeout;
 
 use super::Scrape;
 use crate::check::report::Report;
-use detsim_spec::deadlines::REQUEST_TIMEOUT_MIN;
-use detsim_spec::outcomes::is_client_timeout;
 
 pub(crate) const UNAVAILABLE: &str =
     "grpc_server_handled_total{grpc_method=LeaseKeepAlive,grpc_code=Unavailable}";

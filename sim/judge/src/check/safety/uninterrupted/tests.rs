@@ -1,13 +1,13 @@
 //! Compares tampered run records with the reference run.
 
-use detsim_record::{Blob, Call, KeyValue, OpId, Outcome, WatchMessage, Watched};
-use detsim_record::{Finding, MemberEntry, RaftEvent, RunRecord, Time, Verdict};
-
-use super::*;
 use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::{self, Setup, VOCABULARY};
+use detsim_record::{Blob, Call, KeyValue, OpId, Outcome, WatchMessage, Watched};
+use detsim_record::{Finding, MemberEntry, RaftEvent, RunRecord, Time, Verdict};
 use detsim_spec::outcomes::NO_SPACE;
+
+use super::*;
 
 /// The scenario itself checks little: only replies, and it does no final read.
 const SCRIPT: &str = "cluster n1 n2 n3\nstart all\n\

@@ -10,10 +10,10 @@ use detsim_record::{
     History, Internals, MemberIndex, Operation, Outcome, RaftState, Rule, StatusSample, Time,
     Waiver, Watch, Watched,
 };
+use detsim_spec::describe;
 
 use crate::check::health::Health;
 use crate::check::report::Report;
-use detsim_spec::describe;
 
 /// The error that ends a require-leader watch.
 const NO_LEADER: &str = "etcdserver: no leader";

@@ -7,11 +7,11 @@ use detsim_record::{
     Call, Command, Committed, DowngradeAction, History, MembershipChange, Operation, Release, Rule,
     ServerProcess,
 };
+use detsim_spec::describe;
 
 use crate::check::report::Report;
 use crate::check::support::attribution::is_same_request;
 use crate::check::support::progress::Progress;
-use detsim_spec::describe;
 
 /// Checks the cluster's own entries in order. Those that it has inherited were checked before.
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {

@@ -10,6 +10,8 @@ use detsim_record::{
     Alarm, Blob, Body, Call, Command, ConcurrencyCall, DowngradeAction, KeyValue, MemberIndex,
     Operation, Outcome, Release, Reply, Rule,
 };
+use detsim_spec::errors::{CORRUPT, bare};
+use detsim_spec::model::{Model, Refusal};
 
 use crate::check::report::Report;
 use crate::check::support::concurrency::oldest;
@@ -17,8 +19,6 @@ use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
 use crate::check::support::sorted;
-use detsim_spec::errors::{CORRUPT, bare};
-use detsim_spec::model::{Model, Refusal};
 
 const NOT_DOWNGRADING: &str = "etcdserver: no inflight downgrade job";
 const DOWNGRADING: &str = "etcdserver: cluster has a downgrade job in progress";

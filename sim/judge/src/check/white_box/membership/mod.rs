@@ -22,6 +22,8 @@ use detsim_record::{
     Applied, Body, Call, CheckReport, History, Internals, MemberEntry, MemberIndex, Operation,
     RaftEvent, Rule, Time,
 };
+use detsim_spec::describe::{self, identities};
+use detsim_spec::errors::error_of;
 
 pub(super) use self::log::Log;
 use self::log::{Change, Configuration, Rules};
@@ -29,8 +31,6 @@ use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_unattributed;
 use crate::check::support::replay::logs_by_cluster;
-use detsim_spec::describe::{self, identities};
-use detsim_spec::errors::error_of;
 
 /// Replayed logs by cluster id.
 type Logs = BTreeMap<u64, Log>;

@@ -2,10 +2,10 @@
 //! the member can have had.
 
 use detsim_record::{Call, History, Internals, Operation, Rule};
+use detsim_spec::errors::LEARNER;
 
 use super::log::{Change, Configuration, Members};
 use crate::check::report::Report;
-use detsim_spec::errors::LEARNER;
 
 /// Checks an operation that failed with `text`. `states` returns the configurations that its member
 /// can have had, and is called only if the error is about members.

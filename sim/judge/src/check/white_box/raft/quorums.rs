@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{Internals, MemberIndex, RaftEvent, RaftFact, Rule, Time};
+use detsim_spec::describe::identities;
 
 use super::Raft;
-use detsim_spec::describe::identities;
 
 /// The configuration in force in a process.
 #[derive(Clone, Copy, Default)]

@@ -2,13 +2,13 @@
 //! proposed it before applying the entry that enabled authentication.
 
 use detsim_record::{Command, Committed, Exemption, History, Internals, Rule, Time};
+use detsim_spec::model::Model;
 
 use crate::check::health::{Health, Window};
 use crate::check::report::Report;
 use crate::check::support::attribution::uses_authentication;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::{Replay, enables_auth};
-use detsim_spec::model::Model;
 
 /// Checks the expiries in a log that was inferred from WALs. There, the model decides which
 /// expiries were refused.

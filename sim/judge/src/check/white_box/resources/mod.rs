@@ -18,12 +18,12 @@ use std::collections::BTreeMap;
 use detsim_record::{
     Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, ResourceSample, Rule,
 };
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::requests::{Step, taken};
 
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::Report;
-use detsim_spec::deadlines::TIMER_DELAY;
-use detsim_spec::requests::{Step, taken};
 
 /// A member refuses writes when it has more committed entries than this left to apply
 /// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).

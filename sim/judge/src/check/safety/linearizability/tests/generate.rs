@@ -2,14 +2,14 @@
 //! operation takes effect at a random point of its interval, and some have unknown outcomes. A
 //! defect may be injected.
 
+use detsim::seed::{Draw, Stream, Streams};
 use detsim_record::{
     Blob, Body, Call, Command, Compare, DeleteRange, OpId, Operator, Outcome, Put, Range, Reply,
     SortOrder, SortTarget, Target, Txn, TxnOp,
 };
+use detsim_spec::model::{Answer, Model, Refusal};
 
 use crate::check::tests::script::Script;
-use detsim::seed::{Draw, Stream, Streams};
-use detsim_spec::model::{Answer, Model, Refusal};
 
 /// A defect to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

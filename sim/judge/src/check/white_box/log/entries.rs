@@ -31,11 +31,11 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
                 "whether clients requested the changes of members after a start with \
                  --force-new-cluster",
             );
-        } else if let Some((is_allowed, why)) = reasons.judge(entry) {
+        } else if let Some(Reason { holds, otherwise }) = reasons.judge(entry) {
             report.count(&[Rule::UnowedEntry], 1);
-            if !is_allowed {
+            if !holds {
                 let text = format!(
-                    "the log has entry {} ({}), although {why}",
+                    "the log has entry {} ({}), although {otherwise}",
                     entry.index,
                     describe::command(&entry.command)
                 );
@@ -53,6 +53,13 @@ fn may_be_forced(history: &History, entry: &Committed) -> bool {
         && history.facts().processes.forced().any(|process| process.from <= entry.at)
 }
 
+/// Whether an entry has a reason.
+struct Reason {
+    holds: bool,
+    /// The clause for the finding if it has none.
+    otherwise: &'static str,
+}
+
 /// The state that is needed to decide whether the next entry has a reason.
 struct Reasons<'a> {
     history: &'a History,
@@ -67,46 +74,48 @@ struct Reasons<'a> {
 }
 
 impl<'a> Reasons<'a> {
-    /// Whether an entry has a reason, and the clause for the finding if it has none. `None` if
-    /// other rules check the entry.
-    fn judge(&mut self, entry: &Committed) -> Option<(bool, &'static str)> {
-        const UNASKED: &str = "no client had requested it, or not that many times";
+    /// Looks for the reason of an entry. `None` if other rules check the entry.
+    fn judge(&mut self, entry: &Committed) -> Option<Reason> {
         Some(match &entry.command {
             // The initial members are added in term 1, without any request.
             Command::ConfChange { .. } if entry.term == 1 => return None,
             Command::ConfChange { change: Some(_), .. }
             | Command::Client(Call::Auth(_) | Call::AlarmDisarm(_))
-            | Command::Downgrade(Some(_)) => (self.take_request(entry), UNASKED),
+            | Command::Downgrade(Some(_)) => Reason {
+                holds: self.take_request(entry),
+                otherwise: "no client had requested it, or not that many times",
+            },
             Command::Downgrade(None) => {
                 // A restored cluster may have inherited its downgrade.
                 let is_done =
                     self.target.is_none_or(|it| self.have_all_run(entry, |minor| minor == it));
-                (
-                    is_done || self.take_request(entry),
-                    "no client had cancelled the downgrade, and a member had not been downgraded",
-                )
+                Reason {
+                    holds: is_done || self.take_request(entry),
+                    otherwise: "no client had cancelled the downgrade, and a member had not been \
+                                downgraded",
+                }
             }
             // A history that was made without the runner has no flags and releases.
             _ if self.history.processes.is_empty() => return None,
             // A leader proposes 3.0 while it knows neither the cluster's version nor a member's.
-            &Command::ClusterVersion(new @ 1..) if new < self.version => (
-                self.target == Some(new) || entry.generation > 0,
-                "no downgrade to that version was enabled",
-            ),
-            &Command::ClusterVersion(new) => (
-                self.have_all_run(entry, |minor| minor >= new),
-                "one member had only ever run older versions",
-            ),
+            &Command::ClusterVersion(new @ 1..) if new < self.version => Reason {
+                holds: self.target == Some(new) || entry.generation > 0,
+                otherwise: "no downgrade to that version was enabled",
+            },
+            &Command::ClusterVersion(new) => Reason {
+                holds: self.have_all_run(entry, |minor| minor >= new),
+                otherwise: "one member had only ever run older versions",
+            },
             Command::Attributes { name, client_urls, .. } => {
                 let advertises = |process: &ServerProcess| {
                     process
                         .flag("advertise-client-urls")
                         .is_none_or(|urls| addresses(urls) == addresses(&client_urls.join(",")))
                 };
-                (
-                    self.started(name, entry).any(advertises),
-                    "no server had been started with that name and those client URLs",
-                )
+                Reason {
+                    holds: self.started(name, entry).any(advertises),
+                    otherwise: "no server had been started with that name and those client URLs",
+                }
             }
             _ => return None,
         })

@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Alarm, Blob, Body, Call, Command, ConcurrencyCall, DowngradeAction, KeyValue, MemberIndex,
-    Operation, Outcome, Release, Reply, Rule,
+    Alarm, Blob, Body, Call, Command, Committed, ConcurrencyCall, DowngradeAction, KeyValue,
+    MemberIndex, Operation, Outcome, Release, Reply, Rule,
 };
 use detsim_spec::errors::{CORRUPT, bare};
 use detsim_spec::model::{Model, Refusal};
@@ -101,27 +101,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         if coming.is_empty() && open.is_empty() {
             return;
         }
-        state.replay.apply(&mut state.model, entry);
-        match entry.command {
-            Command::Client(Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id })
-            | Command::LeaseExpired { id } => {
-                match (state.leases.binary_search(&id), state.model.lease(id)) {
-                    (Ok(at), None) => {
-                        state.leases.remove(at);
-                    }
-                    (Err(at), Some(_)) => state.leases.insert(at, id),
-                    _ => {}
-                }
-            }
-            Command::Imported(_) => state.leases = lease_ids(&state.model),
-            Command::ClusterVersion(minor) => state.version = Some(minor),
-            Command::Downgrade(target) => state.is_downgrading = Some(target.is_some()),
-            Command::Restored { .. } => {
-                state.version = None;
-                state.is_downgrading = None;
-            }
-            _ => {}
-        }
+        state.apply(entry);
     }
 }
 
@@ -287,6 +267,31 @@ impl<'a> Claims<'a> {
 }
 
 impl State<'_> {
+    /// Advances the state by one entry.
+    fn apply(&mut self, entry: &Committed) {
+        self.replay.apply(&mut self.model, entry);
+        match entry.command {
+            Command::Client(Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id })
+            | Command::LeaseExpired { id } => {
+                match (self.leases.binary_search(&id), self.model.lease(id)) {
+                    (Ok(at), None) => {
+                        self.leases.remove(at);
+                    }
+                    (Err(at), Some(_)) => self.leases.insert(at, id),
+                    _ => {}
+                }
+            }
+            Command::Imported(_) => self.leases = lease_ids(&self.model),
+            Command::ClusterVersion(minor) => self.version = Some(minor),
+            Command::Downgrade(target) => self.is_downgrading = Some(target.is_some()),
+            Command::Restored { .. } => {
+                self.version = None;
+                self.is_downgrading = None;
+            }
+            _ => {}
+        }
+    }
+
     fn has_alarm(&self, alarm: Alarm) -> bool {
         self.replay.alarms.iter().any(|it| it.alarm == alarm)
     }

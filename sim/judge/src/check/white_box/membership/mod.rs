@@ -90,8 +90,14 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         }
         let Body::Members { added, members } = &reply.body else { continue };
         judged += 1;
-        let is_unlinked = is_unattributed(history, internals, operation);
-        check_list(log, local(), is_unlinked, operation, *added, members, &mut report);
+        let states: Vec<&Configuration> = match operation.call {
+            Call::MemberList { linearizable: true } => {
+                log.between(operation.invoked, operation.completed).iter().collect()
+            }
+            Call::MemberList { linearizable: false } => local().iter().collect(),
+            _ => after_its_change(history, internals, log, operation),
+        };
+        check_list(&states, operation, *added, members, &mut report);
     }
     report.checked(&[Rule::WrongList], judged, "member lists checked against the log");
     report.finish()
@@ -290,24 +296,14 @@ fn check_role(
     }
 }
 
-/// Checks that a reply's member list is one of the states it may return.
+/// Checks that a reply's member list is one of the `states` that it may return.
 fn check_list(
-    log: &Log,
-    local: &[Configuration],
-    is_unlinked: bool,
+    states: &[&Configuration],
     operation: &Operation,
     added: Option<u64>,
     members: &[MemberEntry],
     report: &mut Report,
 ) {
-    let until = operation.completed;
-    let states: Vec<&Configuration> = match &operation.call {
-        Call::MemberList { linearizable: true } => {
-            log.between(operation.invoked, until).iter().collect()
-        }
-        Call::MemberList { linearizable: false } => local.iter().collect(),
-        _ => after_its_change(log, operation, is_unlinked),
-    };
     let is_own = match (&operation.call, added) {
         (Call::MemberAdd { .. }, Some(id)) => {
             states.iter().any(|state| state.change == Some(Change::Add(id)))
@@ -318,7 +314,7 @@ fn check_list(
     if is_own && states.iter().any(|state| state.members.matches(members)) {
         return;
     }
-    let by_the_log = match states.as_slice() {
+    let by_the_log = match states {
         [] => "the log shows no such change during the request".to_owned(),
         [state] => {
             format!("the log implies {} since index {}", state.members.describe(), state.index)
@@ -338,17 +334,18 @@ fn check_list(
 
 /// The states that the reply to a membership change may show. Some changes have no log entry linked
 /// to their operation, and are matched by their effect. These are promotions that were forwarded to
-/// the leader, and changes that are `is_unlinked` because the log is inferred or the caller is an
-/// application.
+/// the leader, and any change if the log is inferred or the caller is an application.
 fn after_its_change<'a>(
+    history: &History,
+    internals: &Internals,
     log: &'a Log,
     operation: &Operation,
-    is_unlinked: bool,
 ) -> Vec<&'a Configuration> {
     if let Some(index) = log.entry(operation.id) {
         let state = log.after(index);
         return if state.index == index { vec![state] } else { Vec::new() };
     }
+    let is_unlinked = is_unattributed(history, internals, operation);
     let has_same_effect = |state: &&Configuration| match (&operation.call, &state.change) {
         (Call::MemberPromote { id }, Some(Change::Promote(promoted))) => promoted == id,
         (Call::MemberAdd { .. }, Some(Change::Add(_))) => is_unlinked,

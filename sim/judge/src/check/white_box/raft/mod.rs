@@ -90,56 +90,89 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     report.finish()
 }
 
-/// Counts the facts of each kind that the rules check.
+/// The number of recorded facts of each kind.
+#[derive(Default)]
+struct FactCounts {
+    acknowledgements: usize,
+    commits: usize,
+    elections: usize,
+    configurations: usize,
+    read_indexes: usize,
+    runs: usize,
+    logs: usize,
+    databases: usize,
+    replacements: usize,
+    changes: usize,
+}
+
+/// Counts the facts of each kind for the rules that check them.
 fn count_facts(facts: &[RaftFact], report: &mut Report) {
-    const KINDS: [(&[Rule], &str); 10] = [
-        (&[Rule::AckDurable], "append acknowledgements checked against the follower's disk"),
-        (
-            &[Rule::CommitQuorum, Rule::CommitOldTerm],
-            "commits checked against the disks of a quorum",
-        ),
-        (
-            &[Rule::ElectionQuorum, Rule::LeaderNotVoter, Rule::LeaderCompleteness],
-            "elections checked for a quorum of votes and a complete log",
-        ),
-        (&[Rule::QuorumOverlap, Rule::ConfigurationAgreement], "configurations"),
-        (&[Rule::ReadIndex], "read indices"),
-        (&[Rule::LogMatching], "first entries of terms compared between logs"),
-        (
-            &[Rule::LogLost, Rule::VoteLost],
-            "raft logs at startup checked for the loss of synced writes",
-        ),
-        (
-            &[
-                Rule::DatabaseDamaged,
-                Rule::DatabaseBehindSnapshot,
-                Rule::DatabaseAheadOfLog,
-                Rule::DatabaseLost,
-            ],
-            "databases at startup checked against the log and what had been synced",
-        ),
-        (&[Rule::CommittedReplaced, Rule::LeaderAppendOnly], "replacements of log entries"),
-        (&[Rule::OneChange], "configuration changes that leaders appended"),
-    ];
-    // Each number below is the position of the fact's kind in `KINDS`.
-    let mut counts = [0; KINDS.len()];
+    let mut counts = FactCounts::default();
     for fact in facts {
-        counts[match fact.event {
-            RaftEvent::Acknowledged { .. } => 0,
-            RaftEvent::Committed { .. } => 1,
-            RaftEvent::Elected { .. } => 2,
-            RaftEvent::Configured { .. } | RaftEvent::Loaded { .. } => 3,
-            RaftEvent::ReadIndex { .. } => 4,
-            RaftEvent::Run { .. } => 5,
-            RaftEvent::Resumed { .. } => 6,
-            RaftEvent::Found { .. } => 7,
-            RaftEvent::Replaced { .. } => 8,
-            RaftEvent::ChangeAppended { .. } => 9,
-        }] += 1;
+        match fact.event {
+            RaftEvent::Acknowledged { .. } => counts.acknowledgements += 1,
+            RaftEvent::Committed { .. } => counts.commits += 1,
+            RaftEvent::Elected { .. } => counts.elections += 1,
+            RaftEvent::Configured { .. } | RaftEvent::Loaded { .. } => counts.configurations += 1,
+            RaftEvent::ReadIndex { .. } => counts.read_indexes += 1,
+            RaftEvent::Run { .. } => counts.runs += 1,
+            RaftEvent::Resumed { .. } => counts.logs += 1,
+            RaftEvent::Found { .. } => counts.databases += 1,
+            RaftEvent::Replaced { .. } => counts.replacements += 1,
+            RaftEvent::ChangeAppended { .. } => counts.changes += 1,
+        }
     }
-    for ((rules, what), count) in KINDS.into_iter().zip(counts) {
-        report.checked(rules, count, what);
-    }
+    report.checked(
+        &[Rule::AckDurable],
+        counts.acknowledgements,
+        "append acknowledgements checked against the follower's disk",
+    );
+    report.checked(
+        &[Rule::CommitQuorum, Rule::CommitOldTerm],
+        counts.commits,
+        "commits checked against the disks of a quorum",
+    );
+    report.checked(
+        &[Rule::ElectionQuorum, Rule::LeaderNotVoter, Rule::LeaderCompleteness],
+        counts.elections,
+        "elections checked for a quorum of votes and a complete log",
+    );
+    report.checked(
+        &[Rule::QuorumOverlap, Rule::ConfigurationAgreement],
+        counts.configurations,
+        "configurations",
+    );
+    report.checked(&[Rule::ReadIndex], counts.read_indexes, "read indices");
+    report.checked(
+        &[Rule::LogMatching],
+        counts.runs,
+        "first entries of terms compared between logs",
+    );
+    report.checked(
+        &[Rule::LogLost, Rule::VoteLost],
+        counts.logs,
+        "raft logs at startup checked for the loss of synced writes",
+    );
+    report.checked(
+        &[
+            Rule::DatabaseDamaged,
+            Rule::DatabaseBehindSnapshot,
+            Rule::DatabaseAheadOfLog,
+            Rule::DatabaseLost,
+        ],
+        counts.databases,
+        "databases at startup checked against the log and what had been synced",
+    );
+    report.checked(
+        &[Rule::CommittedReplaced, Rule::LeaderAppendOnly],
+        counts.replacements,
+        "replacements of log entries",
+    );
+    report.checked(
+        &[Rule::OneChange],
+        counts.changes,
+        "configuration changes that leaders appended",
+    );
 }
 
 /// The report that the rules of all submodules add to.

@@ -30,6 +30,7 @@ impl<'a> Configured<'a> {
         decides(self.voters) || (at == self.until && decides(self.before))
     }
 
+    /// The configuration that replaces this one at the time `at`.
     fn next(&self, at: Time, voters: &'a [u64], learners: &'a [u64]) -> Configured<'a> {
         let before = if at == self.until { self.before } else { self.voters };
         Configured { voters, learners, before, until: at }
@@ -51,7 +52,7 @@ struct Quorums<'a> {
     /// How far a voter acknowledged a leader's log, by cluster, term, leader and voter.
     acknowledged: BTreeMap<(u64, u64, u64, u64), u64>,
     /// The first configuration reported for each cluster and index.
-    agreed: BTreeMap<(u64, u64), ReportedConfiguration<'a>>,
+    agreed: BTreeMap<(u64, u64), Reported<'a>>,
 }
 
 impl<'a> Quorums<'a> {
@@ -64,8 +65,14 @@ impl<'a> Quorums<'a> {
     }
 }
 
-/// Voters, learners, and the member that reported them.
-type ReportedConfiguration<'a> = (&'a [u64], &'a [u64], MemberIndex);
+/// A configuration that a member has adopted at a log index.
+#[derive(Clone, Copy)]
+struct Reported<'a> {
+    index: u64,
+    voters: &'a [u64],
+    learners: &'a [u64],
+    member: MemberIndex,
+}
 
 impl Raft<'_> {
     /// Checks elections, commits and configuration changes in order.
@@ -79,10 +86,12 @@ impl Raft<'_> {
             let process = (fact.member, fact.incarnation);
             match &fact.event {
                 RaftEvent::Configured { index, voters, learners } => {
-                    self.configured(&mut known, fact, *index, voters, learners);
+                    let own = Reported { index: *index, voters, learners, member: fact.member };
+                    self.configured(&mut known, fact, own);
                 }
                 RaftEvent::Loaded { index, voters, learners } => {
-                    self.loaded(&mut known, fact, *index, voters, learners);
+                    let own = Reported { index: *index, voters, learners, member: fact.member };
+                    self.loaded(&mut known, fact, own);
                 }
                 RaftEvent::Acknowledged { to, term, index, .. } => {
                     let whose = (fact.cluster, *term, *to, fact.identity);
@@ -133,14 +142,8 @@ impl Raft<'_> {
 
     /// Checks that a new configuration's quorums overlap those of the previous configuration, and
     /// that all members agree on it.
-    fn configured<'a>(
-        &mut self,
-        known: &mut Quorums<'a>,
-        fact: &RaftFact,
-        index: u64,
-        voters: &'a [u64],
-        learners: &'a [u64],
-    ) {
+    fn configured<'a>(&mut self, known: &mut Quorums<'a>, fact: &RaftFact, own: Reported<'a>) {
+        let Reported { index, voters, learners, .. } = own;
         let before = known.enter(fact, voters, learners);
         let union = before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
         // Two majorities can be disjoint if both fit into the union of the voters.
@@ -155,49 +158,35 @@ impl Raft<'_> {
             );
             self.violate(Rule::QuorumOverlap, vec![fact.member], fact.at, text);
         }
-        let key = (fact.cluster, index);
-        let given = (voters, learners, fact.member);
-        let agreed = *known.agreed.entry(key).or_insert(given);
-        self.check_agreement(fact, index, voters, learners, agreed);
+        let agreed = *known.agreed.entry((fact.cluster, index)).or_insert(own);
+        self.check_agreement(own, agreed, fact.at);
     }
 
     /// Checks that a loaded database has the configuration of the last change up to its index. That
     /// may be several changes ahead of the member's previous configuration.
-    fn loaded<'a>(
-        &mut self,
-        known: &mut Quorums<'a>,
-        fact: &RaftFact,
-        index: u64,
-        voters: &'a [u64],
-        learners: &'a [u64],
-    ) {
-        known.enter(fact, voters, learners);
-        let before = (fact.cluster, 0)..=(fact.cluster, index);
+    fn loaded<'a>(&mut self, known: &mut Quorums<'a>, fact: &RaftFact, own: Reported<'a>) {
+        known.enter(fact, own.voters, own.learners);
+        let before = (fact.cluster, 0)..=(fact.cluster, own.index);
         if let Some((_, agreed)) = known.agreed.range(before).next_back() {
-            self.check_agreement(fact, index, voters, learners, *agreed);
+            self.check_agreement(own, *agreed, fact.at);
         }
     }
 
-    fn check_agreement(
-        &mut self,
-        fact: &RaftFact,
-        index: u64,
-        voters: &[u64],
-        learners: &[u64],
-        (others, other_learners, by): ReportedConfiguration<'_>,
-    ) {
-        if (others, other_learners) != (voters, learners) {
+    /// Checks that a member's `own` configuration equals the one that was reported first.
+    fn check_agreement(&mut self, own: Reported<'_>, agreed: Reported<'_>, at: Time) {
+        if (own.voters, own.learners) != (agreed.voters, agreed.learners) {
             let text = format!(
-                "after index {index}, {} has voters {} and learners {}, but {} has voters {} and \
+                "after index {}, {} has voters {} and learners {}, but {} has voters {} and \
                  learners {}",
-                self.name(fact.member),
-                identities(voters),
-                identities(learners),
-                self.name(by),
-                identities(others),
-                identities(other_learners)
+                own.index,
+                self.name(own.member),
+                identities(own.voters),
+                identities(own.learners),
+                self.name(agreed.member),
+                identities(agreed.voters),
+                identities(agreed.learners)
             );
-            self.violate(Rule::ConfigurationAgreement, vec![by, fact.member], fact.at, text);
+            self.violate(Rule::ConfigurationAgreement, vec![agreed.member, own.member], at, text);
         }
     }
 
@@ -254,6 +243,7 @@ impl Raft<'_> {
     }
 }
 
+/// Whether the voter had sent one of the `votes` by a time.
 fn has_voted(votes: &[(u64, Time)], voter: u64, at: Time) -> bool {
     votes.iter().any(|&(by, sent)| by == voter && sent <= at)
 }

@@ -25,7 +25,7 @@ pub(crate) mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, CheckReport, External, History, Internals, Unknown};
+use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
 pub use detsim_record::{Checker, Exemption, UnknownChecker};
 
 use self::health::Health;
@@ -73,9 +73,8 @@ pub(crate) fn unabridged(
     let apart = history.with_served_apart();
     let history = apart.as_ref().unwrap_or(history);
     let run = View::of(history, internals);
-    let exemption = Exemption::ForcedNewCluster;
     let forced = match internals {
-        Some(internals) if !selection.withheld.contains(&exemption) => {
+        Some(internals) if !selection.withheld.contains(&Exemption::ForcedNewCluster) => {
             Forced::of(history, internals)
         }
         _ => None,
@@ -95,30 +94,8 @@ pub(crate) fn unabridged(
             parts.reduce(merge).or_else(|| across_stores(checker, &run, &stores, &subjects));
         reports.extend(report.map(|report| (checker, report)));
     }
-    // After `--force-new-cluster`, the raft log can still be checked up to the point where it was
-    // truncated.
     if let Some(Forced { since, .. }) = forced {
-        for store in &stores::split(&run.before(since), None) {
-            let pass = OnceCell::new();
-            let subject = Subject::of(store, &pass, selection);
-            for (checker, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker))
-            {
-                let mut early =
-                    subject.report(*checker).expect("only checkers of one store read the log");
-                early.findings.retain(|finding| !report.findings.contains(finding));
-                // This replaces the claim that no log was recorded, which is the wrong reason.
-                report.not_checked = vec![
-                    "the raft log after the point at which --force-new-cluster truncated it"
-                        .to_owned(),
-                ];
-                report.append(early);
-            }
-        }
-        let mut waived = Report::new(Checker::Raft);
-        for rule in exemption.rules() {
-            waived.exempt(rule, exemption.since(since));
-        }
-        reports.entry(Checker::Raft).and_modify(|report| report.append(waived.finish()));
+        check_log_before(since, &run, selection, &mut reports);
     }
 
     // Undecoded calls make the run undecided. One report is enough to say so.
@@ -127,6 +104,36 @@ pub(crate) fn unabridged(
         report.append(unknown(*checker, Unknown::UndecodedCalls, &undecoded.what));
     }
     reports.into_values().collect()
+}
+
+/// Checks the raft log up to the time `since`, at which `--force-new-cluster` truncated it, and
+/// adds the results to the `reports`.
+fn check_log_before(
+    since: Time,
+    run: &View<'_>,
+    selection: &Selection,
+    reports: &mut BTreeMap<Checker, CheckReport>,
+) {
+    for store in &stores::split(&run.before(since), None) {
+        let pass = OnceCell::new();
+        let subject = Subject::of(store, &pass, selection);
+        for (checker, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker)) {
+            let mut early =
+                subject.report(*checker).expect("only checkers of one store read the log");
+            early.findings.retain(|finding| !report.findings.contains(finding));
+            // This replaces the claim that no log was recorded, which is the wrong reason.
+            report.not_checked = vec![
+                "the raft log after the point at which --force-new-cluster truncated it".to_owned(),
+            ];
+            report.append(early);
+        }
+    }
+    let exemption = Exemption::ForcedNewCluster;
+    let mut waived = Report::new(Checker::Raft);
+    for rule in exemption.rules() {
+        waived.exempt(rule, exemption.since(since));
+    }
+    reports.entry(Checker::Raft).and_modify(|report| report.append(waived.finish()));
 }
 
 /// The report of a checker that looks at all stores together. `None` for any other checker, or if

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember, QuietPeriod,
-    RaftRole, Time, Waiver,
+    RaftRole, RaftState, Time, Waiver,
 };
 use detsim_spec::deadlines::Bounds;
 
@@ -275,8 +275,7 @@ impl<'a> Health<'a> {
     /// unless `leader` leads at that time and is a voter.
     pub(super) fn voters(&self, leader: MemberIndex, at: Time) -> Vec<Result<Time, Waiver>> {
         let Some(internals) = self.internals else { return Vec::new() };
-        let states = || internals.raft.iter().rev().filter(|state| state.at < at);
-        let led = states().find(|state| state.member == leader);
+        let led = internals.raft.iter().rfind(|state| state.member == leader && state.at < at);
         let Some(led) = led.filter(|state| state.role == RaftRole::Leader) else {
             return Vec::new();
         };
@@ -286,26 +285,38 @@ impl<'a> Health<'a> {
         };
         let mut voters = own.voters.clone();
         voters.sort_by_key(|voter| *voter != led.identity);
-        // A voter follows without a fault from the later of two times: when it learned of this
-        // leader, and when the last fault on it or on its link to the leader ended.
-        let since = |voter: u64| {
-            let member = states()
-                .find(|it| it.identity == voter)
-                .ok_or(Exemption::Starting.since(Time::ZERO))?
-                .member;
-            let path = [Scope::Member(member), Scope::link(Some(member), Some(leader))];
-            let windows = self.windows.iter().filter(|it| it.from < at && it.impairs());
-            let last = windows.filter(|it| path.contains(&it.scope)).max_by_key(|it| it.until);
-            if let Some(window) = last.filter(|window| window.until >= at) {
-                return Err(window.waiver());
-            }
-            let following = states()
-                .filter(|state| state.member == member)
-                .take_while(|state| (state.leader, state.term) == (led.identity, led.term));
-            let first = following.last().ok_or(self.election(at))?;
-            Ok(first.at.max(last.map_or(Time::ZERO, |window| window.until)))
+        voters
+            .into_iter()
+            .map(|voter| self.following_since(voter, led, &internals.raft, at))
+            .collect()
+    }
+
+    /// Since when the `voter` has followed a leader without a fault just before `at`, or why it
+    /// does not follow. That is the later of two times: when it learned of this leader, and when
+    /// the last fault on it or on its link to the leader ended. `led` is the leader's state.
+    fn following_since(
+        &self,
+        voter: u64,
+        led: &RaftState,
+        states: &[RaftState],
+        at: Time,
+    ) -> Result<Time, Waiver> {
+        let newest_first = || states.iter().rev().filter(|state| state.at < at);
+        let Some(&RaftState { member, .. }) = newest_first().find(|it| it.identity == voter) else {
+            return Err(Exemption::Starting.since(Time::ZERO));
         };
-        voters.into_iter().map(since).collect()
+        let path = [Scope::Member(member), Scope::link(Some(member), Some(led.member))];
+        let faults = self.windows.iter().filter(|it| it.from < at && it.impairs());
+        let healed = match faults.filter(|it| path.contains(&it.scope)).max_by_key(|it| it.until) {
+            Some(fault) if fault.until >= at => return Err(fault.waiver()),
+            Some(fault) => fault.until,
+            None => Time::ZERO,
+        };
+        let following = newest_first()
+            .filter(|state| state.member == member)
+            .take_while(|state| (state.leader, state.term) == (led.identity, led.term));
+        let first = following.last().ok_or(self.election(at))?;
+        Ok(first.at.max(healed))
     }
 }
 

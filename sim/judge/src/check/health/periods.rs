@@ -122,34 +122,34 @@ impl Health<'_> {
         self.during(since, watch.invoked).find(breaks).map(Window::waiver)
     }
 
+    /// Computes the excuses of each member.
+    fn all_excuses(&self) -> Vec<Excuses> {
+        let windows =
+            Vec::from_iter(self.windows.iter().filter(|it| !is_harmless(self, it)).copied());
+        // `self.spans` treats harmless faults as impairments, so recompute the spans if there
+        // are any.
+        let has_harmless = windows.len() < self.windows.len();
+        let spans =
+            self.internals.filter(|_| has_harmless).map(|it| service::spans(self, &windows, it));
+        let spans = spans.as_ref().unwrap_or(&self.spans);
+        let causes = causes(self, windows);
+        let served =
+            Vec::from_iter(self.history.members.indices().map(|it| Served::by(self.history, it)));
+        let excuses_of = |own: &Served| {
+            let others = match spans.at(own.member) {
+                Some(spans) if self.knows_voters() && !self.leaderships.is_empty() => {
+                    without_leader(self, spans, &causes, own)
+                }
+                _ => during_any_fault(self, &causes, own, &served),
+            };
+            Excuses::of(self, own, &causes, others)
+        };
+        served.iter().map(excuses_of).collect()
+    }
+
     /// A member's excuses for faults, and for overload.
     fn excuses(&self, member: MemberIndex, needs: Needs) -> [&[Excuse]; 2] {
-        let all = self.excuses.get_or_init(|| {
-            let windows =
-                Vec::from_iter(self.windows.iter().filter(|it| !is_harmless(self, it)).copied());
-            // `self.spans` treats harmless faults as impairments, so recompute the spans if there
-            // are any.
-            let has_harmless = windows.len() < self.windows.len();
-            let spans = self
-                .internals
-                .filter(|_| has_harmless)
-                .map(|it| service::spans(self, &windows, it));
-            let spans = spans.as_ref().unwrap_or(&self.spans);
-            let causes = causes(self, windows);
-            let served = Vec::from_iter(
-                self.history.members.indices().map(|it| Served::by(self.history, it)),
-            );
-            let excuses_of = |own: &Served| {
-                let others = match spans.at(own.member) {
-                    Some(spans) if self.knows_voters() && !self.leaderships.is_empty() => {
-                        without_leader(self, spans, &causes, own)
-                    }
-                    _ => during_any_fault(self, &causes, own, &served),
-                };
-                Excuses::of(self, own, &causes, others)
-            };
-            served.iter().map(excuses_of).collect()
-        });
+        let all = self.excuses.get_or_init(|| self.all_excuses());
         let Some(Excuses { own, faults, overloads }) = all.at(member) else { return [&[], &[]] };
         match needs {
             Needs::Member => [own, &[]],

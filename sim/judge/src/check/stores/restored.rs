@@ -119,23 +119,8 @@ fn inherit(
     let statuses =
         own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();
 
-    // Put the operations of the inherited entries back in place of their placeholders.
     let mut whole = History::clone(&store.calls.history);
-    let writes = held.iter().filter_map(|entry| entry.op);
-    // The user of a write is known only from the logins before it. No entry refers to those logins,
-    // so they are inherited separately.
-    let last = writes.clone().map(|op| history.operation(op).invoked).max();
-    let is_login = |operation: &&Operation| {
-        matches!(operation.call, Call::Authenticate { .. }) && Some(operation.completed) <= last
-    };
-    let logins = parent.effects().history.operations.iter().filter(is_login).map(|it| it.id);
-    for op in writes.chain(logins) {
-        let mut operation = history.operation(op).clone();
-        if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
-            reply.header.cluster_id = cluster;
-        }
-        whole.operations[op.0 as usize] = operation;
-    }
+    add_writes(&mut whole, history, &parent.effects().history, held, cluster);
     if old.is_inferred {
         add_service_calls(&mut whole, &parent.effects().history, restored);
     }
@@ -145,6 +130,32 @@ fn inherit(
     ));
     store.shift = shift;
     Ok(())
+}
+
+/// Puts the operations of the `held` entries back in place of their placeholders, as responses of
+/// the restored `cluster`. `history` is that of the whole run.
+fn add_writes(
+    whole: &mut History,
+    history: &History,
+    source: &History,
+    held: &[Committed],
+    cluster: u64,
+) {
+    let writes = held.iter().filter_map(|entry| entry.op);
+    // The user of a write is known only from the logins before it. No entry refers to those logins,
+    // so they are inherited separately.
+    let last = writes.clone().map(|op| history.operation(op).invoked).max();
+    let is_login = |operation: &&Operation| {
+        matches!(operation.call, Call::Authenticate { .. }) && Some(operation.completed) <= last
+    };
+    let logins = source.operations.iter().filter(is_login).map(|it| it.id);
+    for op in writes.chain(logins) {
+        let mut operation = history.operation(op).clone();
+        if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
+            reply.header.cluster_id = cluster;
+        }
+        whole.operations[op.0 as usize] = operation;
+    }
 }
 
 /// Inherits the calls of the lock and election services from before the snapshot, each with an

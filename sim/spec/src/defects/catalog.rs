@@ -11,10 +11,12 @@ use super::{Affected, Defect};
 /// The newest minor version of etcd that the catalog covers.
 pub const NEWEST_MINOR: u32 = 7;
 
+/// The releases from `3.minor.first` on, up to but not including `3.minor.fixed`.
 const fn fixed(minor: u32, first: u32, fixed: u32) -> Affected {
     Affected { first: Release { minor, patch: first }, fixed: Some(fixed) }
 }
 
+/// All releases of `3.minor`.
 const fn unfixed(minor: u32) -> Affected {
     Affected { first: Release { minor, patch: 0 }, fixed: None }
 }

@@ -62,11 +62,11 @@ impl Defect {
             innermost.is_some_and(|function| function.contains(names[0]))
                 && names.iter().all(|name| stack.iter().any(|function| function.contains(name)))
         };
-        traces::TRACES.iter().any(|(defect, words, names)| {
-            *defect == self.name
-                && message.contains(words)
-                && message.is_empty() == words.is_empty()
-                && stacks.iter().any(|stack| fits(stack, names))
+        traces::TRACES.iter().any(|trace| {
+            trace.defect == self.name
+                && message.contains(trace.message)
+                && message.is_empty() == trace.message.is_empty()
+                && stacks.iter().any(|stack| fits(stack, trace.functions))
         })
     }
 

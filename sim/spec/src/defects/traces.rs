@@ -1,16 +1,45 @@
 //! The messages and stacks by which etcd's known crashes and hanging stops are recognized. They say
 //! where a bug shows, and deliberately not what triggers it.
 
+/// How a known bug shows when a process crashes or hangs.
+pub(super) struct Trace {
+    /// The bug's name.
+    pub defect: &'static str,
+    /// A part of the crash's message. It is empty for a stop that hangs.
+    pub message: &'static str,
+    /// Parts of the names of functions on the stack of one goroutine. The first function must be
+    /// the innermost one that belongs to etcd or its libraries.
+    pub functions: &'static [&'static str],
+}
+
 const NIL: &str = "nil pointer dereference";
 
-/// Each row has a bug's name, a part of its message, and parts of the names of functions on the
-/// stack of one goroutine. The first function must be the innermost one that belongs to etcd or its
-/// libraries. A stop that hangs has no message.
-pub(super) const TRACES: &[(&str, &str, &[&str])] = &[
-    ("snapshot-assertion", "isn't equal to snapshot index", &["verify", "verifySnapshotIndex"]),
-    ("request-crash", NIL, &["/bbolt", "/backend.", "/v3rpc."]),
-    ("request-crash", NIL, &["/bbolt", "/backend.", "net/http."]),
-    ("compactor-crash", NIL, &["processInternalRaftRequestOnce", "v3compactor.(*Periodic)"]),
-    ("campaign-crash", "error scanning unapplied", &["Panicf", "hasUnappliedConfChanges"]),
-    ("stop-hangs", "", &["(*EtcdServer).Compact", "_KV_Compact_Handler"]),
+/// A bug has several traces if it shows in several places.
+pub(super) const TRACES: &[Trace] = &[
+    Trace {
+        defect: "snapshot-assertion",
+        message: "isn't equal to snapshot index",
+        functions: &["verify", "verifySnapshotIndex"],
+    },
+    Trace { defect: "request-crash", message: NIL, functions: &["/bbolt", "/backend.", "/v3rpc."] },
+    Trace {
+        defect: "request-crash",
+        message: NIL,
+        functions: &["/bbolt", "/backend.", "net/http."],
+    },
+    Trace {
+        defect: "compactor-crash",
+        message: NIL,
+        functions: &["processInternalRaftRequestOnce", "v3compactor.(*Periodic)"],
+    },
+    Trace {
+        defect: "campaign-crash",
+        message: "error scanning unapplied",
+        functions: &["Panicf", "hasUnappliedConfChanges"],
+    },
+    Trace {
+        defect: "stop-hangs",
+        message: "",
+        functions: &["(*EtcdServer).Compact", "_KV_Compact_Handler"],
+    },
 ];

@@ -2,6 +2,22 @@
 
 use detsim_record::{Alarm, Call, Operation, Outcome};
 
+/// The part of a health check that looks at one alarm.
+struct AlarmCheck {
+    alarm: Alarm,
+    /// The name with which `exclude=` turns the check off.
+    name: &'static str,
+    /// The text with which a response reports the alarm.
+    failure: &'static str,
+}
+
+const OF_HEALTH: &[AlarmCheck] = &[
+    AlarmCheck { alarm: Alarm::NoSpace, name: "NOSPACE", failure: "ALARM NOSPACE" },
+    AlarmCheck { alarm: Alarm::Corrupt, name: "CORRUPT", failure: "ALARM CORRUPT" },
+];
+const OF_READYZ: &[AlarmCheck] =
+    &[AlarmCheck { alarm: Alarm::Corrupt, name: "data_corruption", failure: "[-]data_corruption" }];
+
 /// A health check that has passed, or has failed because of an alarm.
 pub(in crate::check) struct Probe {
     /// The alarms that must make the health check fail, because the request does not exclude them.
@@ -15,26 +31,22 @@ impl Probe {
     pub fn of(operation: &Operation) -> Option<Probe> {
         let Call::Http { path } = &operation.call else { return None };
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
-        // Each alarm, with its name in `exclude=` and the text that reports it in a response.
-        let checks: &[(Alarm, &str, &str)] = match path {
-            "/health" => &[
-                (Alarm::NoSpace, "NOSPACE", "ALARM NOSPACE"),
-                (Alarm::Corrupt, "CORRUPT", "ALARM CORRUPT"),
-            ],
-            "/readyz" => &[(Alarm::Corrupt, "data_corruption", "[-]data_corruption")],
+        let checks = match path {
+            "/health" => OF_HEALTH,
+            "/readyz" => OF_READYZ,
             _ => return None,
         };
         let blamed = match operation.outcome.as_ref()? {
             Outcome::Ok(_) => None,
             Outcome::Fail(body) | Outcome::Unknown(body) => {
-                let &(alarm, ..) = checks.iter().find(|(.., text)| body.contains(text))?;
-                Some(alarm)
+                let failed = checks.iter().find(|check| body.contains(check.failure))?;
+                Some(failed.alarm)
             }
         };
         let is_respected =
             |name: &str| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
-        let heeded = checks.iter().filter(|(_, name, _)| is_respected(name));
-        Some(Probe { heeded: heeded.map(|(alarm, ..)| *alarm).collect(), blamed })
+        let heeded = checks.iter().filter(|check| is_respected(check.name));
+        Some(Probe { heeded: heeded.map(|check| check.alarm).collect(), blamed })
     }
 
     /// Whether the response agrees with the active alarms.

@@ -14,10 +14,11 @@
 //! a lease's TTL. Unless an item reads a past revision, only the live keys are hashed, so that all
 //! orders of the same expiries lead to one state.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use detsim_record::{Blob, LongestOrder, Moment, Rule};
+use detsim_record::{Blob, LongestOrder, Moment, Rule, Time};
 use detsim_spec::answers::Disagreement;
 use detsim_spec::model::{Checkpoint, Model};
 use detsim_spec::outcomes::Completion;
@@ -347,7 +348,7 @@ impl<'a> Search<'a> {
             self.note_stuck(&callable);
         }
         let by_return = |items: &mut Vec<usize>| {
-            items.sort_by_key(|&item| std::cmp::Reverse(self.items.required[item].returned));
+            items.sort_by_key(|&item| Reverse(self.items.required[item].returned));
         };
         by_return(&mut with_revision);
         by_return(&mut without_revision);
@@ -442,15 +443,13 @@ impl<'a> Search<'a> {
         without_revision
     }
 
-    /// An optional item's priority; higher is tried sooner. Lease expiries that are overdue come
-    /// first, by deadline. Then come operations, the most recently invoked first, and last the
-    /// expiries that are not yet due.
-    fn likelihood(&self, item: usize, until: Moment) -> (u8, u64) {
+    /// An optional item's priority; higher is tried sooner.
+    fn likelihood(&self, item: usize, until: Moment) -> Likelihood {
         let item = self.item(item);
         match item.operation {
-            None if item.due <= until.at => (2, u64::MAX - item.due.0),
-            None => (0, u64::MAX - item.due.0),
-            Some(_) => (1, item.invoked.at.0),
+            None if item.due <= until.at => Likelihood::Overdue(Reverse(item.due)),
+            None => Likelihood::NotDue(Reverse(item.due)),
+            Some(_) => Likelihood::Requested(item.invoked.at),
         }
     }
 
@@ -575,6 +574,17 @@ impl<'a> Search<'a> {
             }
         }
     }
+}
+
+/// How likely an optional item is to come next, in ascending order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Likelihood {
+    /// The expiry of a lease before its deadline. An earlier deadline is likelier.
+    NotDue(Reverse<Time>),
+    /// A client's operation. A later invocation is likelier.
+    Requested(Time),
+    /// The expiry of a lease after its deadline. An earlier deadline is likelier.
+    Overdue(Reverse<Time>),
 }
 
 /// What placing an operation does.

@@ -81,12 +81,21 @@ fn usable<'a>(history: &History, internals: &'a Internals) -> Result<&'a [Commit
     Ok(entries)
 }
 
-/// An operation's position in the final order. If `is_entry`, it is the log entry at position
-/// `gap`. Otherwise it is in the gap before that entry.
+/// Where an operation is in the order, relative to a log entry.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Slot {
+    /// In the gap before the entry.
+    Gap,
+    /// The operation is the entry.
+    Entry,
+}
+
+/// An operation in the final order.
 #[derive(Clone, Copy)]
 struct Placed {
-    gap: usize,
-    is_entry: bool,
+    /// The position of the log entry that `slot` refers to.
+    position: usize,
+    slot: Slot,
     op: OpId,
     invoked: Moment,
     returned: Moment,
@@ -224,11 +233,11 @@ impl<'a> Pass<'a> {
         self.by_return.sort_by_cached_key(|operation| operation.completion());
     }
 
-    /// Adds an operation to the order. See [`Placed`] for `gap` and `is_entry`.
-    fn push(&mut self, operation: &Operation, gap: usize, is_entry: bool) {
+    /// Adds an operation to the order.
+    fn push(&mut self, operation: &Operation, position: usize, slot: Slot) {
         self.order.push(Placed {
-            gap,
-            is_entry,
+            position,
+            slot,
             op: operation.id,
             invoked: operation.invocation(),
             returned: returned(operation),
@@ -249,7 +258,7 @@ impl<'a> Pass<'a> {
         if let Some(op) = entry.op {
             let operation = self.history.operation(op);
             self.earliest = self.earliest.max(operation.invocation());
-            self.push(operation, position, true);
+            self.push(operation, position, Slot::Entry);
             self.check_outcome(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
             && call.is_mutation()
@@ -345,7 +354,7 @@ impl<'a> Pass<'a> {
     /// Places an unlogged operation in this gap.
     fn place_in_gap(&mut self, operation: &Operation, gap: usize) {
         self.is_settled[operation.id.0 as usize] = true;
-        self.push(operation, gap, false);
+        self.push(operation, gap, Slot::Gap);
     }
 
     /// How the outcome of an operation without a log entry differs from the model's in the current
@@ -426,7 +435,7 @@ impl<'a> Pass<'a> {
     /// Checks that no operation is ordered after one that was invoked after it returned.
     fn check_real_time(&mut self) {
         let mut order = std::mem::take(&mut self.order);
-        order.sort_by_key(|placed| (placed.gap, placed.is_entry, placed.invoked));
+        order.sort_by_key(|placed| (placed.position, placed.slot, placed.invoked));
         // `last` is the operation with the latest invocation so far. It is reported at most once.
         let mut last: Option<Placed> = None;
         let mut blamed: Option<OpId> = None;

@@ -1,7 +1,7 @@
 //! Checks a process's request counters. A scraped value must include the requests that completed
 //! before the scrape, and cannot include more than clients had sent by its end.
 
-use detsim_record::{Body, Call, History, MemberIndex, Operation, Rule, Time};
+use detsim_record::{Body, Call, History, MemberIndex, Operation, Rule, Time, Watched};
 use detsim_spec::requests::put_bytes;
 
 use super::Scrape;
@@ -94,25 +94,17 @@ fn read_bytes(operation: &Operation) -> usize {
 /// What the operations on one member add to each of `TALLIES`.
 pub(super) struct Tallies<'a> {
     added: Vec<(&'a Operation, [usize; TALLIES.len()])>,
-    /// For each watch response: when the watch was invoked, when the response arrived, and its
-    /// number of events.
-    events: Vec<(Time, Time, usize)>,
+    /// Each response to a watch on the member, with that watch.
+    responses: Vec<(&'a Operation, &'a Watched)>,
 }
 
 impl<'a> Tallies<'a> {
     pub fn of(history: &'a History, member: MemberIndex) -> Tallies<'a> {
         let own = history.sent_to(member);
-        let events = history.watched.iter().filter_map(|response| {
-            let watch = history.operation(response.op);
-            (watch.member == member).then_some((
-                watch.invoked,
-                response.at,
-                response.message.events.len(),
-            ))
-        });
+        let responses = history.watched.iter().map(|it| (history.operation(it.op), it));
         Tallies {
             added: own.map(|it| (it, TALLIES.each_ref().map(|tally| (tally.adds)(it)))).collect(),
-            events: events.collect(),
+            responses: responses.filter(|(watch, _)| watch.member == member).collect(),
         }
     }
 
@@ -141,10 +133,10 @@ impl<'a> Tallies<'a> {
             }
         }
         let seen = self
-            .events
+            .responses
             .iter()
-            .filter(|&&(invoked, arrived, _)| invoked >= began && arrived < scrape.invoked);
-        let events = (EVENTS, seen.map(|(.., count)| count).sum(), None);
+            .filter(|(watch, response)| watch.invoked >= began && response.at < scrape.invoked);
+        let events = (EVENTS, seen.map(|(_, response)| response.message.events.len()).sum(), None);
         let bounds = TALLIES.iter().zip(least.into_iter().zip(most));
         let bounds =
             bounds.map(|(it, (least, most))| (it.selector, least, it.is_exact.then_some(most)));

@@ -58,8 +58,13 @@ pub(super) fn last_of_each(record: &RunRecord, generation: usize) -> impl Iterat
     last.into_values().filter(is_there)
 }
 
-/// A key's pair at the reference revision, and its pair in a later sample.
-type WasAndIs<'a> = (Option<&'a KeyValue>, Option<&'a KeyValue>);
+/// A key that has changed without a reason. `None` means that the key is absent.
+pub(super) struct Changed<'a> {
+    /// The pair at the reference revision.
+    pub was: Option<&'a KeyValue>,
+    /// The pair in the later sample.
+    pub is: Option<&'a KeyValue>,
+}
 
 /// The first key that differs from its state at `revision` with no later request to explain it.
 pub(super) fn differing<'a>(
@@ -67,7 +72,7 @@ pub(super) fn differing<'a>(
     revision: i64,
     sample: &'a Sample,
     touched: &Touched<'_>,
-) -> Option<WasAndIs<'a>> {
+) -> Option<Changed<'a>> {
     let mut current: BTreeMap<&Blob, &KeyValue> =
         sample.keys.iter().map(|kv| (&kv.key, kv)).collect();
     let mut was: BTreeMap<&Blob, &KeyValue> = BTreeMap::new();
@@ -83,10 +88,10 @@ pub(super) fn differing<'a>(
         let is_newer = now.is_some_and(|now| now.mod_revision > revision);
         let is_explained = || (now.is_none() || is_newer) && touched.holds(key);
         if now != Some(kv) && !is_explained() {
-            return Some((Some(kv), now));
+            return Some(Changed { was: Some(kv), is: now });
         }
     }
     let appeared =
         current.into_values().find(|now| now.mod_revision <= revision || !touched.holds(&now.key));
-    appeared.map(|now| (None, Some(now)))
+    appeared.map(|now| Changed { was: None, is: Some(now) })
 }

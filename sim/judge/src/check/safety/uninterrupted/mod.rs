@@ -21,7 +21,7 @@ use detsim_record::{
 use detsim_spec::describe;
 use detsim_spec::model::Model;
 
-use self::keys::Touched;
+use self::keys::{Changed, Touched};
 use crate::check::stores::{self, Owners, Store, View};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas;
@@ -186,7 +186,7 @@ impl<'a> Uninterrupted<'a> {
                 );
                 return Some((what, vec![member]));
             }
-            if let Some((was, is)) = keys::differing(model, revision, sample, &touched) {
+            if let Some(Changed { was, is }) = keys::differing(model, revision, sample, &touched) {
                 let show = |kv: Option<&_>| kv.map_or("nothing".to_owned(), describe::key_value);
                 let what = format!(
                     "{who} holds {} at the end, but at revision {revision}, before the crash \

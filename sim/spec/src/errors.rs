@@ -188,25 +188,26 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
         error if error.starts_with("election: ") || error.starts_with("mutex: ") => {
             service_error_applies(call, error)
         }
-        error
-            if error.starts_with("HTTP 503")
-                && OF_STATE.iter().any(|part| error.contains(part)) =>
-        {
-            is_http
-        }
-        error if error.starts_with("HTTP 4") => {
-            matches!(call, Call::Http { path } if !ALWAYS_SERVED.contains(&path.as_str()))
-        }
-        // gRPC's own limits, and methods that a release lacks.
-        error if error.contains("message larger than max") => !is_http,
-        error if error.starts_with("RangeStream ") => {
-            matches!(call, Call::Range(range) if stream_refusal(range) == Some(error))
-        }
-        error if error.starts_with("unknown method") => {
-            matches!(call, Call::Range(it) if it.streamed)
-                || matches!(call, Call::Downgrade { .. } | Call::Auth(_))
-        }
-        _ => return None,
+        error => return protocol_error_applies(call, error),
+    })
+}
+
+/// Like [`applies`], for HTTP's status codes, gRPC's own limits, and methods that a release lacks.
+fn protocol_error_applies(call: &Call, text: &str) -> Option<bool> {
+    let is_http = matches!(call, Call::Http { .. });
+    Some(if text.starts_with("HTTP 503") && OF_STATE.iter().any(|part| text.contains(part)) {
+        is_http
+    } else if text.starts_with("HTTP 4") {
+        matches!(call, Call::Http { path } if !ALWAYS_SERVED.contains(&path.as_str()))
+    } else if text.contains("message larger than max") {
+        !is_http
+    } else if text.starts_with("RangeStream ") {
+        matches!(call, Call::Range(range) if stream_refusal(range) == Some(text))
+    } else if text.starts_with("unknown method") {
+        matches!(call, Call::Range(range) if range.streamed)
+            || matches!(call, Call::Downgrade { .. } | Call::Auth(_))
+    } else {
+        return None;
     })
 }
 

@@ -19,8 +19,8 @@ use crate::check::support::replay::compactions;
 use crate::check::voters;
 
 /// How long after its response a member may still be applying or saving a request. etcd commits its
-/// database every 100 ms. The rest is a chosen margin for slow disks: a longer one would let a bug's
-/// label cover more unrelated failures.
+/// database every 100 ms. The rest is a chosen margin for slow disks: a longer one would let a
+/// bug's label cover more unrelated failures.
 pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
 /// The keys in the first chunk of a streamed range.
 const FIRST_CHUNK_KEYS: usize = 10;

@@ -28,7 +28,7 @@ pub(in crate::check) struct SpaceEstimate {
 }
 
 impl SpaceEstimate {
-    /// Without `internals`, no space counts as reclaimed, because installed snapshots are not known.
+    /// Without `internals`, no space counts as reclaimed, because installed snapshots are unknown.
     pub fn of(history: &History, internals: Option<&Internals>) -> SpaceEstimate {
         let left = internals.and_then(|internals| reclaimed(history, internals));
         let left = left.map(|(since, revision)| {

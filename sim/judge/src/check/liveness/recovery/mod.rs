@@ -68,8 +68,8 @@ pub(in crate::check) fn check(
             skip(
                 &mut report,
                 &format!(
-                    "recovery: the run ended {} ms after the faults were healed, but the cluster has \
-                 {} ms to recover",
+                    "recovery: the run ended {} ms after the faults were healed, but the cluster \
+                     has {} ms to recover",
                     period.until.since(period.healed).as_millis(),
                     within.as_millis()
                 ),

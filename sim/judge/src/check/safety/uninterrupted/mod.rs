@@ -292,7 +292,7 @@ fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
     Some(model)
 }
 
-/// Lists the voters and learners of the newest configuration that any member of the cluster adopted.
+/// Lists the voters and learners of the newest configuration that any member has adopted.
 /// The text has every ID, so two texts are equal only if their configurations are.
 fn configuration(record: &RunRecord, generation: usize) -> Option<String> {
     let owners = Owners::of(&record.history, Some(&record.internals));

@@ -96,7 +96,7 @@ fn in_flight<'a>(
     limit: usize,
     scope: Scope,
 ) -> Vec<Window> {
-    // Each change is a time, and the weight that is added then. At one instant, ends sort first.
+    // Each change is a time, and the weight that is added then. Ends sort before beginnings.
     let mut changes = Vec::new();
     for (operation, weight) in operations {
         changes

@@ -128,10 +128,12 @@ impl Health<'_> {
             Vec::from_iter(self.windows.iter().filter(|it| !is_harmless(self, it)).copied());
         // `self.spans` treats harmless faults as impairments, so recompute the spans if there
         // are any.
-        let has_harmless = windows.len() < self.windows.len();
-        let spans =
-            self.internals.filter(|_| has_harmless).map(|it| service::spans(self, &windows, it));
-        let spans = spans.as_ref().unwrap_or(&self.spans);
+        let spans = match self.internals {
+            Some(internals) if windows.len() < self.windows.len() => {
+                &service::spans(self, &windows, internals)
+            }
+            _ => &self.spans,
+        };
         let causes = causes(self, windows);
         let served =
             Vec::from_iter(self.history.members.indices().map(|it| Served::by(self.history, it)));

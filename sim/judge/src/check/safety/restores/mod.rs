@@ -133,7 +133,7 @@ fn check_stale_file(
         .all(|earlier| earlier != revision);
     // `None` sorts first, so there is no bound if some member has reported no revision.
     let least = history.processes.iter().filter(|it| it.started < began).map(newest).min();
-    let (true, Some(least)) = (is_first, least.flatten()) else {
+    let Some(least) = least.flatten().filter(|_| is_first) else {
         return report.not_checked(format!(
             "whether the snapshot from {save} is stale: a script saved it, so only its file was \
              seen"

@@ -189,7 +189,7 @@ fn is_paused_throughout(history: &History, app: &App, period: &Range<Time>) -> b
     const NOTICES_WITHIN: Duration = Duration::from_secs(2);
     history.facts().faults.of_kind(FaultKind::Pause).any(|pause| {
         app.host.is_some_and(|host| pause.fault.members.contains(&host))
-            // The lease may have had only a part of its TTL left, so half of the TTL suffices.
+            // The lease may have had only a part of its TTL left. Half is a chosen share.
             && history
                 .ttl_of(app, pause.from)
                 .is_some_and(|ttl| pause.from.after(ttl / 2) <= period.start)

@@ -1,6 +1,7 @@
 //! Checks one watch, message by message.
 
 mod cancellation;
+mod previous;
 
 use std::collections::BTreeSet;
 
@@ -74,23 +75,6 @@ fn differs_by_guess(timeline: &Timeline, event: &Event, change: &Change) -> bool
     *is_delete == event.is_delete
         && *kv == KeyValue { create_revision, version, ..event.kv.clone() }
         && earlier.any(|it| it.kv.key == kv.key && timeline.is_uncertain(it.kv.mod_revision))
-}
-
-/// The other states that a key may have had at `revision`, if the search guessed its last changes.
-/// Undoes those changes one by one, newest first.
-fn states_before_guesses<'t>(
-    timeline: &'t Timeline,
-    key: &'t Blob,
-    mut revision: i64,
-) -> impl Iterator<Item = Option<&'t KeyValue>> {
-    std::iter::from_fn(move || {
-        let changes = timeline.model.changes_between(1, revision);
-        let last = changes.iter().rev().find(|change| change.kv.key == *key)?.kv.mod_revision;
-        timeline.is_uncertain(last).then(|| {
-            revision = last - 1;
-            timeline.get_at(key, revision)
-        })
-    })
 }
 
 /// Whether the watches were imported from another tool. The importer marks their first message with
@@ -495,39 +479,6 @@ impl<'a> WatchState<'a> {
         pending(self.next, self.next)
             .nth(self.delivered_of_next)
             .or_else(|| pending(self.next + 1, revision - 1).next())
-    }
-
-    /// Checks `prev_kv`. It may be missing only if the key was absent or its previous version may
-    /// have been compacted. A new key has none, even if the same transaction has deleted it.
-    fn check_previous(&mut self, event: &Event, timeline: &Timeline) {
-        if !self.watch.prev_kv || self.has_diverged {
-            return;
-        }
-        let revision = event.kv.mod_revision;
-        let is_new = !event.is_delete && event.kv.version == 1;
-        let before = timeline.get_at(&event.kv.key, revision - 1).filter(|_| !is_new);
-        let may_be_compacted = revision - 1 < timeline.compact_revision_by(self.now);
-        // etcd forgets a watch's options when the client cancels it, but still sends queued events.
-        let is_canceled = self.operation.reply().is_some() && self.operation.completed < self.now;
-        let fits = |before: Option<&KeyValue>| match &event.prev_kv {
-            Some(found) => before.is_some_and(|before| is_consistent_with(before, found)),
-            // An imported history may lack compactions.
-            None => before.is_none() || may_be_compacted || is_canceled || has_gaps(&event.kv),
-        };
-        if !fits(before)
-            && (is_new || !states_before_guesses(timeline, &event.kv.key, revision - 1).any(fits))
-        {
-            let show = |kv: Option<&KeyValue>| {
-                kv.map_or_else(|| "nothing".to_owned(), describe::key_value)
-            };
-            let text = format!(
-                "{} came with {} as previous value instead of {}",
-                describe_event(event),
-                show(event.prev_kv.as_ref()),
-                show(before)
-            );
-            self.violate(Rule::PrevKv, text);
-        }
     }
 
     /// Checks that a response that is not a fragment completes its last revision.

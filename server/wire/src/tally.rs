@@ -79,8 +79,10 @@ impl Tally {
         &mut self.methods[index].1
     }
 
+    /// Adds everything but `api_version`, which belongs to one connection.
     pub fn add(&mut self, other: &Tally) {
         self.checks.extend(&other.checks);
+        self.warnings.extend_from_slice(&other.warnings);
         self.unary_calls += other.unary_calls;
         self.stream_calls += other.stream_calls;
         for (path, counts) in &other.methods {
@@ -99,3 +101,15 @@ impl Tally {
 
 /// The result of one health check: the endpoint, the check's name, and whether it passed.
 pub(crate) type Checked = (&'static str, &'static str, bool);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sum_keeps_the_warnings_of_failed_health_checks() {
+        let mut sum = Tally::default();
+        sum.add(&Tally { warnings: vec![LogLine::warn("/health error")], ..Tally::default() });
+        assert_eq!(sum.warnings.len(), 1);
+    }
+}

@@ -378,7 +378,7 @@ impl Reader {
                         return unfinished(input, LINE_MAX);
                     };
                     let length = line.len();
-                    let is_empty = line.len() <= 2;
+                    let is_empty = matches!(line, b"\r\n" | b"\n");
                     input.advance(length);
                     if is_empty { Left::Bytes(0) } else { Left::Trailers }
                 }
@@ -519,5 +519,15 @@ mod tests {
         }
         let text = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabcde\r\n";
         assert_eq!(all(&mut Reader::of_requests(), text), Err(Malformed::Length));
+    }
+
+    #[test]
+    fn only_an_empty_line_ends_the_trailers() {
+        let text = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\na\n";
+        let mut input = BytesMut::from(&text[..]);
+        let mut reader = Reader::of_requests();
+        assert_eq!(reader.next(&mut input, 0), Ok(None));
+        input.extend_from_slice(b"\r\n");
+        assert!(reader.next(&mut input, 0).unwrap().is_some());
     }
 }

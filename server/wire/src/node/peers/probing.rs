@@ -84,7 +84,7 @@ impl Prober {
         // Assume that the peer read its clock halfway through the round trip.
         let here = now.wall.unix_nanos() - (took / 2).as_nanos() as i64;
         let drift = (there.as_nanosecond() - i128::from(here)).unsigned_abs();
-        health.drift = Duration::from_nanos(drift as u64);
+        health.drift = Duration::from_nanos(u64::try_from(drift).unwrap_or(u64::MAX));
     }
 
     /// Ends a `LOG_INTERVAL`. Alerts on the histogram's tail are tuned to etcd, which samples
@@ -216,5 +216,14 @@ mod tests {
             (0..samples).for_each(|_| expected.add(Duration::from_millis(average_ms)));
             assert_eq!(format!("{:?}", prober.round_trips[&probe.peer]), format!("{expected:?}"));
         }
+    }
+
+    #[test]
+    fn a_drift_beyond_64_bits_of_nanoseconds_does_not_wrap_around() {
+        let mut prober = Prober::default();
+        let probe = Probe { peer: MemberId(1), round_tripper: 0, sent_at: Monotonic::ZERO };
+        let there = i128::from(at(0).wall.unix_nanos()) + (1 << 64);
+        prober.record_result(probe, at(0), Ok(Timestamp::from_nanosecond(there).unwrap()));
+        assert_eq!(prober.warnings().len(), 1);
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct Tally {
     pub methods: Vec<(&'static str, MessageCounts)>,
     /// The results of health checks. They are collected in every turn, because the metrics show the
     /// latest result.
-    pub checks: Vec<Checked>,
+    pub checks: Vec<CheckResult>,
     /// The log lines of failed health checks, collected together with `checks`.
     pub warnings: Vec<LogLine>,
     pub unary_calls: u64,
@@ -99,8 +99,20 @@ impl Tally {
     }
 }
 
-/// The result of one health check: the endpoint, the check's name, and whether it passed.
-pub(crate) type Checked = (&'static str, &'static str, bool);
+/// A named check of `/livez` or `/readyz`. The fields are labels of the metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Check {
+    pub endpoint: &'static str,
+    pub name: &'static str,
+}
+
+/// The result of one health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CheckResult {
+    /// `None` for `/health`, which is counted as a whole.
+    pub check: Option<Check>,
+    pub has_passed: bool,
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,73 +1,92 @@
 //! Health checks for load balancers and kubelets (contract-api.md, section 8.3).
 
+use std::collections::BTreeMap;
+
 use detcd::api::{CallError, Request, Response};
 use detcd::proto::etcdserverpb as pb;
 use detcd::report::LogLine;
+use serde_json::Value;
 
-use crate::tally::Checked;
+use crate::tally::{Check, CheckResult};
 
 /// The endpoint requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HealthEndpoint {
+enum Endpoint {
     Health,
     Live,
     Ready,
 }
 
-/// A health request in progress.
+const DATA_CORRUPTION: &str = "data_corruption";
+const SERIALIZABLE: &str = "serializable_read";
+const LINEARIZABLE: &str = "linearizable_read";
+const NON_LEARNER: &str = "non_learner";
+
+/// A health request in progress. It asks the member for its status, and then for up to two reads.
 #[derive(Debug)]
 pub(super) struct Health {
-    kind: HealthEndpoint,
-    /// The single check named in the path, if any.
-    only: Option<String>,
-    /// Checks or alarms to ignore.
-    excluded: Vec<String>,
-    is_serializable: bool,
+    endpoint: Endpoint,
+    /// The request's path, for the log.
+    path: String,
+    /// The checks to run, in the order of the response. For `/health`, this is its one read.
+    checks: Vec<&'static str>,
+    /// The alarms that make `/health` fail.
+    alarms: Vec<&'static str>,
     is_verbose: bool,
-    status: Option<pb::StatusResponse>,
-    /// Results of reads by name.
-    reads: Vec<(&'static str, Result<(), String>)>,
+    /// The member's status or the text of its error, once the member has answered.
+    status: Option<Result<pb::StatusResponse, String>>,
+    /// The results of the answered reads, by the name of their check.
+    reads: BTreeMap<&'static str, Result<(), String>>,
+}
+
+/// Why `/health` fails.
+enum Failure<'a> {
+    Alarm(&'static str),
+    NoLeader,
+    Read(&'a str),
 }
 
 /// An HTTP status and body.
 pub(super) type HealthResponse = (u16, String);
 
-const SERIALIZABLE: &str = "serializable_read";
-const LINEARIZABLE: &str = "linearizable_read";
-
 impl Health {
     /// Parses a health request. Returns `None` if the path is not a health endpoint.
     pub fn find(path: &str, query: &str) -> Option<Health> {
-        let (kind, only) = match path.trim_start_matches('/').split_once('/') {
-            None => (path.trim_start_matches('/'), None),
-            Some((kind, only)) => (kind, Some(only)),
-        };
-        let kind = match kind {
-            "health" if only.is_none() => HealthEndpoint::Health,
-            "livez" => HealthEndpoint::Live,
-            "readyz" => HealthEndpoint::Ready,
+        let pairs = || query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let parameter = |sought| pairs().find(|(name, _)| *name == sought).map(|(_, value)| value);
+        let is_included = |check: &&str| !pairs().any(|pair| pair == ("exclude", *check));
+        let mut segments = path.splitn(3, '/').skip(1);
+        let (endpoint, mut checks) = match segments.next()? {
+            "health" if parameter("serializable") == Some("true") => {
+                (Endpoint::Health, vec![SERIALIZABLE])
+            }
+            "health" => (Endpoint::Health, vec![LINEARIZABLE]),
+            "livez" => (Endpoint::Live, vec![SERIALIZABLE]),
+            "readyz" => {
+                (Endpoint::Ready, vec![DATA_CORRUPTION, SERIALIZABLE, LINEARIZABLE, NON_LEARNER])
+            }
             _ => return None,
         };
-        if only.is_some_and(|only| !checks(kind).contains(&only)) {
-            return None;
+        // Each check of `/livez` and `/readyz` has a path of its own.
+        if let Some(only) = segments.next() {
+            checks.retain(|check| *check == only);
+            if checks.is_empty() || endpoint == Endpoint::Health {
+                return None;
+            }
         }
-        let pairs = || query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let excluded = pairs().filter(|(name, _)| *name == "exclude");
+        // For `/health`, `exclude` names alarms and not checks.
+        if endpoint != Endpoint::Health {
+            checks.retain(is_included);
+        }
         Some(Health {
-            kind,
-            only: only.map(str::to_owned),
-            excluded: excluded.map(|(_, value)| value.to_owned()).collect(),
-            is_serializable: pairs().find(|(name, _)| *name == "serializable")
-                == Some(("serializable", "true")),
-            is_verbose: pairs().any(|(name, _)| name == "verbose"),
+            endpoint,
+            path: path.to_owned(),
+            checks,
+            alarms: ["NOSPACE", "CORRUPT"].into_iter().filter(is_included).collect(),
+            is_verbose: parameter("verbose").is_some(),
             status: None,
-            reads: Vec::new(),
+            reads: BTreeMap::new(),
         })
-    }
-
-    fn is_selected(&self, check: &str) -> bool {
-        let is_only = self.only.as_deref().is_none_or(|only| only == check);
-        is_only && !self.excluded.iter().any(|excluded| excluded == check)
     }
 
     /// The next request to send to the member, or `None` once all results are in.
@@ -75,68 +94,80 @@ impl Health {
         if self.status.is_none() {
             return Some(Request::Status(pb::StatusRequest {}));
         }
-        let is_requested = |name: &str| self.reads.iter().any(|(read, _)| *read == name);
-        let selected = match self.kind {
-            HealthEndpoint::Health if self.refusal().is_some() => &[][..],
-            HealthEndpoint::Health if self.is_serializable => &[SERIALIZABLE],
-            HealthEndpoint::Health => &[LINEARIZABLE],
-            HealthEndpoint::Live | HealthEndpoint::Ready => checks(self.kind),
-        };
-        let reads = [SERIALIZABLE, LINEARIZABLE].into_iter();
-        let mut open = reads.filter(|name| selected.contains(name) && !is_requested(name));
-        let name =
-            open.find(|name| self.kind == HealthEndpoint::Health || self.is_selected(name))?;
+        if self.endpoint == Endpoint::Health && self.failure().is_some() {
+            return None;
+        }
+        let is_due = |read: &&str| self.checks.contains(read) && !self.reads.contains_key(read);
+        let read = [SERIALIZABLE, LINEARIZABLE].into_iter().find(is_due)?;
         Some(Request::Range(pb::RangeRequest {
             key: "\0".into(),
             limit: 1,
             keys_only: true,
-            serializable: name == SERIALIZABLE,
+            serializable: read == SERIALIZABLE,
             ..pb::RangeRequest::default()
         }))
     }
 
-    /// Records the member's response.
-    pub fn take(&mut self, request: &Request, result: &Result<Response, CallError>) {
-        match (request, result) {
+    /// Records the member's response to a request that `next` returned.
+    pub fn take(&mut self, request: &Request, result: Result<Response, CallError>) {
+        match (request, result.map_err(|error| error.text().to_owned())) {
             (Request::Range(range), result) => {
-                let name = if range.serializable { SERIALIZABLE } else { LINEARIZABLE };
-                let result = result.as_ref().map(drop).map_err(|error| error.text().to_owned());
-                self.reads.push((name, result));
+                let read = if range.serializable { SERIALIZABLE } else { LINEARIZABLE };
+                self.reads.insert(read, result.map(drop));
             }
-            (_, Ok(Response::Status(status))) => self.status = Some((**status).clone()),
-            (_, _) => self.status = Some(pb::StatusResponse::default()),
+            (_, Ok(Response::Status(status))) => self.status = Some(Ok(*status)),
+            (_, Err(error)) => self.status = Some(Err(error)),
+            (_, Ok(other)) => unreachable!("{other:?} is not a status"),
         }
     }
 
-    fn has_alarm(&self, name: &str) -> bool {
-        let mut errors = self.status.iter().flat_map(|status| &status.errors);
-        errors.any(|error| error.contains(&format!("alarm:{name}")))
+    fn status(&self) -> Result<&pb::StatusResponse, &String> {
+        self.status.as_ref().expect("the status is requested first").as_ref()
     }
 
-    /// The reason why `/health` fails without attempting a read, if any.
-    fn refusal(&self) -> Option<String> {
-        let status = self.status.as_ref()?;
-        for alarm in ["NOSPACE", "CORRUPT"] {
-            if self.has_alarm(alarm) && !self.excluded.iter().any(|excluded| excluded == alarm) {
-                return Some(format!("ALARM {alarm}"));
-            }
+    /// Why `/health` fails, judging by the results so far. A member refuses to give its status only
+    /// while it stops. It then counts as having no leader, and refuses a serializable read too.
+    fn failure(&self) -> Option<Failure<'_>> {
+        if let Ok(status) = self.status()
+            && let Some(&alarm) = self.alarms.iter().find(|alarm| has_alarm(status, alarm))
+        {
+            return Some(Failure::Alarm(alarm));
         }
-        (status.leader == 0 && !self.is_serializable).then(|| "RAFT NO LEADER".to_owned())
+        let has_leader = self.status().is_ok_and(|status| status.leader != 0);
+        if !has_leader && self.checks.contains(&LINEARIZABLE) {
+            return Some(Failure::NoLeader);
+        }
+        let error = self.reads.values().find_map(|result| result.as_ref().err())?;
+        Some(Failure::Read(error))
     }
 
-    /// The response for the client.
+    /// The result of a check of `/livez` or `/readyz`. A check that needs the member's status fails
+    /// without it.
+    fn check(&self, name: &str) -> Result<(), &str> {
+        match name {
+            DATA_CORRUPTION if has_alarm(self.status()?, "CORRUPT") => {
+                Err("alarm activated: CORRUPT")
+            }
+            NON_LEARNER if self.status()?.is_learner => Err("not supported for learner"),
+            DATA_CORRUPTION | NON_LEARNER => Ok(()),
+            read => self.reads[read].as_ref().copied().map_err(String::as_str),
+        }
+    }
+
+    /// The response for the client, once `next` returns `None`.
     pub fn response(&self) -> HealthResponse {
-        if self.kind == HealthEndpoint::Health {
-            let failed = self.failed_read().map(|error| format!("RANGE ERROR:{error}"));
-            let reason = self.refusal().or(failed);
-            let is_healthy = reason.is_none();
-            let reason = reason.unwrap_or_default();
-            let text = format!(r#"{{"health":"{is_healthy}","reason":"{reason}"}}"#);
-            return if is_healthy { (200, text) } else { (503, text + "\n") };
+        if self.endpoint == Endpoint::Health {
+            let reason = Value::from(match self.failure() {
+                None => return (200, r#"{"health":"true","reason":""}"#.to_owned()),
+                Some(Failure::Alarm(alarm)) => format!("ALARM {alarm}"),
+                Some(Failure::NoLeader) => "RAFT NO LEADER".to_owned(),
+                Some(Failure::Read(error)) => format!("RANGE ERROR:{error}"),
+            });
+            return (503, format!(r#"{{"health":"false","reason":{reason}}}"#) + "\n");
         }
         let mut lines = String::new();
         let mut is_healthy = true;
-        for check in checks(self.kind).iter().filter(|check| self.is_selected(check)) {
+        for check in &self.checks {
             match self.check(check) {
                 Ok(()) => lines += &format!("[+]{check} ok\n"),
                 Err(error) => {
@@ -158,63 +189,45 @@ impl Health {
             return Vec::new();
         }
         let status = status.to_string();
-        if self.kind != HealthEndpoint::Health {
-            let root = if self.kind == HealthEndpoint::Live { "/livez" } else { "/readyz" };
-            let path = self.only.iter().fold(root.to_owned(), |root, only| root + "/" + only);
-            let reason = output.strip_suffix('\n').unwrap_or(output);
-            let line = LogLine::error("Health check error").with("path", path);
-            return vec![line.with("reason", reason).with("status-code", status)];
+        let output = output.strip_suffix('\n').expect("a failure ends with a newline");
+        if self.endpoint != Endpoint::Health {
+            let line = LogLine::error("Health check error").with("path", &*self.path);
+            return vec![line.with("reason", output).with("status-code", status)];
         }
-        let refusal = self.refusal();
-        let cause = match refusal.as_deref().map(|it| it.strip_prefix("ALARM ")) {
-            Some(Some(alarm)) => {
+        let cause = match self.failure().expect("the status is not 200") {
+            Failure::Alarm(alarm) => {
                 LogLine::warn("serving /health false due to an alarm").with("alarm", alarm)
             }
-            Some(None) => LogLine::warn("serving /health false; no leader"),
-            None => {
-                let error = self.failed_read().unwrap_or_default();
+            Failure::NoLeader => LogLine::warn("serving /health false; no leader"),
+            Failure::Read(error) => {
                 LogLine::warn("serving /health false; Range fails").with("error", error)
             }
         };
-        let answer = LogLine::warn("/health error").with("output", output.trim_end());
+        let answer = LogLine::warn("/health error").with("output", output);
         vec![cause, answer.with("status-code", status)]
     }
 
-    fn failed_read(&self) -> Option<&str> {
-        self.reads.iter().find_map(|(_, result)| result.as_ref().err().map(String::as_str))
-    }
-
-    /// The check results to count in the metrics for a request answered with `status`.
-    pub fn results(&self, status: u16) -> Vec<Checked> {
-        let endpoint = match self.kind {
-            HealthEndpoint::Health => return vec![("health", "", status == 200)],
-            HealthEndpoint::Live => "livez",
-            HealthEndpoint::Ready => "readyz",
+    /// The check results to count in the metrics.
+    pub fn results(&self) -> Vec<CheckResult> {
+        let endpoint = match self.endpoint {
+            Endpoint::Health => {
+                return vec![CheckResult { check: None, has_passed: self.failure().is_none() }];
+            }
+            Endpoint::Live => "livez",
+            Endpoint::Ready => "readyz",
         };
-        let selected = checks(self.kind).iter().filter(|check| self.is_selected(check));
-        selected.map(|check| (endpoint, *check, self.check(check).is_ok())).collect()
-    }
-
-    fn check(&self, name: &str) -> Result<(), String> {
-        let read = self.reads.iter().find(|(read, _)| *read == name);
-        match name {
-            "data_corruption" if self.has_alarm("CORRUPT") => {
-                Err("alarm activated: CORRUPT".to_owned())
-            }
-            "non_learner" if self.status.as_ref().is_some_and(|status| status.is_learner) => {
-                Err("not supported for learner".to_owned())
-            }
-            _ => read.map_or(Ok(()), |(_, result)| result.clone()),
-        }
+        let result = |&name| CheckResult {
+            check: Some(Check { endpoint, name }),
+            has_passed: self.check(name).is_ok(),
+        };
+        self.checks.iter().map(result).collect()
     }
 }
 
-fn checks(kind: HealthEndpoint) -> &'static [&'static str] {
-    match kind {
-        HealthEndpoint::Health => &[],
-        HealthEndpoint::Live => &[SERIALIZABLE],
-        HealthEndpoint::Ready => &["data_corruption", SERIALIZABLE, LINEARIZABLE, "non_learner"],
-    }
+/// Whether an alarm is active. A status lists alarms only as text, such as `memberID:1
+/// alarm:NOSPACE`.
+fn has_alarm(status: &pb::StatusResponse, name: &str) -> bool {
+    status.errors.iter().any(|error| error.contains(&format!("alarm:{name}")))
 }
 
 #[cfg(test)]
@@ -231,7 +244,7 @@ mod tests {
                 _ if read => Ok(Response::Range(pb::RangeResponse::default())),
                 _ => Err(ApiError::Timeout.into()),
             };
-            health.take(&request, &result);
+            health.take(&request, result);
         }
         health.response()
     }
@@ -267,5 +280,18 @@ mod tests {
         let (_, text) = ask("/readyz/data_corruption", "verbose", &learner, true);
         assert_eq!(text, "[+]data_corruption ok\nok\n");
         assert!(Health::find("/readyz/x", "").is_none());
+    }
+
+    #[test]
+    fn a_check_of_the_status_fails_if_the_member_gives_none() {
+        for path in ["/readyz/data_corruption", "/readyz/non_learner"] {
+            let mut health = Health::find(path, "").unwrap();
+            let request = health.next().unwrap();
+            health.take(&request, Err(ApiError::Stopped.into()));
+            assert!(health.next().is_none());
+            let (code, text) = health.response();
+            assert_eq!(code, 503);
+            assert!(text.contains(ApiError::Stopped.text()), "{text}");
+        }
     }
 }

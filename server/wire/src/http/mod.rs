@@ -230,7 +230,7 @@ impl HttpConnection {
         match health.next() {
             None => {
                 let (status, text) = health.response();
-                self.counts.tally.checks.extend(health.results(status));
+                self.counts.tally.checks.extend(health.results());
                 self.counts.tally.warnings.extend(health.warnings(status, &text));
                 // As in etcd, only a passing `/health` lacks `nosniff`. Its body is JSON, labeled
                 // as text.
@@ -418,8 +418,9 @@ impl HttpConnection {
             }
             (Some(Exchange::Health(pending)), result) => {
                 let (mut health, request) = *pending;
-                let result = result.map(|it| it.typed().expect("a health check lists no keys"));
-                health.take(&request, &result);
+                let result =
+                    result.map(|answer| answer.typed().expect("a health check lists no keys"));
+                health.take(&request, result);
                 self.ask_health(health, inputs);
             }
             (other, _) => self.exchange = other,

@@ -25,7 +25,7 @@ pub use self::transfers::Transfers;
 use self::background::Background;
 use self::requests::Requests;
 use crate::grpc::{Handled, method_paths};
-use crate::tally::{Checked, MessageCounts, Tally};
+use crate::tally::{Check, CheckResult, MessageCounts, Tally};
 
 /// Metrics that are updated as events occur.
 #[derive(Debug, Default)]
@@ -47,9 +47,9 @@ pub struct Metrics {
     messages: Tally,
     /// Events sent to watchers.
     events: u64,
-    checks: LiteMap<Checked, u64>,
-    /// The last result of each check, by endpoint and name.
-    last_checks: LiteMap<(&'static str, &'static str), bool>,
+    checks: LiteMap<CheckResult, u64>,
+    /// Whether each check passed when it last ran.
+    last_checks: LiteMap<Check, bool>,
     /// Defragmentations that are queued or running.
     defrags: Vec<DatabaseTaskId>,
     defrag: Histogram,
@@ -134,9 +134,11 @@ impl Metrics {
     /// Drains a connection's health check results.
     pub(super) fn take_checks(&mut self, tally: &mut Tally) {
         self.warnings.append(&mut tally.warnings);
-        for checked @ (endpoint, name, has_passed) in tally.checks.drain(..) {
-            *self.checks.entry(checked).or_default() += 1;
-            self.last_checks.insert((endpoint, name), has_passed);
+        for result in tally.checks.drain(..) {
+            *self.checks.entry(result).or_default() += 1;
+            if let Some(check) = result.check {
+                self.last_checks.insert(check, result.has_passed);
+            }
         }
     }
 
@@ -339,16 +341,18 @@ impl Metrics {
             ("etcd_server_health_success", "Requests for /health that passed.", true),
             ("etcd_server_health_failures", "Requests for /health that failed.", false),
         ] {
-            let count = self.checks.get(&("health", "", has_passed)).unwrap_or(&0);
+            let count = self.checks.get(&CheckResult { check: None, has_passed }).unwrap_or(&0);
             page.described(name, "counter", help, count);
         }
-        let last = self.last_checks.iter().filter(|((endpoint, ..), _)| *endpoint != "health");
-        let rows = last.map(|(&(endpoint, check), &is_ok)| ([check, endpoint], u64::from(is_ok)));
+        let rows = self
+            .last_checks
+            .iter()
+            .map(|(check, &has_passed)| ([check.name, check.endpoint], u64::from(has_passed)));
         let help = "1 if the check passed when it last ran.";
         page.table("etcd_server_healthcheck", "gauge", help, ["name", "type"], rows);
-        let all = self.checks.iter().filter(|((endpoint, ..), _)| *endpoint != "health");
-        let rows = all.map(|(&(endpoint, check, is_ok), &count)| {
-            ([check, if is_ok { "success" } else { "error" }, endpoint], count)
+        let rows = self.checks.iter().filter_map(|(result, &count)| {
+            let Check { endpoint, name } = result.check?;
+            Some(([name, if result.has_passed { "success" } else { "error" }, endpoint], count))
         });
         let help = "Checks run, by result.";
         let labels = ["name", "status", "type"];

@@ -254,7 +254,7 @@ impl<'a> Registry<'a> {
         let mut bytes = Vec::new();
         let mut fields = vec![("Content-Type", "application/json"), ("Connection", "close")];
         fields.extend(self.token.as_deref().map(|token| ("Authorization", token)));
-        h1::request(&mut bytes, ("POST", path, &url.host), &fields, request.to_string().as_bytes());
+        h1::request(&mut bytes, "POST", path, &url.host, &fields, request.to_string().as_bytes());
         let answer = self.exchange(&url, &bytes)?;
         let reply: Value = serde_json::from_slice(&answer.body)?;
         match answer.head.start {

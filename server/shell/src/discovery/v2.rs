@@ -43,7 +43,7 @@ impl Registry<'_> {
         let fields =
             [("Content-Type", "application/x-www-form-urlencoded"), ("Connection", "close")];
         let mut bytes = Vec::new();
-        h1::request(&mut bytes, (method, &target, &url.host), &fields, form.as_bytes());
+        h1::request(&mut bytes, method, &target, &url.host, &fields, form.as_bytes());
         let port = if url.scheme == "https" { 443 } else { 80 };
         let with_port = url.with_host(format!("{}:{port}", url.host));
         let answer = self.exchange(url.host_port().map_or(&with_port, |_| &url), &bytes)?;

@@ -8,13 +8,13 @@ use thiserror::Error;
 pub use self::writing::*;
 use crate::target;
 
-/// The maximum size of a message head, in bytes.
+/// The maximum size of a message head, in bytes: the default of Go's HTTP server.
 pub(crate) const HEAD_MAX: usize = 1 << 20;
 
-/// The maximum number of header fields.
+/// The maximum number of header fields. `httparse` needs a bound, and real clients send far fewer.
 pub const FIELDS_MAX: usize = 100;
 
-/// The maximum size of a chunk-size or trailer line, in bytes.
+/// The maximum size of a chunk-size or trailer line, in bytes, as in Go.
 const LINE_MAX: usize = 4096;
 
 /// A malformed or oversized HTTP message.
@@ -69,7 +69,7 @@ impl Head {
     /// A request's target without its query; empty for a response.
     pub fn path(&self) -> &str {
         let Start::Request { target, .. } = &self.start else { return "" };
-        target.split('?').next().unwrap_or_default()
+        target.split_once('?').map_or(target, |(path, _)| path)
     }
 
     /// A response's status code; 0 for a request.
@@ -98,10 +98,13 @@ impl Head {
         let weight = |sought: &str| {
             codings().find_map(|coding| {
                 let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
-                let weight = weight.trim().strip_prefix("q=")?.parse::<f32>().ok();
-                weight.filter(|_| name.trim() == sought)
+                if name.trim() != sought {
+                    return None;
+                }
+                weight.trim().strip_prefix("q=")?.parse::<f32>().ok()
             })
         };
+        // A coding that is not listed has the weight of `*`, or else is not acceptable.
         let weight = |name| weight(name).or_else(|| weight("*")).unwrap_or(0.0);
         weight("gzip") > weight("identity")
     }
@@ -297,14 +300,14 @@ impl Reader {
         if seen > 0 && input.get(seen..).is_some_and(|new| !new.contains(&b'\n')) {
             return incomplete_head(input);
         }
-        let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
-        let (start, version, known, length) = if self.reads_requests {
-            let mut request = httparse::Request::new(&mut fields);
+        let mut slots = [httparse::EMPTY_HEADER; FIELDS_MAX];
+        let (start, version, fields, length) = if self.reads_requests {
+            let mut request = httparse::Request::new(&mut slots);
             let httparse::Status::Complete(length) = request.parse(input)? else {
                 return incomplete_head(input);
             };
-            let method = request.method.unwrap_or_default().to_owned();
-            let target = target::normalize(request.path.unwrap_or_default());
+            let method = request.method.expect("the head is complete").to_owned();
+            let target = target::normalize(request.path.expect("the head is complete"));
             let (host, target) = target.ok_or(Malformed::Target)?;
             let mut fields = owned(request.headers);
             // The host of an absolute URL overrides the `Host` header.
@@ -313,16 +316,16 @@ impl Reader {
             }
             (Start::Request { method, target }, request.version, fields, length)
         } else {
-            let mut response = httparse::Response::new(&mut fields);
+            let mut response = httparse::Response::new(&mut slots);
             let httparse::Status::Complete(length) = response.parse(input)? else {
                 return incomplete_head(input);
             };
-            let start = Start::Response { status: response.code.unwrap_or_default() };
+            let start = Start::Response { status: response.code.expect("the head is complete") };
             (start, response.version, owned(response.headers), length)
         };
         input.advance(length);
         self.seen = 0;
-        let head = Head { start, is_http_1_0: version == Some(0), fields: known };
+        let head = Head { start, is_http_1_0: version == Some(0), fields };
         self.left = Some(body_length(&head)?);
         self.must_send_continue = head.has_token("expect", "100-continue")
             && !head.is_http_1_0
@@ -451,8 +454,8 @@ mod tests {
     #[test]
     fn messages_are_read_byte_by_byte_and_one_after_another() {
         let mut out = Vec::new();
-        request(&mut out, ("POST", "/raft", "a:1"), &[("X-Raft-To", "5")], b"abc");
-        request(&mut out, ("GET", "/version", "a:1"), &[], b"");
+        request(&mut out, "POST", "/raft", "a:1", &[("X-Raft-To", "5")], b"abc");
+        request(&mut out, "GET", "/version", "a:1", &[], b"");
         out.extend_from_slice(b"PUT / HTTP/1.1\r\ntransfer-encoding: Chunked\r\n\r\n");
         chunk(&mut out, b"abc");
         chunk(&mut out, b"");

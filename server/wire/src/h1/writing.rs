@@ -3,15 +3,24 @@
 use std::io::Write;
 
 /// Writes a request.
-pub fn request(out: &mut Vec<u8>, line: (&str, &str, &str), fields: &[(&str, &str)], body: &[u8]) {
-    request_head(out, line, fields, body.len());
+pub fn request(
+    out: &mut Vec<u8>,
+    method: &str,
+    target: &str,
+    host: &str,
+    fields: &[(&str, &str)],
+    body: &[u8],
+) {
+    request_head(out, method, target, host, fields, body.len());
     out.extend_from_slice(body);
 }
 
 /// Writes a request head. The caller writes the body.
 pub fn request_head(
     out: &mut Vec<u8>,
-    (method, target, host): (&str, &str, &str),
+    method: &str,
+    target: &str,
+    host: &str,
     fields: &[(&str, impl AsRef<str>)],
     body_bytes: usize,
 ) {
@@ -25,8 +34,8 @@ pub fn request_head(
 
 /// Writes a response.
 pub fn response(out: &mut Vec<u8>, status: u16, fields: &[(&str, &str)], body: &[u8]) {
-    write!(out, "HTTP/1.1 {status} {}\r\n", reason(status)).expect("a vector grows");
-    write_fields(out, fields);
+    begin_response(out, "1.1", status, fields);
+    // RFC 9110, section 8.6, forbids a length in "204 No Content".
     if status != 204 {
         write!(out, "Content-Length: {}\r\n", body.len()).expect("a vector grows");
     }
@@ -36,19 +45,17 @@ pub fn response(out: &mut Vec<u8>, status: u16, fields: &[(&str, &str)], body: &
 
 /// Writes the head of a chunked response.
 pub fn chunked_response(out: &mut Vec<u8>, status: u16, fields: &[(&str, &str)]) {
-    write!(out, "HTTP/1.1 {status} {}\r\n", reason(status)).expect("a vector grows");
-    write_fields(out, fields);
+    begin_response(out, "1.1", status, fields);
     out.extend_from_slice(b"Transfer-Encoding: chunked\r\n\r\n");
 }
 
 /// Writes the head of a response whose body ends when the connection closes.
 pub fn endless_response(out: &mut Vec<u8>, status: u16, fields: &[(&str, &str)]) {
-    write!(out, "HTTP/1.0 {status} {}\r\n", reason(status)).expect("a vector grows");
-    write_fields(out, fields);
+    begin_response(out, "1.0", status, fields);
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes one chunk of a chunked body.
+/// Writes one chunk of a chunked body. An empty part is skipped, because it would end the body.
 pub fn chunk(out: &mut Vec<u8>, part: &[u8]) {
     if !part.is_empty() {
         write!(out, "{:x}\r\n", part.len()).expect("a vector grows");
@@ -62,13 +69,19 @@ pub fn last_chunk(out: &mut Vec<u8>) {
     out.extend_from_slice(b"0\r\n\r\n");
 }
 
+/// Writes a status line and header fields. More fields may follow.
+fn begin_response(out: &mut Vec<u8>, version: &str, status: u16, fields: &[(&str, &str)]) {
+    write!(out, "HTTP/{version} {status} {}\r\n", reason(status)).expect("a vector grows");
+    write_fields(out, fields);
+}
+
 pub(crate) fn write_fields(out: &mut Vec<u8>, fields: &[(&str, impl AsRef<str>)]) {
     for (name, value) in fields {
         write!(out, "{name}: {}\r\n", value.as_ref()).expect("a vector grows");
     }
 }
 
-/// The reason phrase of a status, as in Go.
+/// The reason phrase of a status that detcd sends, as in Go. It is empty for any other status.
 pub fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",
@@ -80,6 +93,7 @@ pub fn reason(status: u16) -> &'static str {
         404 => "Not Found",
         405 => "Method Not Allowed",
         408 => "Request Timeout",
+        409 => "Conflict",
         410 => "Gone",
         412 => "Precondition Failed",
         413 => "Request Entity Too Large",

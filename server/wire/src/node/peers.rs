@@ -316,7 +316,7 @@ impl PeerConnections {
         let target = peer::stream_target(attempt.stream, header.from);
         let fields = peer::fields(&header);
         let mut request = Vec::new();
-        h1::request_head(&mut request, ("GET", &target, host_of(url)), &fields, 0);
+        h1::request_head(&mut request, "GET", &target, host_of(url), &fields, 0);
         let limits = (self.dial_timeout, Some(self.read_timeout));
         self.connect(context, url, Purpose::Dial(attempt), (request, None), limits);
     }
@@ -340,7 +340,7 @@ impl PeerConnections {
         fields.push(("Content-Type", kind.to_owned()));
         let mut request = Vec::new();
         let length = start.len() + database.map_or(0, |database| database.size_bytes as usize);
-        h1::request_head(&mut request, ("POST", target, host_of(url)), &fields, length);
+        h1::request_head(&mut request, "POST", target, host_of(url), &fields, length);
         request.extend_from_slice(&start);
         self.counts.sent(message.to(), start.len());
         if database.is_some() {

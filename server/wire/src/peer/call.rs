@@ -42,7 +42,7 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
         }
     };
     fields.extend(cluster.as_deref().map(|cluster| ("X-Etcd-Cluster-ID", cluster)));
-    h1::request(out, (method, &target, host), &fields, &body);
+    h1::request(out, method, &target, host, &fields, &body);
 }
 
 /// Parses a call.

@@ -70,7 +70,7 @@ impl Request<'_> {
     /// Writes the request in HTTP/1.1.
     pub fn write(&self, out: &mut Vec<u8>, host: &str) {
         let fields: Vec<_> = self.fields.iter().map(|(name, it)| (*name, &**it)).collect();
-        h1::request(out, (self.method, self.path, host), &fields, self.body.as_bytes());
+        h1::request(out, self.method, self.path, host, &fields, self.body.as_bytes());
     }
 
     fn write_head(&self, out: &mut Vec<u8>, host: &str, version: &str, more: &str) {

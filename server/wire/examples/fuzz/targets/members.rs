@@ -66,7 +66,7 @@ fn write_again(message: &Message) {
     // Only a whole URL can have an empty path.
     let written = if target == "*" { target.clone() } else { format!("http://a{target}") };
     let mut out = Vec::new();
-    h1::request(&mut out, (method, &written, "a"), &fields, &message.body);
+    h1::request(&mut out, method, &written, "a", &fields, &message.body);
     let (again, error) = messages(Reader::of_requests(), &out, out.len());
     assert_eq!((again.len(), error), (1, None));
     assert_eq!((&again[0].head.start, &again[0].body), (&message.head.start, &message.body));
@@ -80,7 +80,7 @@ pub fn peer(bytes: &[u8]) {
         if let Some((request, header)) = peer::read(&head) {
             let Start::Request { method, target } = &head.start else { unreachable!() };
             let mut out = Vec::new();
-            h1::request_head(&mut out, (method, target, "a"), &peer::fields(&header), 0);
+            h1::request_head(&mut out, method, target, "a", &peer::fields(&header), 0);
             let (again, _) = messages(Reader::of_requests(), &out, out.len());
             assert_eq!(peer::read(&again[0].head), Some((request, header)));
         }
@@ -250,13 +250,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     for stream in Stream::ALL {
         let target = peer::stream_target(stream, header.from);
-        add(&|out| h1::request_head(out, ("GET", &target, "a"), &peer::fields(&header), 0));
+        add(&|out| h1::request_head(out, "GET", &target, "a", &peer::fields(&header), 0));
     }
     let mut fields = peer::fields(&header);
     fields.pop();
     let message = append(3, 7, 2).encode();
     add(&|out| {
-        h1::request_head(out, ("POST", "/raft", "a"), &fields, message.len());
+        h1::request_head(out, "POST", "/raft", "a", &fields, message.len());
         out.extend_from_slice(&message);
     });
     add(&|out| {

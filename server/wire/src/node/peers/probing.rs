@@ -136,7 +136,7 @@ impl PeerConnections {
                 for round_tripper in 0..ROUND_TRIPPERS.len() {
                     let probe = Probe { peer, round_tripper, sent_at: now };
                     let mut request = Vec::new();
-                    h1::request(&mut request, ("GET", "/raft/probing", host_of(&url)), &[], b"");
+                    h1::request(&mut request, "GET", "/raft/probing", host_of(&url), &[], b"");
                     let output = (request, None);
                     let limits = (TIMEOUT, None);
                     self.connect(context, &url, Purpose::Probe(probe), output, limits);

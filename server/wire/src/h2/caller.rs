@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 
 use super::connection::PREFACE;
-use super::frame::{ErrorCode, Kind, PAYLOAD_MAX, WINDOW, flag, setting, write};
+use super::frame::{
+    ErrorCode, Kind, PAYLOAD_MAX, WINDOW, flag, read_settings, setting, write, write_header_block,
+    write_settings, write_window_update,
+};
 use super::frames::{Broken, Frame, Frames};
 use super::hpack::{Encoder, Field, Fields};
 
@@ -58,9 +61,16 @@ pub trait Framer: std::fmt::Debug + Send {
     /// Writes the header block of a request.
     fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields);
 
-    /// Writes a DATA frame. `data` is the payload and whether it ends the request. Up to `spare`
-    /// further bytes of the flow-control windows may be used for padding; returns how many were.
-    fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), spare: usize) -> usize;
+    /// Writes a DATA frame, which ends the request if `is_last` is set. Up to `spare` further bytes
+    /// of the flow-control windows may be used for padding; returns how many were.
+    fn data(
+        &mut self,
+        out: &mut Vec<u8>,
+        stream: u32,
+        data: &[u8],
+        is_last: bool,
+        spare: usize,
+    ) -> usize;
 }
 
 /// The default framer, which uses as few frames as possible.
@@ -72,20 +82,15 @@ impl Framer for Encoder {
     fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields) {
         let mut block = Vec::new();
         self.encode(fields, &mut block);
-        let mut kind = Kind::Headers;
-        let mut parts = block.chunks(PAYLOAD_MAX).peekable();
-        while let Some(part) = parts.next() {
-            let flags = if parts.peek().is_none() { flag::END_HEADERS } else { 0 };
-            write(out, kind, flags, stream, part);
-            kind = Kind::Continuation;
-        }
+        write_header_block(out, 0, stream, &block);
     }
 
     fn data(
         &mut self,
         out: &mut Vec<u8>,
         stream: u32,
-        (data, is_last): (&[u8], bool),
+        data: &[u8],
+        is_last: bool,
         _: usize,
     ) -> usize {
         write(out, Kind::Data, if is_last { flag::END_STREAM } else { 0 }, stream, data);
@@ -115,7 +120,9 @@ pub struct Caller {
     /// The streams that may have something to send. Thousands of other streams may be waiting for
     /// responses.
     sending: BTreeSet<u32>,
+    /// The ID of the next stream.
     next: u32,
+    /// The connection's send window.
     window: i64,
     /// The initial send window of a new stream.
     first_window: i64,
@@ -132,19 +139,13 @@ impl Caller {
     /// Like [`Caller::new`], but `framer` decides how requests are split into frames.
     pub fn with_framer(window_bytes: u32, framer: Box<dyn Framer>) -> Caller {
         let mut output = PREFACE.to_vec();
-        // ENABLE_PUSH (2) is 0, and INITIAL_WINDOW_SIZE (4) is `window_bytes`.
-        let mut settings = vec![0, 2, 0, 0, 0, 0, 0, 4];
-        settings.extend_from_slice(&window_bytes.to_be_bytes());
-        write(&mut output, Kind::Settings, 0, 0, &settings);
+        write_settings(
+            &mut output,
+            &[(setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, window_bytes)],
+        );
         // Otherwise the connection's window would hold wide streams back.
         if i64::from(window_bytes) > 2 * WINDOW {
-            write(
-                &mut output,
-                Kind::WindowUpdate,
-                0,
-                0,
-                &(window_bytes - WINDOW as u32).to_be_bytes(),
-            );
+            write_window_update(&mut output, 0, window_bytes - WINDOW as u32);
         }
         Caller {
             frames: Frames::default(),
@@ -197,7 +198,7 @@ impl Caller {
     /// Sends a window update for a stream.
     pub fn send_window_update(&mut self, stream: u32, bytes: u32) {
         if bytes > 0 && self.requests.contains_key(&stream) {
-            write(&mut self.output, Kind::WindowUpdate, 0, stream, &bytes.to_be_bytes());
+            write_window_update(&mut self.output, stream, bytes);
         }
     }
 
@@ -206,10 +207,9 @@ impl Caller {
         write(&mut self.output, Kind::Ping, 0, 0, &[0; 8]);
     }
 
-    /// Sets INITIAL_WINDOW_SIZE (4). The receive windows of open streams change by the same amount.
+    /// Sets INITIAL_WINDOW_SIZE. The receive windows of open streams change by the same amount.
     pub fn set_window(&mut self, window_bytes: u32) {
-        let setting = [&[0, 4][..], &window_bytes.to_be_bytes()].concat();
-        write(&mut self.output, Kind::Settings, 0, 0, &setting);
+        write_settings(&mut self.output, &[(setting::INITIAL_WINDOW_SIZE, window_bytes)]);
     }
 
     /// Processes received bytes.
@@ -273,8 +273,7 @@ impl Caller {
         // Padding counts against the window too.
         self.unacknowledged += frame.head.length as u32;
         if self.unacknowledged >= WINDOW_UPDATE_THRESHOLD {
-            let increment = std::mem::take(&mut self.unacknowledged).to_be_bytes();
-            write(&mut self.output, Kind::WindowUpdate, 0, 0, &increment);
+            write_window_update(&mut self.output, 0, std::mem::take(&mut self.unacknowledged));
         }
         if id == 0 || id >= self.next {
             return Err(Broken("a frame on an idle stream"));
@@ -291,13 +290,10 @@ impl Caller {
     }
 
     fn settings(&mut self, payload: &[u8], answers: &mut Vec<Answer>) -> Result<(), Broken> {
-        let (settings, rest) = payload.as_chunks::<6>();
-        if !rest.is_empty() {
-            return Err(Broken("settings have a wrong length"));
-        }
-        for [high, low, value @ ..] in settings {
-            let value = u32::from_be_bytes(*value);
-            match u16::from_be_bytes([*high, *low]) {
+        for (identifier, value) in
+            read_settings(payload).ok_or(Broken("settings have a wrong length"))?
+        {
+            match identifier {
                 setting::HEADER_TABLE_SIZE => self.framer.limit_table(value),
                 setting::INITIAL_WINDOW_SIZE => {
                     let more = i64::from(value) - self.first_window;
@@ -342,7 +338,7 @@ impl Caller {
             let part = request.unsent.split_to(length);
             let ends = request.unsent.is_empty() && std::mem::take(&mut request.is_ending);
             let spare = window - length;
-            let padding = self.framer.data(&mut self.output, id, (&part, ends), spare);
+            let padding = self.framer.data(&mut self.output, id, &part, ends, spare);
             assert!(padding <= spare, "data fits both windows");
             request.window -= (length + padding) as i64;
             self.window -= (length + padding) as i64;

@@ -9,8 +9,9 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::event::{Event, Limits};
 use super::frame::{
-    ErrorCode, HEAD_BYTES, Head as FrameHead, Kind, PAYLOAD_LIMIT, PAYLOAD_MAX, WINDOW, WINDOW_MAX,
-    flag, setting, write,
+    ErrorCode, HEAD_BYTES, Head as FrameHead, Kind, PAYLOAD_LIMIT, PAYLOAD_MAX, PRIORITY_BYTES,
+    WINDOW, WINDOW_MAX, flag, read_settings, read_u31, setting, write, write_settings,
+    write_window_update,
 };
 use super::hpack::{Decoder, Encoder, Field};
 use super::request::{Head, are_trailers};
@@ -26,11 +27,18 @@ const CONNECTION_WINDOW: i64 = 1 << 24;
 /// How many unproductive frames a client may send. Useful traffic refills the budget.
 const FLOOD_BUDGET: u32 = 1_000;
 
+/// What a useful frame adds to the flood budget. This is a chosen margin: a higher value tolerates
+/// more pings and resets between calls, from honest and hostile clients alike.
+const FLOOD_REFILL: u32 = 4;
+
 /// Visiting this many streams costs one unit of the flood budget.
 const STREAMS_PER_FRAME: usize = 1_000;
 
 /// The number of decoded header blocks to cache.
 const BLOCKS_MAX: usize = 8;
+
+/// A repeated header block consists of table indexes, so a longer block is not worth caching.
+const CACHED_BLOCK_BYTES_MAX: usize = 256;
 
 /// A header block that awaits CONTINUATION frames.
 #[derive(Debug)]
@@ -96,16 +104,12 @@ impl Connection {
     /// Creates a connection and queues the server's SETTINGS.
     pub fn new(limits: Limits) -> Connection {
         let mut output = Vec::new();
-        // Setting 4 is INITIAL_WINDOW_SIZE, and 3 is MAX_CONCURRENT_STREAMS.
-        let mut settings = vec![0, 4];
-        settings.extend_from_slice(&(STREAM_WINDOW as u32).to_be_bytes());
+        let mut settings = vec![(setting::INITIAL_WINDOW_SIZE, STREAM_WINDOW as u32)];
         if limits.streams < u32::MAX {
-            settings.extend_from_slice(&[0, 3]);
-            settings.extend_from_slice(&limits.streams.to_be_bytes());
+            settings.push((setting::MAX_CONCURRENT_STREAMS, limits.streams));
         }
-        write(&mut output, Kind::Settings, 0, 0, &settings);
-        let more = (CONNECTION_WINDOW - WINDOW) as u32;
-        write(&mut output, Kind::WindowUpdate, 0, 0, &more.to_be_bytes());
+        write_settings(&mut output, &settings);
+        write_window_update(&mut output, 0, (CONNECTION_WINDOW - WINDOW) as u32);
         Connection {
             limits,
             has_preface: false,
@@ -170,21 +174,23 @@ impl Connection {
             (CONNECTION_WINDOW / 2..=CONNECTION_WINDOW).contains(&self.receive_window),
             "the receive window is refilled when half of it is used"
         );
-        let taken = self.frame(input, events).or_else(|violation| match violation {
-            Violation::Stream(stream, code) => {
+        let code = match self.frame(input, events) {
+            Ok(is_complete) => return is_complete,
+            Err(Violation::Connection(code)) => code,
+            Err(Violation::Stream(stream, code)) => {
                 if self.streams.contains_key(&stream) {
                     events.push(Event::Reset { stream });
                 }
                 self.reset(stream, code);
                 // Provoking resets costs the server as much as sending them.
-                if self.is_closing { Ok(true) } else { self.charge_flood_budget().map(|()| true) }
+                if self.is_closing || self.charge_flood_budget().is_ok() {
+                    return true;
+                }
+                ErrorCode::EnhanceYourCalm
             }
-            Violation::Connection(_) => Err(violation),
-        });
-        if let Err(Violation::Connection(code) | Violation::Stream(_, code)) = taken {
-            self.fail(code, b"");
-        }
-        taken.unwrap_or(true)
+        };
+        self.fail(code, b"");
+        true
     }
 
     /// Parses and dispatches the next frame, if it is complete.
@@ -254,7 +260,7 @@ impl Connection {
 
     /// Credits the flood budget for useful traffic.
     pub fn refill_flood_budget(&mut self) {
-        self.flood_budget = (self.flood_budget + 4).min(FLOOD_BUDGET);
+        self.flood_budget = (self.flood_budget + FLOOD_REFILL).min(FLOOD_BUDGET);
     }
 
     /// The error for a frame on a stream that is not open, or `None` if the frame is just late.
@@ -281,7 +287,7 @@ impl Connection {
         if self.receive_window < CONNECTION_WINDOW / 2 {
             let more = CONNECTION_WINDOW - self.receive_window;
             self.receive_window = CONNECTION_WINDOW;
-            write(&mut self.output, Kind::WindowUpdate, 0, 0, &(more as u32).to_be_bytes());
+            write_window_update(&mut self.output, 0, more as u32);
         }
         let id = head.stream;
         if !self.streams.contains_key(&id) {
@@ -309,23 +315,22 @@ impl Connection {
         if !is_last && stream.receive_window < STREAM_WINDOW / 2 {
             let more = STREAM_WINDOW - stream.receive_window;
             stream.receive_window = STREAM_WINDOW;
-            write(&mut self.output, Kind::WindowUpdate, 0, id, &(more as u32).to_be_bytes());
+            write_window_update(&mut self.output, id, more as u32);
         }
         if let Some(left) = &mut stream.left {
             // A body that is too long wraps around, so `end_body` rejects it like one that is too
             // short.
             *left = left.wrapping_sub(data.len() as u64);
         }
-        self.end_body(id, is_last)?;
+        if is_last {
+            self.end_body(id)?;
+        }
         events.push(Event::Data { stream: id, data, is_last });
         Ok(())
     }
 
-    /// If `is_last`, half-closes the stream and checks the body against `content-length`.
-    fn end_body(&mut self, id: u32, is_last: bool) -> Checked {
-        if !is_last {
-            return Ok(());
-        }
+    /// Half-closes the stream, and checks the body against `content-length`.
+    fn end_body(&mut self, id: u32) -> Checked {
         let stream = self.streams.get_mut(&id).expect("only an open stream has a body");
         assert!(stream.is_open, "a request ends once");
         stream.is_open = false;
@@ -339,15 +344,14 @@ impl Connection {
         assert!(self.block.is_none(), "header blocks are not interleaved");
         let mut block = unpad(head, payload)?;
         if head.has(flag::PRIORITY) {
-            let parent = block.first_chunk::<5>().ok_or(PROTOCOL)?;
-            let is_own = depends_on(parent) == head.stream;
-            block.advance(5);
-            if is_own {
+            let parent = block.first_chunk().ok_or(PROTOCOL)?;
+            if depends_on(parent) == head.stream {
                 return Err(PROTOCOL);
             }
+            block.advance(PRIORITY_BYTES);
         }
-        let is_client = !head.stream.is_multiple_of(2);
-        if !is_client {
+        // A client's streams have odd IDs.
+        if head.stream.is_multiple_of(2) {
             return Err(PROTOCOL);
         }
         let ends_stream = head.has(flag::END_STREAM);
@@ -364,7 +368,7 @@ impl Connection {
         payload: &[u8],
         events: &mut Vec<Event>,
     ) -> Checked {
-        let mut block = self.block.take().expect("it was looked for");
+        let mut block = self.block.take().expect("`check_order` has found an open block");
         assert_eq!(block.stream, head.stream, "a header block stays on its stream");
         if payload.is_empty() {
             self.charge_flood_budget()?;
@@ -398,7 +402,7 @@ impl Connection {
         if !is_last || !are_trailers(&fields) {
             return Err(Violation::Stream(id, ErrorCode::ProtocolError));
         }
-        self.end_body(id, true)?;
+        self.end_body(id)?;
         events.push(Event::Data { stream: id, data: Bytes::new(), is_last });
         Ok(())
     }
@@ -451,9 +455,8 @@ impl Connection {
         let (fields, fits) = self.fields(&block)?;
         let head = Head::of(fields).filter(|_| fits);
         let head = Rc::new(head.ok_or(Violation::Stream(id, ErrorCode::ProtocolError))?);
-        // A block that changed the table must be decoded every time. A repeated block consists of
-        // table indexes, so long blocks are not worth caching.
-        if self.decoder.changes() == changes && block.len() <= 256 {
+        // A block that changed the table must be decoded every time.
+        if self.decoder.changes() == changes && block.len() <= CACHED_BLOCK_BYTES_MAX {
             self.known.truncate(BLOCKS_MAX - 1);
             let block = Bytes::copy_from_slice(&block);
             self.known.push_front(KnownBlock { block, changes, head: Rc::clone(&head) });
@@ -501,7 +504,8 @@ impl Connection {
             return Err(PROTOCOL);
         }
         let is_ack = head.has(flag::ACK);
-        if !payload.len().is_multiple_of(6) || is_ack && !payload.is_empty() {
+        let settings = read_settings(payload).ok_or(FRAME_SIZE)?;
+        if is_ack && !payload.is_empty() {
             return Err(FRAME_SIZE);
         }
         if is_ack {
@@ -509,9 +513,8 @@ impl Connection {
         }
         self.charge_flood_budget()?;
         let mut window = None;
-        for &[high, low, ref value @ ..] in payload.as_chunks::<6>().0 {
-            let value = u32::from_be_bytes(*value);
-            match u16::from_be_bytes([high, low]) {
+        for (identifier, value) in settings {
+            match identifier {
                 setting::HEADER_TABLE_SIZE => self.encoder.limit(value),
                 setting::ENABLE_PUSH if value > 1 => return Err(PROTOCOL),
                 setting::INITIAL_WINDOW_SIZE if i64::from(value) > WINDOW_MAX => {
@@ -529,7 +532,7 @@ impl Connection {
             self.resize_windows(window)?;
         }
         write(&mut self.output, Kind::Settings, flag::ACK, 0, &[]);
-        self.send_waiting(events);
+        self.resume(events);
         Ok(())
     }
 
@@ -578,8 +581,7 @@ impl Connection {
         payload: &[u8],
         events: &mut Vec<Event>,
     ) -> Checked {
-        let more: [u8; 4] = payload.try_into().map_err(|_| FRAME_SIZE)?;
-        let more = i64::from(u32::from_be_bytes(more) & 0x7fff_ffff);
+        let more = i64::from(read_u31(payload.try_into().map_err(|_| FRAME_SIZE)?));
         let id = head.stream;
         if id == 0 {
             self.send_window += more;
@@ -601,14 +603,14 @@ impl Connection {
         } else if id > self.newest {
             return Err(PROTOCOL);
         }
-        self.send_waiting(events);
+        self.resume(events);
         Ok(())
     }
 }
 
 /// The stream dependency in a priority field.
-fn depends_on(priority: &[u8; 5]) -> u32 {
-    u32::from_be_bytes([priority[0], priority[1], priority[2], priority[3]]) & 0x7fff_ffff
+fn depends_on(&[dependency @ .., _weight]: &[u8; PRIORITY_BYTES]) -> u32 {
+    read_u31(dependency)
 }
 
 /// A payload without its padding.

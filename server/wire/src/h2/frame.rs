@@ -1,6 +1,6 @@
 //! Frames and their codes (RFC 9113, sections 4.1, 6 and 7).
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
 /// The size of a frame header.
 pub(super) const HEAD_BYTES: usize = 9;
@@ -17,6 +17,13 @@ pub(super) const WINDOW_MAX: i64 = (1 << 31) - 1;
 /// The default initial window of streams and connections.
 pub(super) const WINDOW: i64 = 65_535;
 
+/// The size of the stream dependency and the weight in a HEADERS or PRIORITY frame (section 6.2).
+pub(super) const PRIORITY_BYTES: usize = 5;
+
+/// The size of one setting: a 16-bit identifier and a 32-bit value.
+const SETTING_BYTES: usize = 6;
+
+/// Defines an enum of numbered codes, and its conversion from a number.
 macro_rules! codes {
     ($(#[$doc:meta])* $name:ident: $type:ty { $($code:ident = $value:literal,)* }) => {
         $(#[$doc])*
@@ -73,6 +80,7 @@ codes! {
 pub(super) mod setting {
     pub const HEADER_TABLE_SIZE: u16 = 1;
     pub const ENABLE_PUSH: u16 = 2;
+    pub const MAX_CONCURRENT_STREAMS: u16 = 3;
     pub const INITIAL_WINDOW_SIZE: u16 = 4;
     pub const MAX_FRAME_SIZE: u16 = 5;
 }
@@ -103,8 +111,7 @@ impl Head {
             length: u32::from_be_bytes([0, a, b, c]) as usize,
             kind: Kind::of(kind),
             flags,
-            // The highest bit is reserved.
-            stream: u32::from_be_bytes(stream) & 0x7fff_ffff,
+            stream: read_u31(stream),
         }
     }
 
@@ -121,6 +128,19 @@ impl Head {
         }
         Some(payload)
     }
+}
+
+/// Reads a stream ID or a window increment, whose highest bit is reserved.
+pub(super) fn read_u31(bytes: [u8; 4]) -> u32 {
+    u32::from_be_bytes(bytes) & 0x7fff_ffff
+}
+
+/// The identifiers and values in a SETTINGS frame; `None` if the last setting is incomplete.
+pub(super) fn read_settings(payload: &[u8]) -> Option<impl Iterator<Item = (u16, u32)>> {
+    let (settings, []) = payload.as_chunks::<SETTING_BYTES>() else { return None };
+    Some(settings.iter().map(|&[high, low, value @ ..]| {
+        (u16::from_be_bytes([high, low]), u32::from_be_bytes(value))
+    }))
 }
 
 /// Writes a frame header.
@@ -143,4 +163,33 @@ pub(super) fn complete_head(frame: &mut [u8], length: usize, flags: u8) {
 pub(super) fn write(out: &mut Vec<u8>, kind: Kind, flags: u8, stream: u32, payload: &[u8]) {
     write_head(out, payload.len(), kind, flags, stream);
     out.extend_from_slice(payload);
+}
+
+/// Writes a SETTINGS frame with these identifiers and values.
+pub(super) fn write_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
+    write_head(out, settings.len() * SETTING_BYTES, Kind::Settings, 0, 0);
+    for &(identifier, value) in settings {
+        out.put_u16(identifier);
+        out.put_u32(value);
+    }
+}
+
+/// Writes a WINDOW_UPDATE frame. Stream 0 stands for the connection.
+pub(super) fn write_window_update(out: &mut Vec<u8>, stream: u32, bytes: u32) {
+    write(out, Kind::WindowUpdate, 0, stream, &bytes.to_be_bytes());
+}
+
+/// Writes a header block as a HEADERS frame with `flags`, and as many CONTINUATION frames as it
+/// needs.
+pub(super) fn write_header_block(out: &mut Vec<u8>, mut flags: u8, stream: u32, block: &[u8]) {
+    let mut kind = Kind::Headers;
+    let mut parts = block.chunks(PAYLOAD_MAX).peekable();
+    while let Some(part) = parts.next() {
+        if parts.peek().is_none() {
+            flags |= flag::END_HEADERS;
+        }
+        write(out, kind, flags, stream, part);
+        kind = Kind::Continuation;
+        flags = 0;
+    }
 }

@@ -2,11 +2,8 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::frame::{HEAD_BYTES, Head, Kind, PAYLOAD_MAX, flag};
+use super::frame::{HEAD_BYTES, Head, Kind, PAYLOAD_MAX, PRIORITY_BYTES, flag, read_u31};
 use super::hpack::{Decoder, Field};
-
-/// The stream dependency and the weight in a HEADERS frame (section 6.2).
-const PRIORITY_BYTES: usize = 5;
 
 /// A description of a protocol violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,16 +28,18 @@ impl Frame {
     /// The 31-bit integer at the start of the payload.
     pub fn number(&self) -> Result<u32, Broken> {
         let number = self.payload.first_chunk().ok_or(Broken("a frame is too short"))?;
-        Ok(u32::from_be_bytes(*number) & 0x7fff_ffff)
+        Ok(read_u31(*number))
     }
 }
 
+/// The reader of a client or a capture. It trusts its peer more than the server's `Connection`
+/// does: a header block may have any size.
 #[derive(Debug, Default)]
 pub(crate) struct Frames {
     /// Bytes that are not yet part of a frame.
     pub input: BytesMut,
     decoder: Decoder,
-    /// An incomplete header block.
+    /// The head of the HEADERS frame that began an incomplete header block, and the block so far.
     block: Option<(Head, Vec<u8>)>,
 }
 

@@ -6,10 +6,14 @@ use httlib_huffman::encoder::table::ENCODE_TABLE;
 /// Decodes a string. Returns `None` if it contains EOS, or if its padding is longer than seven bits
 /// or is not a prefix of EOS.
 pub fn decode(coded: &[u8]) -> Option<Vec<u8>> {
+    // The shortest code has five bits.
     let mut text = Vec::with_capacity(coded.len() * 8 / 5);
     httlib_huffman::decode(coded, &mut text, DecoderSpeed::FourBits).ok()?;
     // The library accepts padding that begins with zeros. RFC 7541 requires all ones.
-    let code_bits = text.iter().map(|byte| usize::from(ENCODE_TABLE[usize::from(*byte)].0));
+    let code_bits = text.iter().map(|byte| {
+        let (bits, _code) = ENCODE_TABLE[usize::from(*byte)];
+        usize::from(bits)
+    });
     let padding_bits = coded.len() * 8 - code_bits.sum::<usize>();
     let final_ones = coded.last().map_or(0, |byte| byte.trailing_ones() as usize);
     (padding_bits <= final_ones.min(7)).then_some(text)

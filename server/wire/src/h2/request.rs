@@ -53,6 +53,7 @@ impl Head {
                 return None;
             }
         }
+        // `:scheme` is mandatory, but nothing depends on its value.
         scheme?;
         head.method = method?;
         head.path = path.filter(|path| !path.is_empty())?;

@@ -7,6 +7,7 @@ use super::connection::Connection;
 use super::event::Event;
 use super::frame::{
     ErrorCode, HEAD_BYTES, Kind, PAYLOAD_MAX, complete_head, flag, write, write_head,
+    write_header_block,
 };
 use super::hpack::Fields;
 use super::stream::{Chunk, Ending, Later, Stream};
@@ -90,7 +91,7 @@ impl Connection {
             stream.queue.push_back(chunk);
         }
         self.wait(id);
-        self.send_waiting(events);
+        self.resume(events);
     }
 
     /// Whether part of a response is still queued.
@@ -109,13 +110,9 @@ impl Connection {
         }
     }
 
-    /// Resumes sending after output was written to the socket.
-    pub fn resume(&mut self, events: &mut Vec<Event>) {
-        self.send_waiting(events);
-    }
-
     /// Sends one frame per stream, round-robin, while the windows and the output buffer allow.
-    pub(super) fn send_waiting(&mut self, events: &mut Vec<Event>) {
+    /// Call it after output was written to the socket.
+    pub fn resume(&mut self, events: &mut Vec<Event>) {
         while self.output.len() < OUTPUT_BYTES
             && let Some(&id) = self.waiting.front()
         {
@@ -191,6 +188,7 @@ impl Connection {
         }
     }
 
+    /// Encodes a header block in place. Only a block that exceeds one frame is copied.
     fn write_block(&mut self, stream: u32, fields: &Fields, is_last: bool) {
         let start = self.output.len();
         write_head(&mut self.output, 0, Kind::Headers, 0, stream);
@@ -202,16 +200,7 @@ impl Connection {
         }
         let block = self.output.split_off(start + HEAD_BYTES);
         self.output.truncate(start);
-        let mut parts = block.chunks(PAYLOAD_MAX).peekable();
-        let mut kind = Kind::Headers;
-        let mut flags = ends;
-        while let Some(part) = parts.next() {
-            if parts.peek().is_none() {
-                flags |= flag::END_HEADERS;
-            }
-            write(&mut self.output, kind, flags, stream, part);
-            (kind, flags) = (Kind::Continuation, 0);
-        }
+        write_header_block(&mut self.output, ends, stream, &block);
     }
 
     /// Closes a stream after its response. Resets it with NO_ERROR if the client is still sending.
@@ -264,9 +253,7 @@ impl Connection {
     }
 
     fn go_away(&mut self, code: ErrorCode, text: &[u8]) {
-        write_head(&mut self.output, 8 + text.len(), Kind::GoAway, 0, 0);
-        self.output.extend_from_slice(&self.newest.to_be_bytes());
-        self.output.extend_from_slice(&(code as u32).to_be_bytes());
-        self.output.extend_from_slice(text);
+        let payload = [&self.newest.to_be_bytes()[..], &(code as u32).to_be_bytes(), text].concat();
+        write(&mut self.output, Kind::GoAway, 0, 0, &payload);
     }
 }

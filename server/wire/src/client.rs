@@ -10,11 +10,11 @@ use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient
 use detcd::time::Monotonic;
 
 use crate::grpc::{
-    Answer, Compressor, GrpcConnection, GrpcSettings, Handled, Health, PREFIX_BYTES,
+    Answer, CallLog, Compressor, GrpcConnection, GrpcSettings, Handled, Health, PREFIX_BYTES,
     SharedResponses, Traced, UnaryCall,
 };
 use crate::h2::PREFACE;
-use crate::http::{Access, Bridge, HttpConnection};
+use crate::http::{Access, Awaited, Bridge, HttpConnection};
 pub use crate::http::{ClientSettings, MetricsRequest, PortRole};
 use crate::ids;
 use crate::sizes::OUTPUT_MAX;
@@ -23,17 +23,17 @@ use crate::tally::Tally;
 /// Limit on the input buffered behind an unanswered HTTP/1.1 request.
 const BACKLOG_MAX: usize = 1 << 16;
 
+/// No HTTP/1.1 request line shares this many bytes with the start of the HTTP/2 preface, `PRI `.
+const DECISIVE_BYTES: usize = 4;
+
 /// Builds the client settings from the server's flags.
 pub fn settings(config: &Config) -> ClientSettings {
-    let access = Arc::new(Access::of(&config.flags));
-    let grpc = GrpcSettings::of(config);
-    let defect = config.planted;
     ClientSettings {
-        grpc,
+        grpc: GrpcSettings::of(config),
         compressor: Compressor::default(),
-        access,
+        access: Arc::new(Access::of(&config.flags)),
         has_common_name: false,
-        defect,
+        defect: config.planted,
     }
 }
 
@@ -147,13 +147,11 @@ impl ClientConnection {
     }
 
     /// Takes the calls started and the calls finished since the last invocation.
-    pub fn take_calls(&mut self) -> (Vec<&'static str>, Vec<Handled>) {
+    pub fn take_calls(&mut self) -> CallLog {
         match &mut self.protocol {
-            Protocol::Grpc(grpc) => {
-                (std::mem::take(&mut grpc.started), std::mem::take(&mut grpc.handled))
-            }
-            Protocol::Http(http) => http.counts.take(),
-            Protocol::None(_) => Default::default(),
+            Protocol::Grpc(grpc) => std::mem::take(&mut grpc.log),
+            Protocol::Http(http) => std::mem::take(&mut http.counts.log),
+            Protocol::None(_) => CallLog::default(),
         }
     }
 
@@ -185,37 +183,40 @@ impl ClientConnection {
     fn http_of(&mut self, id: u64) -> Option<&mut HttpConnection> {
         match &mut self.protocol {
             Protocol::None(_) => None,
-            Protocol::Grpc(grpc) => Bridge::of(grpc)?.get(ids::split(id).1),
+            Protocol::Grpc(grpc) => {
+                let (_, stream) = ids::split(id);
+                Bridge::of(grpc)?.get(stream)
+            }
             Protocol::Http(http) => Some(http),
         }
     }
 
     /// The handler that may be waiting for metrics or a profile.
-    fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
+    fn waiting(&mut self, awaited: Awaited) -> Option<&mut HttpConnection> {
         match &mut self.protocol {
             Protocol::None(_) => None,
-            Protocol::Grpc(grpc) => Bridge::of(grpc)?.waiting(for_profile),
+            Protocol::Grpc(grpc) => Bridge::of(grpc)?.waiting(awaited),
             Protocol::Http(http) => Some(http),
         }
     }
 
     /// Returns the pending metrics request, only once.
     pub fn take_metrics_request(&mut self) -> Option<MetricsRequest> {
-        [false, true]
+        [Awaited::Text, Awaited::Profile]
             .into_iter()
-            .find_map(|for_profile| self.waiting(for_profile)?.take_metrics_request())
+            .find_map(|awaited| self.waiting(awaited)?.take_metrics_request())
     }
 
     /// Answers the pending metrics request.
     pub fn provide_metrics(&mut self, text: &str) {
-        if let Some(http) = self.waiting(false) {
+        if let Some(http) = self.waiting(Awaited::Text) {
             http.provide_metrics(text);
         }
     }
 
     /// Answers the pending profile request with a profile or an error.
     pub fn profiled(&mut self, profile: &Result<Vec<u8>, String>) {
-        if let Some(http) = self.waiting(true) {
+        if let Some(http) = self.waiting(Awaited::Profile) {
             http.profiled(profile);
         }
     }
@@ -246,10 +247,9 @@ impl ClientConnection {
     /// Processes received bytes.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         if self.is_new() {
-            // Four bytes decide, since no HTTP/1.1 request line starts like the HTTP/2 preface.
             let known = PREFACE.len().min(bytes.len());
             let is_http2 = bytes[..known] == PREFACE[..known];
-            if is_http2 && known < 4 {
+            if is_http2 && known < DECISIVE_BYTES {
                 return;
             }
             self.start_protocol(is_http2);

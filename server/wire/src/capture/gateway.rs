@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{Captured, Events, Opaque};
 use crate::grpc::{Ending, find_method};
-use crate::h1::{Head, Reader, Start};
+use crate::h1::{Head, Reader};
 use crate::http::Gateway;
 
 #[derive(Debug)]
@@ -35,6 +35,7 @@ struct Call {
     gateway: Option<Gateway>,
 }
 
+/// The requests or the responses of a connection.
 #[derive(Debug)]
 struct Direction {
     reader: Reader,
@@ -45,15 +46,22 @@ struct Direction {
 
 impl Default for GatewayCapture {
     fn default() -> GatewayCapture {
-        let of = |reader| Direction { reader, input: BytesMut::new(), body: BytesMut::new() };
-        let requests = of(Reader::of_requests());
-        let responses = of(Reader::of_responses());
-        let (unanswered, last, has_message, status) = Default::default();
-        GatewayCapture { requests, responses, unanswered, last, has_message, status }
+        GatewayCapture {
+            requests: Direction::new(Reader::of_requests()),
+            responses: Direction::new(Reader::of_responses()),
+            unanswered: VecDeque::new(),
+            last: Call::default(),
+            has_message: false,
+            status: 0,
+        }
     }
 }
 
 impl Direction {
+    fn new(reader: Reader) -> Direction {
+        Direction { reader, input: BytesMut::new(), body: BytesMut::new() }
+    }
+
     /// Appends the newly received bytes of a body to `body`. Returns those bytes, and whether the
     /// body has ended.
     fn part(&mut self) -> Result<(Bytes, bool), Opaque> {
@@ -99,6 +107,7 @@ impl GatewayCapture {
                     events.push((*number, Captured::Request(decoded(gateway.request(value))?)));
                     self.has_message = true;
                 }
+                // The gateway reads an empty body as one empty message.
                 if is_whole && !self.has_message {
                     if !self.requests.body.trim_ascii().is_empty() {
                         return Err(Opaque::Message("a request is not JSON".to_owned()));
@@ -121,7 +130,7 @@ impl GatewayCapture {
             && let Ok(method) = find_method(gateway.method, CompatVersion::V3_7)
         {
             let requires_leader = head.field("grpc-metadata-hasleader") == Some("true");
-            events.push((call.number, Captured::Began(method, requires_leader)));
+            events.push((call.number, Captured::Began { method, requires_leader }));
         }
         self.unanswered.push_back(call.clone());
         self.last = call;
@@ -134,8 +143,7 @@ impl GatewayCapture {
         loop {
             if !self.responses.reader.is_in_body() {
                 let Some(head) = self.responses.head()? else { return Ok(()) };
-                let Start::Response { status } = head.start else { unreachable!("it reads those") };
-                self.status = status;
+                self.status = head.status();
                 if head.is_last()
                     && let Some(call) = self.unanswered.front()
                 {
@@ -150,7 +158,10 @@ impl GatewayCapture {
                     }
                     is_whole
                 }
-                _ => self.responses.part()?.1,
+                _ => {
+                    let (_, is_whole) = self.responses.part()?;
+                    is_whole
+                }
             };
             if !is_whole {
                 return Ok(());

@@ -12,8 +12,14 @@ use crate::h2::{Frame, Frames, Kind};
 pub struct GrpcCapture {
     requests: Frames,
     responses: Frames,
-    /// The incomplete request and response of each open call.
-    calls: BTreeMap<u32, (Messages, Messages)>,
+    calls: BTreeMap<u32, OpenCall>,
+}
+
+/// The incomplete messages of a call.
+#[derive(Debug, Default)]
+struct OpenCall {
+    requests: Messages,
+    responses: Messages,
 }
 
 impl GrpcCapture {
@@ -23,9 +29,9 @@ impl GrpcCapture {
             let stream = frame.head.stream;
             match (frame.head.kind, self.calls.get_mut(&stream)) {
                 (Some(Kind::Headers), None) => self.begin(&frame, events)?,
-                (Some(Kind::Data), Some((messages, _))) => {
+                (Some(Kind::Data), Some(call)) => {
                     let each = |message, _| events.push((stream, Captured::Request(message)));
-                    messages.feed(frame.payload, each).map_err(unreadable)?;
+                    call.requests.feed(frame.payload, each).map_err(unreadable)?;
                 }
                 (Some(Kind::ResetStream), Some(_)) => self.end(stream, Captured::Cancelled, events),
                 _ => {}
@@ -35,16 +41,17 @@ impl GrpcCapture {
     }
 
     fn begin(&mut self, frame: &Frame, events: &mut Events) -> Result<(), Opaque> {
-        let field = |name: &str| frame.fields.iter().find(|it| it.name == name.as_bytes());
-        let text = |name| field(name).and_then(|it| str::from_utf8(&it.value).ok());
-        let path = text(":path").unwrap_or_default();
+        let field = |name: &str| frame.fields.iter().find(|field| field.name == name.as_bytes());
+        let text = |name| field(name).and_then(|field| str::from_utf8(&field.value).ok());
+        // Headers without a readable path begin no call of etcd.
+        let Some(path) = text(":path") else { return Ok(()) };
         if method_for_path(path).is_some() {
             return Err(Opaque::JsonOverHttp2);
         }
         if let Ok(method) = find_method(path, CompatVersion::V3_7) {
             let requires_leader = text("hasleader") == Some("true");
-            self.calls.insert(frame.head.stream, Default::default());
-            events.push((frame.head.stream, Captured::Began(method, requires_leader)));
+            self.calls.insert(frame.head.stream, OpenCall::default());
+            events.push((frame.head.stream, Captured::Began { method, requires_leader }));
         }
         Ok(())
     }
@@ -57,9 +64,9 @@ impl GrpcCapture {
                 (Some(Kind::Headers), Some(_)) if frame.is_last() => {
                     self.end(stream, Captured::Ended(Ending::of_trailers(&frame.fields)?), events);
                 }
-                (Some(Kind::Data), Some((_, messages))) => {
+                (Some(Kind::Data), Some(call)) => {
                     let each = |message, _| events.push((stream, Captured::Response(message)));
-                    messages.feed(frame.payload, each).map_err(unreadable)?;
+                    call.responses.feed(frame.payload, each).map_err(unreadable)?;
                 }
                 (Some(Kind::ResetStream), Some(_)) => {
                     self.end(stream, Captured::Ended(Ending::of_reset(frame.number()?)), events);

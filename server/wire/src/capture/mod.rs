@@ -20,7 +20,7 @@ const TLS_HANDSHAKE: u8 = 22;
 #[derive(Clone, Debug)]
 pub enum Captured {
     /// The client has begun the call, with or without the `hasleader` metadata.
-    Began(Method, bool),
+    Began { method: Method, requires_leader: bool },
     /// The client has sent a message.
     Request(Bytes),
     /// The client has cancelled the call.

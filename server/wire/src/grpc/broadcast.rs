@@ -7,9 +7,8 @@ use detcd::member::io::{Broadcast, Recipient, StreamItem};
 use detcd::proto::etcdserverpb::WatchResponse;
 use prost::Message as _;
 
-use super::message::{Framed, uncompressed_prefix as prefix};
-use super::parts::PART_BYTES;
-use super::parts::SHARED_BYTES;
+use super::message::{Framed, uncompressed_prefix};
+use super::parts::{PART_BYTES, SHARED_BYTES};
 use crate::h2::Later;
 
 /// Consecutive broadcasts to the same watchers. Each stream gets all of them in one write.
@@ -30,6 +29,7 @@ impl Broadcasts {
         let mut streams = BTreeSet::new();
         match self.responses.all.len() {
             0 => true,
+            // The first broadcast to join checks for all later ones that the streams are distinct.
             1 => is_same() && self.recipients.iter().all(|to| streams.insert(to.stream)),
             _ => is_same(),
         }
@@ -62,9 +62,11 @@ impl Broadcasts {
 pub struct SharedResponses {
     /// Each response with its encoded events.
     all: Vec<(WatchResponse, Bytes)>,
-    /// A cache of the gRPC messages for the last watch id. Each stream numbers its watches from 0,
-    /// so many recipients have the same id.
-    encoded: Option<(i64, Vec<Bytes>)>,
+    /// The watch id for which `encoded` was made. Each stream numbers its watches from 0, so many
+    /// recipients have the same id.
+    encoded_for: Option<i64>,
+    /// The last result of `messages`.
+    encoded: Vec<Bytes>,
 }
 
 impl SharedResponses {
@@ -99,29 +101,29 @@ impl SharedResponses {
 
     /// The gRPC messages for a recipient, in parts. Large events are not copied.
     pub(super) fn messages(&mut self, watch_id: i64) -> &[Bytes] {
-        self.encoded.take_if(|(last, _)| *last != watch_id);
-        let encode = || {
-            let mut parts = Vec::new();
+        if self.encoded_for.replace(watch_id) != Some(watch_id) {
+            self.encoded.clear();
             let mut part = Vec::new();
             for (response, events) in &self.all {
                 write_head(&mut part, response, watch_id, events.len());
                 if events.len() < SHARED_BYTES {
                     part.extend_from_slice(events);
                 } else {
-                    parts.extend([std::mem::take(&mut part).into(), events.clone()]);
+                    self.encoded.extend([std::mem::take(&mut part).into(), events.clone()]);
                 }
             }
-            parts.extend((!part.is_empty()).then(|| part.into()));
-            (watch_id, parts)
-        };
-        &self.encoded.get_or_insert_with(encode).1
+            if !part.is_empty() {
+                self.encoded.push(part.into());
+            }
+        }
+        &self.encoded
     }
 }
 
 /// Writes what precedes a response's events, which take `events_bytes`.
 fn write_head(out: &mut Vec<u8>, response: &WatchResponse, watch_id: i64, events_bytes: usize) {
     let head = WatchResponse { header: response.header, watch_id, ..Default::default() };
-    out.extend(prefix(head.encoded_len() + events_bytes));
+    out.extend(uncompressed_prefix(head.encoded_len() + events_bytes));
     head.encode_raw(out);
 }
 

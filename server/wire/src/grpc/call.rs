@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use detcd::api::{ApiError, Code, Request};
+use detcd::config::CompatVersion;
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{CallOptions, Credentials, Input, StreamKind};
 use detcd::time::Monotonic;
@@ -13,7 +14,7 @@ use prost::DecodeError;
 use super::backlog::{self, Claim};
 use super::health::Question;
 use super::message::Messages;
-use super::methods::Method;
+use super::methods::{self, Method};
 use super::opening::{answer_type, first_fields};
 use super::status::Status;
 use super::trace::Traced;
@@ -34,6 +35,15 @@ pub(super) enum Taken {
     All,
     /// The client asked the health service; only a `Watch` stays open.
     Health { is_last: bool },
+}
+
+/// A response message that is not fully sent.
+#[derive(Debug)]
+struct Unsent {
+    /// The bytes that are left to send.
+    left: u64,
+    /// What the whole message took of the member's window.
+    counted: u64,
 }
 
 /// An open call.
@@ -74,8 +84,7 @@ pub(super) struct Call {
     is_whole: bool,
     /// Lease keep-alive requests that await a response.
     unanswered: u32,
-    /// For each message not fully sent: its unsent bytes, and its size as the member counted it.
-    unsent: VecDeque<(u64, u64)>,
+    unsent: VecDeque<Unsent>,
     /// Window credit for sent messages that is not yet returned to the member.
     taken: u64,
 }
@@ -85,13 +94,19 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// `Unimplemented` if the request is compressed with anything but gzip.
+    /// `Unimplemented` if this version lacks the method, or the request is compressed with anything
+    /// but gzip.
     pub fn new(
-        method: Method,
         head: &Head,
+        compat: CompatVersion,
         caller: &Credentials,
         now: Monotonic,
     ) -> Result<Call, Status> {
+        let Ok(path) = str::from_utf8(&head.path) else {
+            return Err(Status::new(Code::Unimplemented, "malformed method name"));
+        };
+        let method = methods::find(path, compat)
+            .map_err(|error| Status::new(Code::Unimplemented, error.to_string()))?;
         let compresses = match head.field("grpc-encoding").map(|value| &**value) {
             None | Some(b"identity") => false,
             Some(b"gzip") => true,
@@ -266,10 +281,12 @@ impl Call {
 
     fn message(&mut self, message: Bytes, id: u64, inputs: &mut Vec<Input>) -> Result<(), Status> {
         match self.method {
+            // A unary call ignores messages after the first.
             Method::Unary(_) if self.request.is_some() => {}
             Method::Unary(method) => {
                 let request = Box::new((method.decode)(message.clone()).map_err(unreadable)?);
-                (self.request, self.arrived) = (Some(message), Some(request));
+                self.request = Some(message);
+                self.arrived = Some(request);
             }
             // Requests after the first are ignored, as in etcd.
             Method::Streaming(method) if method.has_single_request && self.is_dispatched => {}
@@ -298,15 +315,16 @@ impl Call {
 
     /// Records a queued message of `length` bytes that took `counted` bytes of the member's window.
     pub fn record_queued(&mut self, length: u64, counted: u64) {
-        self.unsent.push_back((length, counted));
+        self.unsent.push_back(Unsent { left: length, counted });
     }
 
     /// Records sent bytes. Returns window credit for the member once it reaches a quarter of the
     /// window or the queue is empty.
     pub fn sent(&mut self, mut bytes: u64) -> Option<u64> {
-        while let Some((left, counted)) = self.unsent.front_mut() {
+        while let Some(Unsent { left, counted }) = self.unsent.front_mut() {
             let part = bytes.min(*left);
-            (*left, bytes) = (*left - part, bytes - part);
+            *left -= part;
+            bytes -= part;
             if *left > 0 {
                 break;
             }

@@ -7,7 +7,7 @@ use detcd::api::Code;
 use percent_encoding::percent_decode;
 
 use super::message::Messages;
-use crate::h2::{Answer, Broken, Caller, Field, Fields, Framer};
+use crate::h2::{Answer, Broken, Caller, ErrorCode, Field, Fields, Framer};
 
 /// An event received from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +89,7 @@ pub struct Channel {
     caller: Caller,
     calls: BTreeMap<u32, Call>,
     window_bytes: u32,
+    /// Empty between calls of `receive`, and kept only for its allocation.
     answers: Vec<Answer>,
     is_ready: bool,
 }
@@ -106,8 +107,13 @@ impl Channel {
     }
 
     fn over(caller: Caller, window_bytes: u32) -> Channel {
-        let (calls, answers) = Default::default();
-        Channel { caller, calls, window_bytes, answers, is_ready: false }
+        Channel {
+            caller,
+            calls: BTreeMap::new(),
+            window_bytes,
+            answers: Vec::new(),
+            is_ready: false,
+        }
     }
 
     /// How many bytes of a stream the server may send ahead.
@@ -256,9 +262,6 @@ impl Channel {
     }
 }
 
-/// `REFUSED_STREAM` (RFC 9113, section 7): the request was not processed.
-const REFUSED: u32 = 7;
-
 impl Ending {
     /// Reads the outcome of a call from its trailers.
     pub(crate) fn of_trailers(fields: &[Field]) -> Result<Ending, Broken> {
@@ -268,20 +271,18 @@ impl Ending {
             return Ok(Ending::Done);
         }
         let text = field("grpc-message").map_or(&b""[..], |field| &field.value);
-        let number = str::from_utf8(&code.value).ok().and_then(|it| it.parse().ok());
+        let number = str::from_utf8(&code.value).ok().and_then(|digits| digits.parse().ok());
         let text = percent_decode(text).decode_utf8_lossy().into_owned();
         Ok(Ending::Failed(Code::of_number(number), text))
     }
 
     /// The outcome of a call whose stream the server has reset with this error code.
     pub(crate) fn of_reset(code: u32) -> Ending {
-        match code {
-            REFUSED => Ending::Unprocessed,
-            _ => {
-                let text = format!("stream terminated by RST_STREAM with error code: {code}");
-                Ending::Failed(Code::Internal, text)
-            }
+        if code == ErrorCode::RefusedStream as u32 {
+            return Ending::Unprocessed;
         }
+        let text = format!("stream terminated by RST_STREAM with error code: {code}");
+        Ending::Failed(Code::Internal, text)
     }
 }
 

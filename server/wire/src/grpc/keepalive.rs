@@ -21,9 +21,9 @@ pub struct KeepAlive {
 impl KeepAlive {
     /// Reads the server's flags. Setting either one to zero disables keepalive.
     pub(super) fn of(flags: &Settings) -> Option<KeepAlive> {
-        let span = |name| {
-            let nanos = u64::try_from(flags.nanos(name)).ok().filter(|nanos| *nanos > 0);
-            nanos.map(Duration::from_nanos)
+        let span = |name| match flags.nanos(name) {
+            ..=0 => None,
+            nanos => Some(Duration::from_nanos(nanos.unsigned_abs())),
         };
         Some(KeepAlive {
             interval: span("grpc-keepalive-interval")?.max(INTERVAL_MIN),

@@ -41,22 +41,31 @@ impl Answer {
     /// The size of the response for the log, and its gRPC message.
     pub(crate) fn framed(self) -> (AnswerSize, Framed) {
         match self.0 {
-            Form::Typed(it) => (AnswerSize::of(&it), methods::answer(it)),
+            Form::Typed(response) => (AnswerSize::of(&response), methods::answer(response)),
             Form::Measured(size, framed) => (size, framed),
         }
     }
+}
+
+/// A large response whose length is not known yet.
+#[derive(Debug)]
+struct Unmeasured {
+    id: RequestId,
+    size: AnswerSize,
+    parts: Parts,
 }
 
 /// The large responses of all connections.
 #[derive(Debug)]
 pub struct LargeResponses {
     keys_max: usize,
-    unmeasured: VecDeque<(RequestId, AnswerSize, Parts)>,
+    unmeasured: VecDeque<Unmeasured>,
     /// The responses that are being sent. A connection holds a second reference until it has sent
     /// or abandoned the response, so a reference count of 1 means that the response can be freed.
     measured: Vec<Arc<Mutex<Parts>>>,
 }
 
+/// The mutex only makes the parts `Send`, which a connection requires of a body.
 fn locked(parts: &Mutex<Parts>) -> MutexGuard<'_, Parts> {
     parts.lock().expect("one thread uses it")
 }
@@ -73,29 +82,31 @@ impl LargeResponses {
         let size = AnswerSize::of(&response);
         let is_large = |keys| keys > self.keys_max;
         let parts = match response {
-            Response::Range(it) if is_large(it.elements()) => Parts::of(it),
-            Response::DeleteRange(it) if is_large(it.elements()) => Parts::of(it),
-            Response::Txn(it) if is_large(it.elements()) => Parts::of(it),
-            Response::LeaseTimeToLive(it) if is_large(it.elements()) => Parts::of(it),
+            Response::Range(list) if is_large(list.elements()) => Parts::of(list),
+            Response::DeleteRange(list) if is_large(list.elements()) => Parts::of(list),
+            Response::Txn(list) if is_large(list.elements()) => Parts::of(list),
+            Response::LeaseTimeToLive(list) if is_large(list.elements()) => Parts::of(list),
             small => return Some(small.into()),
         };
-        self.unmeasured.push_back((id, size, parts));
+        self.unmeasured.push_back(Unmeasured { id, size, parts });
         None
     }
 
     /// Whether `advance` has something to do.
     pub fn is_due(&self) -> bool {
-        !self.unmeasured.is_empty() || self.measured.iter().any(|it| Arc::strong_count(it) == 1)
+        !self.unmeasured.is_empty()
+            || self.measured.iter().any(|parts| Arc::strong_count(parts) == 1)
     }
 
     /// Frees one batch of keys and measures another. Returns a response once its length is known.
     pub fn advance(&mut self) -> Option<(RequestId, Answer)> {
         let batch = self.keys_max.saturating_mul(BATCH_FACTOR);
         let mut budget = batch;
-        self.measured.retain(|it| Arc::strong_count(it) > 1 || !locked(it).discard(&mut budget));
-        let (_, _, parts) = self.unmeasured.front_mut()?;
-        let length = parts.measure(&mut { batch })?;
-        let (id, size, parts) = self.unmeasured.pop_front()?;
+        self.measured
+            .retain(|parts| Arc::strong_count(parts) > 1 || !locked(parts).discard(&mut budget));
+        budget = batch;
+        let length = self.unmeasured.front_mut()?.parts.measure(&mut budget)?;
+        let Unmeasured { id, size, parts } = self.unmeasured.pop_front()?;
         let parts = Arc::new(Mutex::new(parts));
         self.measured.push(Arc::clone(&parts));
         let framed = Framed::of_parts(length, std::iter::from_fn(move || locked(&parts).next()));

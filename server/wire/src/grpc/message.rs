@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes, BytesMut};
+use detcd::api::Code;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -14,7 +15,6 @@ use super::parts::{Divisible, Parts};
 use super::status::Status;
 use crate::h2::Later;
 pub use crate::sizes::PREFIX_BYTES;
-use detcd::api::Code;
 
 /// The largest response, as for etcd's clients.
 const MESSAGE_MAX: usize = i32::MAX as usize;
@@ -28,6 +28,10 @@ const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
 /// Setting up a compressor takes as long as compressing this many bytes.
 const COMPRESSOR_BYTES: usize = 4 << 10;
+
+/// The values of the compression flag, which is the first byte of a prefix.
+const PLAIN: u8 = 0;
+const COMPRESSED: u8 = 1;
 
 /// Compresses responses for all connections that have a clone of it, within one budget.
 #[derive(Clone, Debug, Default)]
@@ -49,7 +53,8 @@ impl Compressor {
             return message;
         }
         self.spent_bytes.store(spent, Relaxed);
-        pack(&message.into_payload().1.collect::<Vec<_>>().concat()).into()
+        let (_, parts) = message.into_payload();
+        pack(&parts.collect::<Vec<_>>().concat()).into()
     }
 }
 
@@ -114,7 +119,7 @@ impl Messages {
     /// that message instead.
     pub fn push(&mut self, mut part: Bytes) -> Option<Bytes> {
         if self.parts.is_empty()
-            && let Some((0, length)) = prefix(&part)
+            && let Some((PLAIN, length)) = prefix(&part)
             && part.len() == PREFIX_BYTES + length
         {
             part.advance(PREFIX_BYTES);
@@ -144,8 +149,8 @@ impl Messages {
             self.parts = BytesMut::new();
         }
         match compressed {
-            0 => Ok(Some(message)),
-            1 => {
+            PLAIN => Ok(Some(message)),
+            COMPRESSED => {
                 let unpacked = unpack(&message, max_bytes);
                 self.inflated += unpacked.as_ref().map_or(max_bytes, Bytes::len);
                 unpacked.map(Some)
@@ -192,6 +197,7 @@ impl Messages {
     }
 }
 
+/// The compression flag and the length of the message that `part` starts with, if both are there.
 fn prefix(part: &[u8]) -> Option<(u8, usize)> {
     let [compressed, length @ ..] = *part.first_chunk::<PREFIX_BYTES>()?;
     Some((compressed, u32::from_be_bytes(length) as usize))
@@ -231,7 +237,7 @@ fn frame_whole(message: &impl prost::Message, length: usize) -> Bytes {
 /// The prefix of an uncompressed message.
 pub(super) fn uncompressed_prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
     let [a, b, c, d] = (bytes as u32).to_be_bytes();
-    [0, a, b, c, d]
+    [PLAIN, a, b, c, d]
 }
 
 /// Like `frame`, for a response that may be large.
@@ -241,14 +247,16 @@ pub(super) fn frame_in_parts(message: impl Divisible + 'static) -> Framed {
         return frame_whole(&message, length).into();
     }
     let mut parts = Parts::of(message);
-    assert_eq!(parts.measure(&mut { usize::MAX }), Some(length));
+    let mut unlimited = usize::MAX;
+    let measured = parts.measure(&mut unlimited);
+    assert_eq!(measured, Some(length));
     Framed::of_parts(length, parts)
 }
 
 /// Compresses an encoded message, and adds its prefix.
 fn pack(message: &[u8]) -> Bytes {
-    // The first byte of the prefix is the compression flag, 1. The length is filled in below.
-    let mut packer = GzEncoder::new(vec![1; PREFIX_BYTES], Compression::fast());
+    // The length in the prefix is filled in below.
+    let mut packer = GzEncoder::new(vec![COMPRESSED; PREFIX_BYTES], Compression::fast());
     let mut framed = packer.write_all(message).and(packer.finish()).expect("a vector grows");
     let length = (framed.len() - PREFIX_BYTES) as u32;
     framed[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());

@@ -54,7 +54,7 @@ pub use self::methods::{
     method_paths, question, read_item,
 };
 pub(crate) use self::opening::parse_timeout;
-use self::opening::{answer_type, first_fields};
+use self::opening::{Refusal, answer_type, first_fields};
 pub(crate) use self::others::OtherStreams;
 pub(crate) use self::paths::PATHS;
 pub use self::paths::method_for_path;
@@ -69,6 +69,9 @@ use crate::tally::Tally;
 
 /// How far a gRPC message may exceed `--max-request-bytes`.
 const OVERHEAD_BYTES: usize = 512 * 1024;
+
+/// The limit on a request's headers, which may carry long tokens (contract-api.md, section 9.4).
+const HEADER_BYTES_MAX: usize = 16 << 20;
 
 /// Cap on concurrent calls per connection, even if the flags allow more.
 pub const STREAMS_MAX: u32 = 1 << 17;
@@ -139,7 +142,19 @@ impl GrpcSettings {
 }
 
 /// The method path and status code of a finished call.
-pub type Handled = (&'static str, Code);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Handled {
+    pub path: &'static str,
+    pub code: Code,
+}
+
+/// The calls that have started and finished since the metrics last collected them.
+#[derive(Debug, Default)]
+pub struct CallLog {
+    /// The method path of each started call.
+    pub started: Vec<&'static str>,
+    pub handled: Vec<Handled>,
+}
 
 /// A client's connection.
 #[derive(Debug)]
@@ -163,9 +178,7 @@ pub struct GrpcConnection {
     strikes: u32,
     silence: KeepAliveState,
     health: Health,
-    /// Calls started and calls finished that the metrics have not collected yet.
-    pub started: Vec<&'static str>,
-    pub handled: Vec<Handled>,
+    pub log: CallLog,
     pub(crate) tally: Tally,
     /// Trace data of finished calls.
     pub traced: Vec<(Handled, Traced)>,
@@ -178,8 +191,7 @@ pub struct GrpcConnection {
 impl GrpcConnection {
     /// Creates a connection. `number` must be unique within the process.
     pub fn new(number: u32, settings: GrpcSettings, caller: Credentials) -> GrpcConnection {
-        // Headers may carry long tokens (contract-api.md, section 9.4).
-        let limits = Limits { streams: settings.streams, header_bytes: 16 << 20 };
+        let limits = Limits { streams: settings.streams, header_bytes: HEADER_BYTES_MAX };
         GrpcConnection {
             number,
             settings,
@@ -194,8 +206,7 @@ impl GrpcConnection {
             strikes: 0,
             silence: KeepAliveState::New,
             health: Health::Serving,
-            started: Vec::new(),
-            handled: Vec::new(),
+            log: CallLog::default(),
             tally: Tally::default(),
             traced: Vec::new(),
             ended: Vec::new(),
@@ -242,13 +253,7 @@ impl GrpcConnection {
         self.http.resume(&mut events);
         if let Some(bridge) = self.bridge.as_mut().filter(|bridge| !bridge.is_empty()) {
             bridge.flush(&mut self.http, &mut events, inputs);
-            bridge.sweep(
-                &|id| self.http.is_open(id),
-                &mut self.started,
-                &mut self.handled,
-                &mut self.tally,
-                inputs,
-            );
+            bridge.sweep(&|id| self.http.is_open(id), &mut self.log, &mut self.tally, inputs);
         }
         self.handle(&mut events, now, inputs);
         self.events = events;
@@ -266,7 +271,7 @@ impl GrpcConnection {
     /// Cancels all open calls after the socket has closed.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
         if let Some(bridge) = &mut self.bridge {
-            bridge.sweep(&|_| false, &mut self.started, &mut self.handled, &mut self.tally, inputs);
+            bridge.sweep(&|_| false, &mut self.log, &mut self.tally, inputs);
         }
         while let Some((stream, call)) = self.calls.pop() {
             self.ended(&call, Code::Cancelled);
@@ -387,27 +392,23 @@ impl GrpcConnection {
     ) {
         let timeout = match opening::check(head) {
             Ok(timeout) => timeout,
-            Err((http_status, status)) => return self.refuse(stream, http_status, head, &status),
+            Err(Refusal { http_status, status }) => {
+                return self.refuse(stream, http_status, head, &status);
+            }
         };
-        let call = std::str::from_utf8(&head.path)
-            .map_err(|_| "malformed method name".to_owned())
-            .and_then(|path| {
-                methods::find(path, self.settings.compat).map_err(|error| error.to_string())
-            })
-            .map_err(|text| Status::new(Code::Unimplemented, text))
-            .and_then(|method| Call::new(method, head, &self.caller, now));
-        let mut call = match call {
+        let mut call = match Call::new(head, self.settings.compat, &self.caller, now) {
             Ok(call) => Box::new(call),
             Err(status) => return self.refuse(stream, "200", head, &status),
         };
-        let parent = || head.field("traceparent").and_then(|field| Parent::read(field));
-        let has_traces = self.settings.has_traces;
-        call.traced = has_traces.then(|| Traced { parent: parent(), began_at: now });
+        if self.settings.has_traces {
+            let parent = head.field("traceparent").and_then(|field| Parent::read(field));
+            call.traced = Some(Traced { parent, began_at: now });
+        }
         call.deadline = timeout.map(|timeout| now.after(timeout));
         inputs.extend(call.open(StreamId(self.id(stream))));
-        self.started.push(call.method.path());
-        self.tally
-            .call(call.method.is_stream(), || head.field("client-api-version").map(|it| &**it));
+        self.log.started.push(call.method.path());
+        let api_version = || head.field("client-api-version").map(Bytes::as_ref);
+        self.tally.call(call.method.is_stream(), api_version);
         self.calls.insert(stream, call);
         if is_whole {
             self.data(stream, Bytes::new(), true, inputs);
@@ -531,7 +532,8 @@ impl GrpcConnection {
         inputs: &mut Vec<Input>,
     ) {
         let (_, stream) = ids::split(to.stream.0);
-        let Some(call) = self.calls.get_mut(stream).filter(|it| it.has_begun && !it.compresses)
+        let Some(call) =
+            self.calls.get_mut(stream).filter(|call| call.has_begun && !call.compresses)
         else {
             // The shared encoding has no response headers and is not compressed.
             for (item, bytes) in shared.items(to.watch_id) {
@@ -575,8 +577,8 @@ impl GrpcConnection {
 
     /// Records a finished call for the metrics, the slow-request log and traces.
     fn ended(&mut self, call: &Call, code: Code) {
-        let handled = (call.method.path(), code);
-        self.handled.push(handled);
+        let handled = Handled { path: call.method.path(), code };
+        self.log.handled.push(handled);
         if let Method::Unary(method) = call.method
             && let Some(request) = call.request.clone()
         {

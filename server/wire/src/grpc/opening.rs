@@ -12,7 +12,10 @@ use crate::h2::{Fields, Head};
 const GRPC: &str = "application/grpc";
 
 /// The HTTP status and gRPC status of a rejected request.
-pub(super) type Refusal = (&'static str, Status);
+pub(super) struct Refusal {
+    pub http_status: &'static str,
+    pub status: Status,
+}
 
 /// Response headers with this status and content type.
 pub(super) fn first_fields(http_status: &'static str, kind: Cow<'static, str>) -> Fields {
@@ -42,20 +45,25 @@ pub(super) fn check(head: &Head) -> Result<Option<Duration>, Refusal> {
     if subtype(head).is_none() {
         let kind = head.field("content-type").map_or(Cow::default(), |kind| text(kind));
         let text = format!("invalid gRPC request content-type {kind:?}");
-        return Err(("415", Status::new(Code::InvalidArgument, text)));
+        return Err(Refusal {
+            http_status: "415",
+            status: Status::new(Code::InvalidArgument, text),
+        });
     }
     let timeout = head.field("grpc-timeout").map(|field| parse_timeout(field)).transpose();
     let timeout = timeout.map_err(|wrong| {
         let text = format!("malformed grpc-timeout: {wrong}");
-        ("400", Status::new(Code::Internal, text))
+        Refusal { http_status: "400", status: Status::new(Code::Internal, text) }
     })?;
     if &*head.method != b"POST" {
         let method = text(&head.method);
         let text = format!("Received a HEADERS frame with :method {method:?} which should be POST");
-        return Err(("405", Status::new(Code::Internal, text)));
+        return Err(Refusal { http_status: "405", status: Status::new(Code::Internal, text) });
     }
     match timeout {
-        Some(Duration::ZERO) => Err(("200", Status::DEADLINE_EXCEEDED)),
+        Some(Duration::ZERO) => {
+            Err(Refusal { http_status: "200", status: Status::DEADLINE_EXCEEDED })
+        }
         _ => Ok(timeout),
     }
 }

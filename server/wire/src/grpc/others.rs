@@ -6,11 +6,12 @@ use std::fmt::Debug;
 use detcd::member::io::Input;
 use detcd::time::Monotonic;
 
-use super::Handled;
+use super::CallLog;
 use crate::h2::{self, Event};
 use crate::tally::Tally;
 
-/// Serves the streams of a connection that are not gRPC.
+/// Serves the streams of a connection that are not gRPC. The only implementation is `Bridge`. The
+/// trait exists because the HTTP module depends on this one, so this one cannot name that type.
 pub(crate) trait OtherStreams: Any + Debug {
     /// Whether no request is open.
     fn is_empty(&self) -> bool;
@@ -39,8 +40,7 @@ pub(crate) trait OtherStreams: Any + Debug {
     fn sweep(
         &mut self,
         is_open: &dyn Fn(u32) -> bool,
-        started: &mut Vec<&'static str>,
-        handled: &mut Vec<Handled>,
+        log: &mut CallLog,
         tally: &mut Tally,
         inputs: &mut Vec<Input>,
     );

@@ -96,10 +96,11 @@ impl Parts {
         self.0[at] = Piece::Head { tag, end: self.0.len() };
     }
 
+    /// A repeated field. `tag` is its number in the protobuf definition.
     fn list(&mut self, tag: u32, elements: Vec<impl Element>) {
         let rest = elements.into_iter();
-        let measured = (0, 0);
-        let list = Repeated { tag, rest, measured, value: None, tail: Vec::new() };
+        let list =
+            Repeated { tag, rest, measured: 0, measured_bytes: 0, value: None, tail: Vec::new() };
         self.0.push_back(Piece::List(Box::new(list)));
     }
 }
@@ -144,8 +145,10 @@ trait List: Send {
 struct Repeated<T> {
     tag: u32,
     rest: vec::IntoIter<T>,
-    /// How many elements were measured, and their total size in bytes.
-    measured: (usize, usize),
+    /// How many elements were measured.
+    measured: usize,
+    /// The encoded size of those elements.
+    measured_bytes: usize,
     /// A shared value that follows the last part, and the rest of its element.
     value: Option<Bytes>,
     tail: Vec<u8>,
@@ -153,13 +156,13 @@ struct Repeated<T> {
 
 impl<T: Element> List for Repeated<T> {
     fn measure(&mut self, budget: &mut usize) -> Option<usize> {
-        let (count, bytes) = &mut self.measured;
-        for element in self.rest.as_slice()[*count..].iter().take(*budget) {
+        for element in self.rest.as_slice()[self.measured..].iter().take(*budget) {
             let length = element.length();
-            *bytes += key_len(self.tag) + encoded_len_varint(length as u64) + length;
-            (*count, *budget) = (*count + 1, *budget - 1);
+            self.measured_bytes += key_len(self.tag) + encoded_len_varint(length as u64) + length;
+            self.measured += 1;
+            *budget -= 1;
         }
-        (*count == self.rest.len()).then_some(*bytes)
+        (self.measured == self.rest.len()).then_some(self.measured_bytes)
     }
 
     fn discard(&mut self, budget: &mut usize) -> bool {
@@ -285,7 +288,7 @@ impl Divisible for pb::TxnResponse {
             Response::ResponseDeleteRange(delete) => delete.elements(),
             Response::ResponseTxn(nested) => nested.elements(),
         };
-        self.responses.iter().filter_map(|it| it.response.as_ref()).map(elements).sum()
+        self.responses.iter().filter_map(|op| op.response.as_ref()).map(elements).sum()
     }
 
     fn divide(mut self, parts: &mut Parts) {
@@ -294,12 +297,14 @@ impl Divisible for pb::TxnResponse {
         for operation in operations {
             // The numbers are those of `TxnResponse.responses` and of the variants of `ResponseOp`.
             parts.nested(3, |parts| match operation.response {
-                Some(Response::ResponseRange(it)) => parts.nested(1, |parts| it.divide(parts)),
-                Some(Response::ResponsePut(it)) => parts.nested(2, |parts| it.divide(parts)),
-                Some(Response::ResponseDeleteRange(it)) => {
-                    parts.nested(3, |parts| it.divide(parts))
+                Some(Response::ResponseRange(range)) => {
+                    parts.nested(1, |parts| range.divide(parts))
                 }
-                Some(Response::ResponseTxn(it)) => parts.nested(4, |parts| it.divide(parts)),
+                Some(Response::ResponsePut(put)) => parts.nested(2, |parts| put.divide(parts)),
+                Some(Response::ResponseDeleteRange(delete)) => {
+                    parts.nested(3, |parts| delete.divide(parts))
+                }
+                Some(Response::ResponseTxn(txn)) => parts.nested(4, |parts| txn.divide(parts)),
                 None => {}
             });
         }

@@ -108,7 +108,7 @@ impl Client {
     }
 
     fn count(&self, code: Code) -> usize {
-        self.server.handled.iter().filter(|it| it.1 == code).count()
+        self.server.log.handled.iter().filter(|call| call.code == code).count()
     }
 
     fn inputs(&mut self) -> Vec<Input> {
@@ -197,7 +197,7 @@ fn a_call_ends_at_its_deadline() {
         let received = client.hear();
         assert!(received[0].starts_with("fields"), "{received:?}");
     }
-    let handled = client.server.handled.iter().map(|(_, code)| *code);
+    let handled = client.server.log.handled.iter().map(|call| call.code);
     assert_eq!(handled.collect::<Vec<_>>(), [Code::DeadlineExceeded; 2]);
     client.server.reply(RequestId(id(1)), Ok(Response::Range(pb::RangeResponse::default()).into()));
     assert!(client.hear().is_empty(), "an answer comes too late");

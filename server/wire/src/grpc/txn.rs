@@ -20,16 +20,27 @@ pub(super) fn is_too_large(txn: &[u8], txn_ops: usize) -> bool {
     txn.len() / 2 > limit && count(txn, DEPTH_MAX) > limit
 }
 
-/// Counts the comparisons and operations of an encoded `TxnRequest`. Its fields 1, 2 and 3 are
-/// `compare`, `success` and `failure`, and field 4 of a `RequestOp` is a nested transaction.
+/// The field numbers of `TxnRequest`.
+const COMPARE: u32 = 1;
+const SUCCESS: u32 = 2;
+const FAILURE: u32 = 3;
+
+/// The field number of a nested transaction in `RequestOp`.
+const REQUEST_TXN: u32 = 4;
+
+/// Counts the comparisons and operations of an encoded `TxnRequest`, and of up to `depth` levels of
+/// nested transactions.
 fn count(txn: &[u8], depth: usize) -> usize {
-    let nested = |op| fields(op).filter(|(tag, _)| *tag == 4).map(|(_, it)| count(it, depth - 1));
-    let each = |(tag, value)| match tag {
-        2 | 3 if depth > 0 => 1 + nested(value).sum::<usize>(),
-        1..=3 => 1,
-        _ => 0,
-    };
-    fields(txn).map(each).sum()
+    let mut total = 0;
+    for (tag, value) in fields(txn) {
+        total += usize::from(matches!(tag, COMPARE | SUCCESS | FAILURE));
+        if matches!(tag, SUCCESS | FAILURE) && depth > 0 {
+            for (_, nested) in fields(value).filter(|(tag, _)| *tag == REQUEST_TXN) {
+                total += count(nested, depth - 1);
+            }
+        }
+    }
+    total
 }
 
 /// The length-delimited fields of a message, up to the first that is malformed.

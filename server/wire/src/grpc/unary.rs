@@ -35,12 +35,16 @@ pub struct AnswerSize {
 impl AnswerSize {
     /// Summarizes a response. `bytes` stays 0 until the response is encoded.
     pub(super) fn of(response: &Response) -> AnswerSize {
-        let (count, pairs, has_succeeded) = match response {
-            Response::Range(range) => (range.count, range.kvs.len(), false),
-            Response::DeleteRange(delete) => (delete.deleted, 0, false),
-            Response::Txn(txn) => (0, 0, txn.succeeded),
-            _ => (0, 0, false),
-        };
-        AnswerSize { bytes: 0, count, pairs, has_succeeded }
+        let mut size = AnswerSize::default();
+        match response {
+            Response::Range(range) => {
+                size.count = range.count;
+                size.pairs = range.kvs.len();
+            }
+            Response::DeleteRange(delete) => size.count = delete.deleted,
+            Response::Txn(txn) => size.has_succeeded = txn.succeeded,
+            _ => {}
+        }
+        size
     }
 }

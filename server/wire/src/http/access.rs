@@ -22,10 +22,13 @@ pub struct Access {
 
 impl Default for Access {
     fn default() -> Access {
-        let hosts = vec![ANY.to_owned()];
-        let origins = hosts.clone();
-        let has_auth = AtomicBool::new(false);
-        Access { has_gateway: true, has_profiles: false, hosts, origins, has_auth }
+        Access {
+            has_gateway: true,
+            has_profiles: false,
+            hosts: vec![ANY.to_owned()],
+            origins: vec![ANY.to_owned()],
+            has_auth: AtomicBool::new(false),
+        }
     }
 }
 
@@ -36,12 +39,14 @@ fn allows(list: &[String], requested: &str) -> bool {
 impl Access {
     /// Reads the server's flags.
     pub fn of(flags: &Settings) -> Access {
-        let list = |name| flags.list(name).to_vec();
-        let has_gateway = flags.is_on("enable-grpc-gateway");
-        let has_profiles = flags.is_on("enable-pprof") || flags.text("log-level") == "debug";
-        let hosts = list("host-whitelist");
-        let origins = list("cors");
-        Access { has_gateway, has_profiles, hosts, origins, has_auth: AtomicBool::new(false) }
+        Access {
+            has_gateway: flags.is_on("enable-grpc-gateway"),
+            // etcd also serves profiles whenever it logs at the level `debug`.
+            has_profiles: flags.is_on("enable-pprof") || flags.text("log-level") == "debug",
+            hosts: flags.list("host-whitelist").to_vec(),
+            origins: flags.list("cors").to_vec(),
+            has_auth: AtomicBool::new(false),
+        }
     }
 
     /// Copies the member's authentication state, for `has_auth`.
@@ -67,14 +72,14 @@ impl Access {
             _ => host,
         };
         let name = name.trim_start_matches('[').trim_end_matches(']');
-        let is_allowed = self.hosts.is_empty() || allows(&self.hosts, name);
-        (!is_allowed).then(|| {
-            format!(
-                "The host {name:?} is not a name of this server, so the request may come from a \
+        if self.hosts.is_empty() || allows(&self.hosts, name) {
+            return None;
+        }
+        Some(format!(
+            "The host {name:?} is not a name of this server, so the request may come from a \
                  foreign page (DNS rebinding, CVE-2018-5702). Use TLS, or add the name to \
                  --host-whitelist.\n"
-            )
-        })
+        ))
     }
 
     /// The `Access-Control-Allow-Origin` value for a request from the origin `requested`.
@@ -88,10 +93,10 @@ impl Access {
 
 /// The CORS response headers for an allowed origin.
 pub(super) fn cors(origin: Option<&str>) -> Vec<(&str, &str)> {
+    let Some(origin) = origin else { return Vec::new() };
     let headers = ("Access-Control-Allow-Headers", "accept, content-type, authorization");
     let methods = ("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE");
-    let fields = |origin| vec![headers, methods, ("Access-Control-Allow-Origin", origin)];
-    origin.map(fields).unwrap_or_default()
+    vec![headers, methods, ("Access-Control-Allow-Origin", origin)]
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use bytes::BytesMut;
 use detcd::member::io::Input;
 use detcd::time::Monotonic;
 
-use super::{ClientSettings, Exchange, HttpConnection, MetricsRequest, PortRole, TEXT};
-use crate::grpc::{GrpcConnection, Handled, OtherStreams};
+use super::{Awaited, ClientSettings, Exchange, HttpConnection, MetricsRequest, PortRole, TEXT};
+use crate::grpc::{CallLog, GrpcConnection, OtherStreams};
 use crate::h1::{HEAD_MAX, Head, Malformed, Message, Reader, Start};
 use crate::h2::{self, ErrorCode, Event};
 use crate::tally::Tally;
@@ -113,10 +113,10 @@ impl Bridge {
 
     /// The next request waiting for metrics, or for a profile. A request that the process is
     /// already working on comes first.
-    pub fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
-        let is_profile = |request| matches!(request, MetricsRequest::Profile(_));
-        let waiting =
-            self.all().filter(|http| http.metrics_request().map(is_profile) == Some(for_profile));
+    pub fn waiting(&mut self, awaited: Awaited) -> Option<&mut HttpConnection> {
+        let waiting = self
+            .all()
+            .filter(|http| http.metrics_request().map(MetricsRequest::awaited) == Some(awaited));
         waiting.max_by_key(|http| {
             matches!(http.exchange, Some(Exchange::MetricsRequest { is_requested: true, .. }))
         })
@@ -126,7 +126,7 @@ impl Bridge {
     /// too.
     fn serves(&self, head: &h2::Head) -> bool {
         self.role != PortRole::All
-            || !head.field("content-type").is_some_and(|it| it.starts_with(b"application/grpc"))
+            || !head.field("content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
     }
 
     fn begin(&mut self, stream: u32, head: &h2::Head) {
@@ -135,6 +135,7 @@ impl Bridge {
         let fields = head.fields.iter().filter(|field| field.name != "sec-websocket-key");
         let fields = fields.map(|field| (text(&field.name), text(&field.value))).collect();
         let path = text(&head.path);
+        // A malformed path is routed as it is, and matches no handler.
         let target = target::normalize(&path).map_or_else(|| path.clone(), |(_, target)| target);
         let start = Start::Request { method: text(&head.method), target };
         let request = Some((Head { start, is_http_1_0: false, fields }, BytesMut::new()));
@@ -207,8 +208,7 @@ impl OtherStreams for Bridge {
     fn sweep(
         &mut self,
         is_open: &dyn Fn(u32) -> bool,
-        started: &mut Vec<&'static str>,
-        handled: &mut Vec<Handled>,
+        log: &mut CallLog,
         tally: &mut Tally,
         inputs: &mut Vec<Input>,
     ) {
@@ -216,10 +216,10 @@ impl OtherStreams for Bridge {
             if !is_open(*stream) {
                 bridged.http.close(inputs);
             }
-            let (new_started, new_handled) = bridged.http.counts.take();
-            started.extend(new_started);
-            handled.extend(new_handled);
-            tally.add(&std::mem::take(&mut bridged.http.counts.tally));
+            let counts = &mut bridged.http.counts;
+            log.started.append(&mut counts.log.started);
+            log.handled.append(&mut counts.log.handled);
+            tally.add(&std::mem::take(&mut counts.tally));
             is_open(*stream)
         });
     }

@@ -2,22 +2,22 @@
 
 use detcd::api::Code;
 
-use crate::grpc::{Framed, Handled, Method};
+use crate::grpc::{CallLog, Framed, Handled, Method};
 use crate::tally::Tally;
 
 /// The calls of a connection, for the metrics.
 #[derive(Debug, Default)]
 pub struct CallCounts {
+    /// The method path of the call in progress.
     open: Option<&'static str>,
-    started: Vec<&'static str>,
-    handled: Vec<Handled>,
+    pub log: CallLog,
     pub(crate) tally: Tally,
 }
 
 impl CallCounts {
     pub(super) fn start(&mut self, method: Method) {
         self.open = Some(method.path());
-        self.started.push(method.path());
+        self.log.started.push(method.path());
         self.tally.call(method.is_stream(), || None);
     }
 
@@ -38,11 +38,6 @@ impl CallCounts {
 
     /// Ends the open call, if there is one.
     pub(super) fn end(&mut self, code: Code) {
-        self.handled.extend(self.open.take().map(|method| (method, code)));
-    }
-
-    /// Takes the calls started and the calls finished since the last invocation.
-    pub fn take(&mut self) -> (Vec<&'static str>, Vec<Handled>) {
-        (std::mem::take(&mut self.started), std::mem::take(&mut self.handled))
+        self.log.handled.extend(self.open.take().map(|path| Handled { path, code }));
     }
 }

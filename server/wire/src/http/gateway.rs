@@ -24,9 +24,12 @@ pub(super) static POOL: LazyLock<DescriptorPool> =
 /// Limit on messages per body: a short JSON message takes far more memory once decoded.
 const MESSAGES_MAX: usize = 10_000;
 
-/// Limit on the JSON values of a body, each of which takes 2 µs to convert. A higher
-/// `--max-txn-ops` raises it to ten for each operation of the three lists.
+/// Limit on the JSON values of a body, each of which takes 2 µs to convert.
 const VALUES_MAX: usize = 20_000;
+
+/// A high `--max-txn-ops` raises that limit, to ten values for each operation of a transaction's
+/// three lists.
+const VALUES_PER_TXN_OP: usize = 3 * 10;
 
 /// A method exposed by the gateway.
 #[derive(Clone, Debug)]
@@ -60,7 +63,7 @@ impl Gateway {
         // Estimate the number of values without parsing: every nested value follows one of these
         // bytes, and base64 strings contain none of them.
         let values = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b',')).count();
-        if values > VALUES_MAX.max(txn_ops.saturating_mul(3 * 10)) {
+        if values > VALUES_MAX.max(txn_ops.saturating_mul(VALUES_PER_TXN_OP)) {
             return Err(Status::new(Code::InvalidArgument, "too many values in a body"));
         }
         let mut messages = Vec::new();
@@ -93,11 +96,12 @@ impl Gateway {
         &self,
         message: Framed,
         whole_max: usize,
-        (prefix, suffix): (&str, &str),
+        prefix: &str,
+        suffix: &str,
     ) -> Text {
         let (bytes, parts) = message.into_payload();
         if bytes > whole_max {
-            let parts = Transcoder::new(self.output.clone(), (bytes, parts), (prefix, suffix));
+            let parts = Transcoder::new(self.output.clone(), bytes, parts, prefix, suffix);
             return Text::Parts(Box::new(parts));
         }
         let text = json(&self.output, parts.collect::<Vec<_>>().concat().into());

@@ -28,12 +28,27 @@ pub enum MetricsRequest {
     Profile(Duration),
 }
 
+/// What the process answers a `MetricsRequest` with. It can work on one of each for a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Awaited {
+    Text,
+    Profile,
+}
+
 /// The index of `/debug/pprof`.
 pub(super) const PROFILES: &str = "cmdline\nprofile?seconds=30\n";
+
+/// The default duration of a profile, as in Go.
 const PROFILE_TIME: Duration = Duration::from_secs(30);
+
+/// A longer profile is cut to this duration, because only one can run at a time.
 const PROFILE_TIME_MAX: Duration = Duration::from_secs(3600);
 
 impl MetricsRequest {
+    pub(super) fn awaited(self) -> Awaited {
+        if let MetricsRequest::Profile(_) = self { Awaited::Profile } else { Awaited::Text }
+    }
+
     /// The request that a path maps to, if any.
     pub(super) fn at(path: &str, query: &str) -> Option<MetricsRequest> {
         Some(match path {
@@ -49,8 +64,10 @@ impl MetricsRequest {
 /// The requested profile duration. Invalid values select the default, as in Go.
 fn seconds(query: &str) -> Duration {
     let requested = query.split('&').find_map(|pair| pair.strip_prefix("seconds="));
-    let seconds = requested.and_then(|seconds| seconds.parse().ok()).filter(|seconds| *seconds > 0);
-    seconds.map_or(PROFILE_TIME, Duration::from_secs).min(PROFILE_TIME_MAX)
+    match requested.map(str::parse) {
+        Some(Ok(seconds @ 1..)) => Duration::from_secs(seconds).min(PROFILE_TIME_MAX),
+        _ => PROFILE_TIME,
+    }
 }
 
 impl HttpConnection {

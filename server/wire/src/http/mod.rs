@@ -36,7 +36,7 @@ pub(crate) use self::gateway::Gateway;
 pub use self::gateway::gateway_request;
 use self::gateway::{failure, http_status, stream_failure};
 use self::health::Health;
-pub use self::metrics::MetricsRequest;
+pub use self::metrics::{Awaited, MetricsRequest};
 use self::outbox::{Outbox, Text, Wrapping};
 pub use self::settings::{ClientSettings, PortRole};
 use self::socket::WebSocket;
@@ -52,6 +52,7 @@ use crate::peer;
 use crate::sizes::OUTPUT_MAX;
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
+const GRPC_METADATA: (&str, &str) = ("Grpc-Metadata-Content-Type", "application/grpc");
 const TEXT: (&str, &str) = ("Content-Type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
 
@@ -88,7 +89,9 @@ impl Form {
 /// The request in progress.
 #[derive(Debug)]
 enum Exchange {
+    /// A unary call.
     Call(Gateway),
+    /// A streaming call.
     Stream(Gateway, &'static Streaming, Form),
     Version,
     MetricsRequest {
@@ -98,7 +101,8 @@ enum Exchange {
         /// The response is compressed with gzip.
         compresses: bool,
     },
-    Health(Box<(Health, Request)>),
+    /// A health check, and the request that the member is working on for it.
+    Health(Box<Health>, Box<Request>),
 }
 
 /// A client's connection.
@@ -246,7 +250,7 @@ impl HttpConnection {
                 if let Request::Range(range) = &mut *boxed {
                     range.serializable |= self.settings.defect.is(Defect::HealthLocalRead);
                 }
-                self.exchange = Some(Exchange::Health(Box::new((health, request))));
+                self.exchange = Some(Exchange::Health(Box::new(health), Box::new(request)));
                 inputs.push(Input::Request { id, request: boxed, options });
             }
         }
@@ -292,7 +296,7 @@ impl HttpConnection {
         self.counts.start(method);
         match method {
             Method::Unary(unary) => {
-                let message = messages.into_iter().next().unwrap_or_default();
+                let message = messages.into_iter().next().expect("even an empty body is a message");
                 self.counts.received(&message);
                 let request = Box::new((unary.decode)(message).expect("it was encoded here"));
                 inputs.push(Input::Request { id: RequestId(self.id()), request, options });
@@ -318,7 +322,9 @@ impl HttpConnection {
                 self.exchange = Some(Exchange::Stream(gateway, streaming, form));
                 self.forward(streaming, messages, inputs);
             }
-            Method::HealthCheck | Method::HealthList | Method::HealthWatch => {}
+            Method::HealthCheck | Method::HealthList | Method::HealthWatch => {
+                unreachable!("the gateway has no route to the health service")
+            }
         }
     }
 
@@ -329,7 +335,7 @@ impl HttpConnection {
             return;
         }
         // An error response has no gRPC metadata.
-        let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
+        let fields = [JSON, GRPC_METADATA];
         let fields = if status == 200 { &fields[..] } else { &[JSON] };
         let fields = with_common_headers(fields, self.origin.as_deref(), self.framing);
         match form {
@@ -384,7 +390,7 @@ impl HttpConnection {
         self.counts.end(Code::Cancelled);
         self.is_over = true;
         match self.exchange.take() {
-            Some(Exchange::Call(_) | Exchange::Health(_)) => {
+            Some(Exchange::Call(_) | Exchange::Health(..)) => {
                 inputs.push(Input::Cancel(RequestId(self.id())));
             }
             Some(Exchange::Stream(..)) => inputs.push(Input::StreamClose(StreamId(self.id()))),
@@ -409,19 +415,21 @@ impl HttpConnection {
             return;
         }
         match (self.exchange.take(), result) {
-            (Some(Exchange::Call(gateway)), Ok(answer)) => match answer.framed().1.checked() {
-                Ok(message) => self.call_answered(&gateway, message),
-                Err(status) => self.fail(&status),
-            },
+            (Some(Exchange::Call(gateway)), Ok(answer)) => {
+                let (_, message) = answer.framed();
+                match message.checked() {
+                    Ok(message) => self.call_answered(&gateway, message),
+                    Err(status) => self.fail(&status),
+                }
+            }
             (Some(Exchange::Call(_)), Err(error)) => {
                 self.fail(&Status::of(&error, self.settings.grpc.compat));
             }
-            (Some(Exchange::Health(pending)), result) => {
-                let (mut health, request) = *pending;
+            (Some(Exchange::Health(mut health, request)), result) => {
                 let result =
                     result.map(|answer| answer.typed().expect("a health check lists no keys"));
                 health.take(&request, result);
-                self.ask_health(health, inputs);
+                self.ask_health(*health, inputs);
             }
             (other, _) => self.exchange = other,
         }
@@ -430,8 +438,8 @@ impl HttpConnection {
     fn call_answered(&mut self, gateway: &Gateway, message: Framed) {
         self.counts.sent(&message);
         self.counts.end(Code::Ok);
-        let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
-        let text = match gateway.write(message, PART_BYTES, ("", "")) {
+        let fields = [JSON, GRPC_METADATA];
+        let text = match gateway.write(message, PART_BYTES, "", "") {
             Text::Whole(text) => return self.answer(200, &fields, &text),
             parts => parts,
         };
@@ -484,7 +492,8 @@ impl HttpConnection {
         let text = gateway.write(
             item,
             WHOLE_ITEM_BYTES_MAX,
-            (r#"{"result":"#, &["}", form.delimiter()].concat()),
+            r#"{"result":"#,
+            &["}", form.delimiter()].concat(),
         );
         // A keep-alive ends once all requests in its body are answered; a watch stays open.
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));

@@ -46,21 +46,31 @@ impl Wrapping {
 pub(super) struct Outbox {
     /// The bytes that can be written now.
     pub ready: Vec<u8>,
-    /// Large texts, each with the bytes that follow it.
-    later: VecDeque<(Box<Transcoder>, Wrapping, Vec<u8>)>,
+    later: VecDeque<LargeText>,
+}
+
+/// A text that is not fully encoded yet.
+#[derive(Debug)]
+struct LargeText {
+    parts: Box<Transcoder>,
+    wrapping: Wrapping,
+    /// The bytes to send after the text.
+    after: Vec<u8>,
 }
 
 impl Outbox {
     /// The buffer to which further bytes are appended.
     pub fn end(&mut self) -> &mut Vec<u8> {
-        self.later.back_mut().map_or(&mut self.ready, |(_, _, after)| after)
+        self.later.back_mut().map_or(&mut self.ready, |text| &mut text.after)
     }
 
     /// Appends a text.
     pub fn push(&mut self, text: Text, mut wrapping: Wrapping) {
         match text {
             Text::Whole(text) => wrapping.write(text, true, self.end()),
-            Text::Parts(parts) => self.later.push_back((parts, wrapping, Vec::new())),
+            Text::Parts(parts) => {
+                self.later.push_back(LargeText { parts, wrapping, after: Vec::new() })
+            }
         }
     }
 
@@ -71,7 +81,7 @@ impl Outbox {
 
     /// Encodes the next part of a large text, if `ready` is empty.
     pub fn refill(&mut self) {
-        let Some((parts, wrapping, after)) = self.later.front_mut() else { return };
+        let Some(LargeText { parts, wrapping, after }) = self.later.front_mut() else { return };
         if !self.ready.is_empty() {
             return;
         }

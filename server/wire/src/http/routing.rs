@@ -18,6 +18,7 @@ const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request agains
                                    ignored and not used as expected\n";
 
 impl HttpConnection {
+    /// Answers a complete request, or starts the exchange that will answer it.
     pub(super) fn request(&mut self, message: Message, now: Monotonic, inputs: &mut Vec<Input>) {
         let Message { head, body } = message;
         self.sequence += 1;
@@ -33,9 +34,11 @@ impl HttpConnection {
             has_gateway && (path.starts_with("/v3/") || path.starts_with("/v3beta/"));
         self.origin = None;
         if is_client_port && (&**method, &**target) != ("OPTIONS", "*") {
+            // A request without a host passes only if all hosts do. TLS makes the check unnecessary.
             let host = head.field("Host").unwrap_or_default();
-            let refusal = self.settings.access.refusal(host).filter(|_| !self.is_secure);
-            if let Some(text) = refusal {
+            if !self.is_secure
+                && let Some(text) = self.settings.access.refusal(host)
+            {
                 return self.answer(421, &[TEXT, NO_SNIFF], &text);
             }
             if is_gateway_path && self.settings.has_common_name && self.settings.access.has_auth() {

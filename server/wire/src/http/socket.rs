@@ -91,6 +91,7 @@ impl WebSocket {
                 Ok(message @ (Message::Text(_) | Message::Binary(_))) => {
                     return Ok(Some(message.into_data()));
                 }
+                // The library itself answers pings and close frames.
                 Ok(_) => {}
                 Err(tungstenite::Error::Io(error)) if error.kind() == ErrorKind::WouldBlock => {
                     return Ok(None);
@@ -103,6 +104,7 @@ impl WebSocket {
     /// Sends a close frame.
     pub fn close(&mut self, output: &mut Vec<u8>) {
         let mut pipe = Pipe { input: &mut BytesMut::new(), output };
+        // The pipe cannot fail, so an error means that the WebSocket is closed already.
         let _ = self.0.close(&mut pipe, None);
     }
 }

@@ -60,8 +60,10 @@ impl Transcoder {
     /// map fields. Its text is put between a prefix and a suffix.
     pub fn new(
         kind: MessageDescriptor,
-        (bytes, source): (usize, impl Iterator<Item = Bytes> + Send + 'static),
-        (prefix, suffix): (&str, &str),
+        bytes: usize,
+        source: impl Iterator<Item = Bytes> + Send + 'static,
+        prefix: &str,
+        suffix: &str,
     ) -> Transcoder {
         let open = vec![Object { kind, bytes_left: bytes, last_field: None }];
         let source = Box::new(source.fuse());
@@ -97,11 +99,13 @@ impl Transcoder {
         assert!(!field.is_map(), "no response has a map");
         object.punctuate(Some(&field), &mut self.text);
         let Kind::Message(kind) = field.kind() else {
-            // The value is extracted from the text of a message that has only this field.
+            // The value is extracted from the text of a message that has only this field:
+            // `{"name":value}`, or `{"name":[value]}` for an element of a list.
             let whole = json(field.parent_message(), self.take(head + length));
             let brackets = usize::from(field.is_list());
             let start = r#"{"":"#.len() + field.name().len() + brackets;
-            return self.text += &whole[start..whole.len() - 1 - brackets];
+            self.text += &whole[start..whole.len() - "}".len() - brackets];
+            return;
         };
         self.buffered.advance(head);
         if length > PART_BYTES {
@@ -162,8 +166,7 @@ mod tests {
         let bytes = message.encode_to_vec();
         // An odd size cuts through keys and varints.
         let source: Vec<Bytes> = bytes.chunks(7).map(Bytes::copy_from_slice).collect();
-        let mut parts =
-            Transcoder::new(kind.clone(), (bytes.len(), source.into_iter()), ("<", ">"));
+        let mut parts = Transcoder::new(kind.clone(), bytes.len(), source.into_iter(), "<", ">");
         let parts: Vec<String> =
             std::iter::from_fn(|| (!parts.is_done()).then(|| parts.next_part())).collect();
         assert!(parts.concat() == format!("<{}>", json(&kind, bytes.into())), "{name}");

@@ -129,7 +129,7 @@ impl<K: Ord> Taps<K> {
             Recorder { member: *member, counts: &mut self.counts, events: Vec::new() };
         let read = captured.into_iter().try_for_each(|(number, event)| {
             match (event, rpcs.remove(&number)) {
-                (Captured::Began(method, requires_leader), _) => {
+                (Captured::Began { method, requires_leader }, _) => {
                     rpcs.extend(Rpc::new(method, requires_leader).map(|rpc| (number, rpc)));
                 }
                 (Captured::Request(message), Some(rpc)) => {

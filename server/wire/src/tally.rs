@@ -9,6 +9,8 @@ use crate::sizes::PREFIX_BYTES;
 
 /// The API version of a client that states none, or none that is fit for a label.
 pub(crate) const UNKNOWN_VERSION: &str = "unknown";
+
+/// Clients choose their version, so its length is bounded. Real ones look like `3.6`.
 const VERSION_BYTES_MAX: usize = 32;
 
 /// Messages of one method.
@@ -58,10 +60,12 @@ pub(crate) struct Tally {
 impl Tally {
     /// Counts a call. A connection has one client library, so `version` is read only once.
     pub fn call<'a>(&mut self, is_stream: bool, version: impl FnOnce() -> Option<&'a [u8]>) {
-        if self.unary_calls + self.stream_calls == 0 {
-            self.api_version = version()
-                .filter(|it| it.len() <= VERSION_BYTES_MAX && it.iter().all(u8::is_ascii_graphic))
-                .map(|it| String::from_utf8_lossy(it).into_owned());
+        if self.unary_calls + self.stream_calls == 0
+            && let Some(version) = version()
+            && version.len() <= VERSION_BYTES_MAX
+            && version.iter().all(u8::is_ascii_graphic)
+        {
+            self.api_version = Some(String::from_utf8_lossy(version).into_owned());
         }
         if is_stream {
             self.stream_calls += 1;
@@ -70,13 +74,15 @@ impl Tally {
         }
     }
 
+    /// The counts of a method. Comparing addresses is cheaper than comparing paths.
     pub fn of(&mut self, path: &'static str) -> &mut MessageCounts {
         let found = self.methods.iter().position(|(known, _)| std::ptr::eq(*known, path));
         let index = found.unwrap_or_else(|| {
             self.methods.push((path, MessageCounts::default()));
             self.methods.len() - 1
         });
-        &mut self.methods[index].1
+        let (_, counts) = &mut self.methods[index];
+        counts
     }
 
     /// Adds everything but `api_version`, which belongs to one connection.
@@ -90,6 +96,7 @@ impl Tally {
         }
     }
 
+    /// The sums of one of the counts, with each path once.
     pub fn by_path(&self, count: fn(&MessageCounts) -> u64) -> BTreeMap<&'static str, u64> {
         let mut sums = BTreeMap::new();
         for (path, counts) in &self.methods {

@@ -61,7 +61,8 @@ fn unescape(target: &str) -> Option<String> {
     let mut parts = target.split('%');
     let mut plain = parts.next()?.to_owned();
     for part in parts {
-        let digits = part.get(..2).filter(|it| it.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        let digits =
+            part.get(..2).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
         match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
             Some(byte @ (b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_')) => {
                 plain.push(byte.into());

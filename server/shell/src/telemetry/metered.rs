@@ -31,7 +31,7 @@ pub fn disk(inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
 /// Adds the measurements to a page.
 pub fn write(page: &mut Page) {
     let bytes = LOG_BYTES.load(Ordering::Relaxed);
-    page.described("etcd_disk_wal_write_bytes_total", "gauge", "Bytes written to the log.", bytes);
+    page.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", bytes);
     let writes = LOG_WRITES.lock().unwrap_or_else(PoisonError::into_inner).clone();
     page.timed("etcd_disk_wal_write_duration_seconds", "Time to write to the log.", &writes);
     let [sync, save] = &*INCOMING.lock().unwrap_or_else(PoisonError::into_inner);

@@ -37,41 +37,31 @@ fn metrics() -> String {
     let mut page = Page::default();
     metered::write(&mut page);
     if let Some(bytes) = resident_bytes("self") {
-        page.described("process_resident_memory_bytes", "gauge", "Resident memory.", bytes);
+        page.gauge("process_resident_memory_bytes", "Resident memory.", bytes);
     }
     if let Some(bytes) = virtual_bytes("self") {
-        page.described("process_virtual_memory_bytes", "gauge", "Mapped address space.", bytes);
+        page.gauge("process_virtual_memory_bytes", "Mapped address space.", bytes);
     }
     let limit = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
-    page.described(
-        "process_virtual_memory_max_bytes",
-        "gauge",
-        "The limit on address space.",
-        limit,
-    );
+    page.gauge("process_virtual_memory_max_bytes", "The limit on address space.", limit);
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         let count = open.count();
-        page.described("process_open_fds", "gauge", "Open file descriptors.", count);
-        page.described("os_fd_used", "gauge", "Open file descriptors.", count);
+        page.gauge("process_open_fds", "Open file descriptors.", count);
+        page.gauge("os_fd_used", "Open file descriptors.", count);
     }
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
     if let Some(limit) = limit.and_then(|line| line.split_whitespace().next()) {
-        page.described("process_max_fds", "gauge", "The limit on file descriptors.", limit);
-        page.described("os_fd_limit", "gauge", "The limit on file descriptors.", limit);
+        page.gauge("process_max_fds", "The limit on file descriptors.", limit);
+        page.gauge("os_fd_limit", "The limit on file descriptors.", limit);
     }
     if let Some(time) = cpu_time("self") {
-        page.described(
-            "process_cpu_seconds_total",
-            "counter",
-            "User and system time.",
-            time.as_secs_f64(),
-        );
+        page.counter("process_cpu_seconds_total", "User and system time.", time.as_secs_f64());
     }
     if let Some(seconds) = start_time() {
-        page.described("process_start_time_seconds", "gauge", "Unix time of the start.", seconds);
+        page.gauge("process_start_time_seconds", "Unix time of the start.", seconds);
     }
-    page.0
+    page.text
 }
 
 /// The process start time, in seconds since the Unix epoch.

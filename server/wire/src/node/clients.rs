@@ -15,7 +15,7 @@ use super::metrics::Metrics;
 use super::slow::SlowCall;
 use super::timers::Timers;
 use crate::client::{self, ClientConnection, ClientSettings, MetricsRequest, PortRole};
-use crate::grpc::{Broadcasts, Handled, Health, LargeResponses, Traced};
+use crate::grpc::{Broadcasts, CallLog, Handled, Health, LargeResponses, Traced};
 use crate::ids;
 
 /// All client connections.
@@ -183,7 +183,7 @@ impl Clients {
         let client = self.clients.get_mut(&number).filter(|client| !client.is_timed_out())?;
         client.drained(now, inputs);
         let address = || self.addresses.get(&number).copied();
-        note_calls(client, address, now, metrics, (&mut self.traced, &mut self.slow));
+        note_calls(client, address, now, metrics, &mut self.traced, &mut self.slow);
         Some(client.output())
     }
 
@@ -209,7 +209,7 @@ impl Clients {
         if let Some(mut client) = self.clients.remove(&number) {
             client.close(inputs);
             let address = self.addresses.remove(&number);
-            note_calls(&mut client, || address, now, metrics, (&mut self.traced, &mut self.slow));
+            note_calls(&mut client, || address, now, metrics, &mut self.traced, &mut self.slow);
             metrics.collect(client.tally());
         }
     }
@@ -255,10 +255,13 @@ impl Clients {
         result: Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
-        // `admit` keeps a large response, which `tick` sends once its length is known.
-        if let Some(result) = result.map(|response| self.large.admit(id, response)).transpose()
-            && let Some(client) = self.client(id.0)
-        {
+        let result = match result.map(|response| self.large.admit(id, response)) {
+            // `admit` has kept a large response, which `tick` sends once its length is known.
+            Ok(None) => return,
+            Ok(Some(answer)) => Ok(answer),
+            Err(error) => Err(error),
+        };
+        if let Some(client) = self.client(id.0) {
             client.reply(id, result, inputs);
         }
     }
@@ -309,12 +312,13 @@ fn note_calls(
     address: impl Fn() -> Option<SocketAddr>,
     now: Monotonic,
     metrics: &mut Metrics,
-    (traces, slow): (&mut Vec<EndedCall>, &mut Vec<SlowCall>),
+    traces: &mut Vec<EndedCall>,
+    slow: &mut Vec<SlowCall>,
 ) {
     if let Some(tally) = client.tally() {
         metrics.take_checks(tally);
     }
-    let (started, handled) = client.take_calls();
+    let CallLog { started, handled } = client.take_calls();
     // Consecutive calls mostly share a method, so look up each counter once per run.
     for run in started.chunk_by(PartialEq::eq) {
         metrics.started(run[0], run.len());
@@ -323,7 +327,7 @@ fn note_calls(
         metrics.handled(run[0], run.len());
     }
     for (handled, traced) in client.take_traced() {
-        metrics.record_latency(handled.0, now.since(traced.began_at));
+        metrics.record_latency(handled.path, now.since(traced.began_at));
         traces.push(EndedCall { handled, traced, ended_at: now, client: address() });
     }
     for call in client.take_slow(now) {

@@ -202,12 +202,18 @@ impl Node {
         now: Now,
     ) {
         let Some(member) = self.core.member() else { return };
-        let peers = (&self.wire.peers.counts, &self.wire.peers.prober.round_trips);
+        let PeerConnections { counts, prober, .. } = &self.wire.peers;
         let text = match request {
             MetricsRequest::Metrics => {
                 self.wire.clients.collect(&mut self.wire.metrics);
                 self.wire.metrics.slow_applies = self.wire.slow.applies;
-                self.wire.metrics.text(member, self.core.config(), peers, now.monotonic) + process
+                self.wire.metrics.text(
+                    member,
+                    self.core.config(),
+                    counts,
+                    &prober.round_trips,
+                    now.monotonic,
+                ) + process
             }
             MetricsRequest::Variables => variables::text(member, process),
             MetricsRequest::CommandLine | MetricsRequest::Profile(_) => process.to_owned(),

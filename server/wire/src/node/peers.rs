@@ -11,6 +11,7 @@ mod writing;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -56,6 +57,26 @@ struct Inbound {
     /// The raft request to approve and its sender; `None` for a peer call.
     request: Option<(RaftRequest, MemberId)>,
     body: Bytes,
+}
+
+/// A dial that waits for the pause after a failed one.
+#[derive(Debug)]
+struct DelayedDial {
+    at: Monotonic,
+    attempt: Attempt,
+    url: String,
+}
+
+/// A request to send to a peer.
+struct Outbound {
+    purpose: Purpose,
+    /// The encoded request, up to its database.
+    bytes: Vec<u8>,
+    database: Option<Outgoing>,
+    /// Counts from now.
+    timeout: Duration,
+    /// Replaces `timeout` at the first successful write.
+    answer_timeout: Option<Duration>,
 }
 
 /// The purpose of an outbound connection.
@@ -142,7 +163,7 @@ pub struct PeerConnections {
     /// No timer is due before this time; `None` after a change that may have set an earlier one.
     due: Cell<Option<Monotonic>>,
     /// Scheduled dials.
-    delayed: Vec<(Monotonic, Attempt, String)>,
+    delayed: Vec<DelayedDial>,
     /// Connections that may have output.
     pub(super) touched: BTreeSet<u32>,
     /// The timeout for establishing a connection.
@@ -209,7 +230,9 @@ impl PeerConnections {
 
     /// Whether a connection is to be closed once all is written.
     pub(super) fn is_over(&self, number: u32) -> bool {
-        self.connections.get(&number).is_some_and(|it| matches!(it.role, Role::Closing))
+        self.connections
+            .get(&number)
+            .is_some_and(|connection| matches!(connection.role, Role::Closing))
     }
 
     /// Bytes to write to a connection.
@@ -268,7 +291,11 @@ impl PeerConnections {
                 self.dial(context, attempt, &url);
             }
             PeerAction::Dial { attempt, url, pause } => {
-                self.delayed.push((context.now.monotonic.after(pause), attempt, url));
+                self.delayed.push(DelayedDial {
+                    at: context.now.monotonic.after(pause),
+                    attempt,
+                    url,
+                });
             }
             PeerAction::Post { number, url, message, database } => {
                 self.post(context, number, &url, &message, database);
@@ -317,8 +344,17 @@ impl PeerConnections {
         let fields = peer::fields(&header);
         let mut request = Vec::new();
         h1::request_head(&mut request, "GET", &target, host_of(url), &fields, 0);
-        let limits = (self.dial_timeout, Some(self.read_timeout));
-        self.connect(context, url, Purpose::Dial(attempt), (request, None), limits);
+        self.connect(
+            context,
+            url,
+            Outbound {
+                purpose: Purpose::Dial(attempt),
+                bytes: request,
+                database: None,
+                timeout: self.dial_timeout,
+                answer_timeout: Some(self.read_timeout),
+            },
+        );
     }
 
     fn post(
@@ -347,8 +383,17 @@ impl PeerConnections {
             self.counts.sent_snapshots.begin(number, message.to(), context.now.monotonic);
         }
         let database = database.map(|database| Outgoing::new(database.pin));
-        let limits = (self.dial_timeout, Some(answer_timeout));
-        self.connect(context, url, Purpose::Post(number), (request, database), limits);
+        self.connect(
+            context,
+            url,
+            Outbound {
+                purpose: Purpose::Post(number),
+                bytes: request,
+                database,
+                timeout: self.dial_timeout,
+                answer_timeout: Some(answer_timeout),
+            },
+        );
     }
 
     /// Sends a non-raft request to another member's peer port.
@@ -362,21 +407,17 @@ impl PeerConnections {
     ) {
         let mut request = Vec::new();
         peer::request(&mut request, host_of(url), &call);
-        let limits = (timeout, None);
         let purpose = Purpose::Call(id, call, url.to_owned());
-        self.connect(context, url, purpose, (request, None), limits);
+        self.connect(
+            context,
+            url,
+            Outbound { purpose, bytes: request, database: None, timeout, answer_timeout: None },
+        );
     }
 
-    /// Sends the request in `output` on an idle or a new connection. `timeout` starts now. An
-    /// `answer_timeout` replaces it at the first successful write.
-    fn connect(
-        &mut self,
-        context: &mut PeerContext<'_>,
-        url: &str,
-        purpose: Purpose,
-        (output, database): (Vec<u8>, Option<Outgoing>),
-        (timeout, answer_timeout): (Duration, Option<Duration>),
-    ) {
+    /// Sends a request on an idle or a new connection.
+    fn connect(&mut self, context: &mut PeerContext<'_>, url: &str, request: Outbound) {
+        let Outbound { purpose, bytes: output, database, timeout, answer_timeout } = request;
         self.due.set(None);
         let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now.monotonic));
         let number = idle.unwrap_or_else(|| self.next_number());
@@ -394,19 +435,18 @@ impl PeerConnections {
             self.touched.insert(number);
             return;
         }
-        let parsed = Url::parse(url).ok();
-        let is_secure =
-            parsed.as_ref().is_some_and(|url| matches!(&*url.scheme, "https" | "unixs"));
-        let is_unix = parsed.as_ref().is_some_and(Url::is_unix);
-        match parsed.as_ref().and_then(Url::host_port) {
-            Some((host, port)) => {
-                let host = host.to_owned();
-                let port = port.to_owned();
-                let action =
-                    NodeAction::Connect { connection: number, host, port, is_secure, is_unix };
-                context.actions.push(action);
-            }
-            None => self.lost(context, number, "the address has no host and port"),
+        if let Ok(url) = Url::parse(url)
+            && let Some((host, port)) = url.host_port()
+        {
+            context.actions.push(NodeAction::Connect {
+                connection: number,
+                host: host.to_owned(),
+                port: port.to_owned(),
+                is_secure: matches!(&*url.scheme, "https" | "unixs"),
+                is_unix: url.is_unix(),
+            });
+        } else {
+            self.lost(context, number, "the address has no host and port");
         }
     }
 
@@ -495,6 +535,7 @@ impl PeerConnections {
         input: &mut BytesMut,
     ) {
         if let Err(error) = self.process_input(context, number, input) {
+            let error = error.to_string();
             let line = LogLine::warn(UNREADABLE).with("error", &*error);
             context.actions.push(NodeAction::LogLine(line));
             self.lost(context, number, &error);
@@ -507,7 +548,7 @@ impl PeerConnections {
         context: &mut PeerContext<'_>,
         number: u32,
         input: &mut BytesMut,
-    ) -> Result<(), String> {
+    ) -> Result<(), Box<dyn Error>> {
         loop {
             let wants_read = self.wants_read(number);
             let Some(connection) = self.connections.get_mut(&number) else { return Ok(()) };
@@ -526,14 +567,12 @@ impl PeerConnections {
                 }
                 Role::Reader { from, reader, frames, body, last_read, .. } => {
                     let before = body.len();
-                    let is_over = reader.body(input, body).map_err(|error| error.to_string())?;
+                    let is_over = reader.body(input, body)?;
                     if body.len() > before {
                         *last_read = context.now.monotonic;
                         self.counts.received(*from, body.len() - before);
                     }
-                    while let Some(message) =
-                        frames.next(body).map_err(|error| error.to_string())?
-                    {
+                    while let Some(message) = frames.next(body)? {
                         context.inputs.push(Input::Raft { from: *from, message });
                     }
                     if is_over {
@@ -543,7 +582,7 @@ impl PeerConnections {
                 }
                 Role::Client { purpose, reader, head, body, .. } => {
                     if head.is_none() {
-                        *head = reader.head(input).map_err(|error| error.to_string())?;
+                        *head = reader.head(input)?;
                     }
                     let Some(known) = head else { return Ok(()) };
                     // A dial that is answered with 200 becomes a raft stream.
@@ -553,9 +592,9 @@ impl PeerConnections {
                         self.start_reading(context, number, attempt);
                         continue;
                     }
-                    let is_whole = reader.body(input, body).map_err(|error| error.to_string())?;
+                    let is_whole = reader.body(input, body)?;
                     if body.len() > peer::BODY_MAX {
-                        return Err(h1::Malformed::TooLarge.to_string());
+                        return Err(h1::Malformed::TooLarge.into());
                     }
                     if !is_whole {
                         return Ok(());
@@ -575,7 +614,8 @@ impl PeerConnections {
     fn start_reading(&mut self, context: &mut PeerContext<'_>, number: u32, attempt: Attempt) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let Role::Client { reader, .. } = &mut connection.role else { return };
-        let to = (context.peer_header)(None).map(|header| header.from).unwrap_or_default();
+        let to =
+            (context.peer_header)(None).expect("a member dials only once it has an identity").from;
         connection.role = Role::Reader {
             from: attempt.peer,
             reader: std::mem::replace(reader, Reader::of_responses()),
@@ -590,7 +630,8 @@ impl PeerConnections {
 
 /// The `host:port` part of a URL, verbatim.
 fn host_of(url: &str) -> &str {
-    strip_scheme(url).split('/').next().unwrap_or_default()
+    let rest = strip_scheme(url);
+    rest.split_once('/').map_or(rest, |(host, _)| host)
 }
 
 #[cfg(test)]

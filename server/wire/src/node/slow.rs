@@ -32,14 +32,20 @@ pub struct SlowCall {
     pub client: Option<SocketAddr>,
 }
 
+/// A job on a worker, with two fields of its log line.
+#[derive(Debug)]
+struct Working {
+    began_at: Monotonic,
+    prefix: &'static str,
+    request: String,
+}
+
 /// Builds the log lines for slow requests.
 #[derive(Debug)]
 pub struct SlowLog {
     call_limit: Duration,
     apply_limit: Duration,
-    /// For each job on a worker: its start time, and the `prefix` and `request` fields of its log
-    /// line.
-    working: BTreeMap<WorkId, (Monotonic, &'static str, String)>,
+    working: BTreeMap<WorkId, Working>,
     /// How many `apply request took too long` lines were logged.
     pub applies: u64,
     /// Lines that are yet to be logged.
@@ -57,6 +63,7 @@ impl SlowLog {
         }
     }
 
+    /// Logs a finished call under each limit that it exceeded.
     pub fn call(&mut self, SlowCall { call, ended_at, client }: SlowCall, now: Now) {
         let took = ended_at.since(call.began_at);
         let request = (call.method.decode)(call.request.clone()).expect("it was decoded before");
@@ -72,7 +79,8 @@ impl SlowLog {
         let ago = now.monotonic.since(call.began_at).as_nanos() as i64;
         let began = Timestamp::from_nanosecond(now.wall.unix_nanos().saturating_sub(ago).into());
         let began = began.expect("64 bits of nanoseconds are within its range");
-        let remote = client.map_or("No remote client info.".to_owned(), |it| it.to_string());
+        let remote =
+            client.map_or("No remote client info.".to_owned(), |address| address.to_string());
         let (numbers, content) = statistics(&request, &call);
         let mut line = LogLine::warn("request stats")
             .with("start time", began.strftime("%Y-%m-%dT%H:%M:%S.%6fZ"))
@@ -84,18 +92,19 @@ impl SlowLog {
         self.lines.push(line.with("request content", content));
     }
 
+    /// Starts timing a job on a worker, if it executes a request.
     pub fn work(&mut self, work: &Work, now: Monotonic) {
         let (prefix, request) = match &work.job {
             Job::Txn(request) => ("read-only txn ", txn(request)),
             Job::Entry(fork) => ("", command(fork.command())),
             _ => return,
         };
-        self.working.insert(work.id, (now, prefix, request));
+        self.working.insert(work.id, Working { began_at: now, prefix, request });
     }
 
     pub fn work_done(&mut self, id: WorkId, now: Monotonic) {
-        if let Some((began, prefix, request)) = self.working.remove(&id) {
-            self.apply(now.since(began), prefix, request, None);
+        if let Some(Working { began_at, prefix, request }) = self.working.remove(&id) {
+            self.apply(now.since(began_at), prefix, request, None);
         }
     }
 
@@ -142,6 +151,11 @@ impl Text {
         self
     }
 
+    /// A field whose type is an enum. Its default is the variant with the number 0.
+    fn variant(self, name: &str, number: i32, variant: &str) -> Text {
+        if number == 0 { self } else { self.field(name, variant) }
+    }
+
     fn bytes(self, name: &str, bytes: &[u8]) -> Text {
         let escaped = |byte: &u8| match byte {
             b'"' | b'\\' => format!("\\{}", char::from(*byte)),
@@ -164,13 +178,11 @@ const KEY_BYTES_MAX: usize = 1_024;
 const TXN_BYTES_MAX: usize = 16 << 10;
 
 fn range(request: &pb::RangeRequest) -> String {
-    let order = (request.sort_order != 0).then(|| request.sort_order().as_str_name());
-    let target = (request.sort_target != 0).then(|| request.sort_target().as_str_name());
     let text = Text::keys(&request.key, &request.range_end)
         .field("limit", request.limit)
         .field("revision", request.revision)
-        .field("sort_order", order.unwrap_or_default())
-        .field("sort_target", target.unwrap_or_default())
+        .variant("sort_order", request.sort_order, request.sort_order().as_str_name())
+        .variant("sort_target", request.sort_target, request.sort_target().as_str_name())
         .field("serializable", request.serializable)
         .field("keys_only", request.keys_only)
         .field("count_only", request.count_only)
@@ -196,8 +208,6 @@ fn delete(request: &pb::DeleteRangeRequest) -> String {
 }
 
 fn compare(compare: &pb::Compare) -> String {
-    let result = (compare.result != 0).then(|| compare.result().as_str_name());
-    let target = (compare.target != 0).then(|| compare.target().as_str_name());
     let operand = match &compare.target_union {
         Some(TargetUnion::Version(number)) => format!("version:{number} "),
         Some(TargetUnion::CreateRevision(number)) => format!("create_revision:{number} "),
@@ -206,8 +216,10 @@ fn compare(compare: &pb::Compare) -> String {
         Some(TargetUnion::Value(value)) => format!("value_size:{} ", value.len()),
         None => String::new(),
     };
-    let text = Text::default().field("result", result.unwrap_or_default());
-    let text = text.field("target", target.unwrap_or_default()).bytes("key", &compare.key);
+    let text = Text::default()
+        .variant("result", compare.result, compare.result().as_str_name())
+        .variant("target", compare.target, compare.target().as_str_name())
+        .bytes("key", &compare.key);
     Text(text.0 + &operand).bytes("range_end", &compare.range_end).0
 }
 
@@ -221,8 +233,8 @@ fn write_txn(request: &pb::TxnRequest, text: &mut String) {
     let operation = |op: &pb::RequestOp, text: &mut String| match &op.request {
         Some(Op::RequestRange(request)) => *text += &format!("request_range:<{}> ", range(request)),
         Some(Op::RequestPut(request)) => *text += &format!("request_put:<{}>", put(request)),
-        Some(Op::RequestDeleteRange(it)) => {
-            *text += &format!("request_delete_range:<{}> ", delete(it));
+        Some(Op::RequestDeleteRange(request)) => {
+            *text += &format!("request_delete_range:<{}> ", delete(request));
         }
         Some(Op::RequestTxn(request)) => {
             *text += "request_txn:<";
@@ -231,7 +243,7 @@ fn write_txn(request: &pb::TxnRequest, text: &mut String) {
         }
         None => {}
     };
-    write_list("compare", &request.compare, |it, text| *text += &compare(it), text);
+    write_list("compare", &request.compare, |element, text| *text += &compare(element), text);
     write_list(" success", &request.success, operation, text);
     write_list(" failure", &request.failure, operation, text);
 }

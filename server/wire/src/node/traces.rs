@@ -16,7 +16,8 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 use super::clients::EndedCall;
 use crate::grpc::{Handled, framed};
 
-/// A batch is exported after this delay, or once it has `BATCH` spans.
+/// A batch is exported after this delay, or once it has `BATCH` spans. These limits and the next
+/// are the defaults of OpenTelemetry's batch span processor.
 const EXPORT_DELAY: Duration = Duration::from_secs(5);
 const BATCH: usize = 512;
 
@@ -46,7 +47,9 @@ struct Call {
 pub struct Traces {
     /// Calls sampled per million, among those without a parent span.
     rate: u64,
+    /// The attributes of the resource, which is this process.
     about: Vec<(&'static str, String)>,
+    /// Generates trace and span ids. `reseed` is called before the first call is served.
     ids: ChaCha8Rng,
     calls: Vec<Call>,
 }
@@ -119,7 +122,7 @@ impl Traces {
             return None;
         }
         let unix_nanos = |at: Monotonic| {
-            now.wall.unix_nanos() as u64 - now.monotonic.since(at).as_nanos() as u64
+            (now.wall.unix_nanos() as u64).saturating_sub(now.monotonic.since(at).as_nanos() as u64)
         };
         let calls = std::mem::take(&mut self.calls);
         let spans = calls.iter().map(|call| span(call, unix_nanos)).collect();
@@ -132,9 +135,9 @@ impl Traces {
 }
 
 fn span(call: &Call, unix_nanos: impl Fn(Monotonic) -> u64) -> Span {
-    let (path, code) = call.handled;
+    let Handled { path, code } = call.handled;
     let name = path.trim_start_matches('/');
-    let (service, method) = name.split_once('/').unwrap_or((name, ""));
+    let (service, method) = name.split_once('/').expect("a path names a service and a method");
     let is_failure = matches!(
         code,
         Code::Unknown
@@ -286,7 +289,7 @@ mod tests {
     use super::*;
     use crate::grpc::{Parent, Traced};
 
-    const PUT: Handled = ("/etcdserverpb.KV/Put", Code::Unavailable);
+    const PUT: Handled = Handled { path: "/etcdserverpb.KV/Put", code: Code::Unavailable };
     const SECOND_NS: u64 = 1_000_000_000;
 
     fn call(parent: Option<Parent>, began: u64, ended: u64) -> EndedCall {

@@ -6,6 +6,7 @@ use detcd::member::{Member, RaftStatus};
 
 /// Renders all variables, one per line, starting with those of the process.
 pub(super) fn text(member: &Member, process: &str) -> String {
+    // Raft writes 0 for no member.
     let id = member.id().unwrap_or(MemberId(0));
     let status = member.raft_status().map_or_else(|| "null".to_owned(), |all| raft(id, &all));
     format!("{{\n{process}\"raft.status\": {status}\n}}\n")

@@ -53,7 +53,6 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
 pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
     let path = head.path();
     let unreadable = || (400, "error unmarshalling request".to_owned());
-    let promoted = path.strip_prefix("/members/promote/");
     Ok(match path {
         "/members" => PeerCall::Members,
         "/version" => PeerCall::Version,
@@ -70,14 +69,17 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
         }
         "/members/hashkv" => {
             let requested: Value = serde_json::from_slice(body).map_err(|_| unreadable())?;
+            // Go leaves out a revision of 0, which stands for the newest.
             let revision = requested["revision"].as_i64().unwrap_or_default();
             PeerCall::HashKv { cluster: named_cluster(head), revision }
         }
-        _ => match promoted.map(|id| id.parse().map_err(|_| id)) {
-            Some(Ok(id)) => PeerCall::Promote(MemberId(id), token(head)),
-            Some(Err(id)) => return Err((404, format!("member {id} not found in cluster"))),
-            None => return Err((404, "404 page not found".to_owned())),
-        },
+        _ => {
+            let Some(id) = path.strip_prefix("/members/promote/") else {
+                return Err((404, "404 page not found".to_owned()));
+            };
+            let id = id.parse().map_err(|_| (404, format!("member {id} not found in cluster")))?;
+            PeerCall::Promote(MemberId(id), token(head))
+        }
     })
 }
 
@@ -186,6 +188,7 @@ pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, Pee
         let body = String::from_utf8_lossy(body).trim_end_matches('\n').to_owned();
         return Err(PeerCallError::Refused { status, body });
     }
+    // Go leaves zero values out of JSON, and reads a missing field as zero or as empty.
     let answer = match call {
         PeerCall::Members => decode_members(body).ok().map(|members| {
             let cluster = message.head.field("X-Etcd-Cluster-ID");

@@ -47,6 +47,9 @@ pub enum RaftRequest {
 /// streams, and databases arrive in chunks.
 pub const BODY_MAX: usize = 64 << 20;
 
+/// The size of a big-endian integer, such as the length that precedes a message.
+pub const LENGTH_BYTES: usize = size_of::<u64>();
+
 /// Whether a request posts a snapshot, whose size is unlimited.
 pub fn is_snapshot(head: &Head) -> bool {
     head.path() == "/raft/snapshot"
@@ -93,6 +96,8 @@ pub fn read(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
             _ => RaftRequest::Invalid("invalid path"),
         },
     };
+    // A missing or malformed header reads as empty or as 0. The member then decides whether to
+    // refuse the request, so that its checks come in the order of etcd's.
     let text = |name| head.field(name).unwrap_or_default().to_owned();
     let id = |name| head.field(name).and_then(hex).unwrap_or_default();
     let urls = head.field("X-PeerURLs").unwrap_or_default();
@@ -146,13 +151,14 @@ pub fn wrong_method(head: &Head) -> Option<Vec<u8>> {
         _ if path.starts_with("/raft/stream/") => "GET",
         _ => return None,
     };
-    (method != allowed).then(|| {
-        // etcd's lease handlers send no `Allow` header.
-        let allow = (!path.starts_with("/leases")).then_some(("Allow", allowed));
-        let mut answer = Vec::new();
-        error_with(&mut answer, 405, "Method Not Allowed", allow);
-        answer
-    })
+    if method == allowed {
+        return None;
+    }
+    // etcd's lease handlers send no `Allow` header.
+    let allow = (!path.starts_with("/leases")).then_some(("Allow", allowed));
+    let mut answer = Vec::new();
+    error_with(&mut answer, 405, "Method Not Allowed", allow);
+    Some(answer)
 }
 
 /// Writes a plain-text error response, like Go's `http.Error`.
@@ -160,12 +166,7 @@ pub fn error(out: &mut Vec<u8>, status: u16, text: &str) {
     error_with(out, status, text, None);
 }
 
-fn error_with<'a>(
-    out: &mut Vec<u8>,
-    status: u16,
-    text: &str,
-    more: impl IntoIterator<Item = (&'a str, &'a str)>,
-) {
+fn error_with(out: &mut Vec<u8>, status: u16, text: &str, more: Option<(&str, &str)>) {
     let mut fields =
         vec![("Content-Type", "text/plain; charset=utf-8"), ("X-Content-Type-Options", "nosniff")];
     fields.extend(more);
@@ -205,10 +206,10 @@ pub fn read_snapshot(body: &mut BytesMut) -> Result<Option<RaftMessage>, Snapsho
         return Err(SnapshotStartError::TooLong(length));
     }
     let length = length as usize;
-    if body.len() - 8 < length {
+    if body.len() - LENGTH_BYTES < length {
         return Ok(None);
     }
-    body.advance(8);
+    body.advance(LENGTH_BYTES);
     let message = RaftMessage::decode(body.split_to(length).freeze())?;
     match message.snapshot_index() {
         0 => Err(SnapshotStartError::WrongType),

@@ -10,7 +10,7 @@ pub struct Envelope {
     /// The responder's cluster ID and version.
     identity: Vec<(&'static str, String)>,
     /// Error responses omit `identity`.
-    is_for_success: bool,
+    is_only_for_success: bool,
     /// The form of the response.
     pub framing: Framing,
 }
@@ -22,7 +22,7 @@ impl Envelope {
         let Some(own) = own else { return envelope };
         let path = head.path();
         let cluster = ("X-Etcd-Cluster-Id", own.cluster.to_string());
-        envelope.is_for_success = path == "/members/hashkv";
+        envelope.is_only_for_success = path == "/members/hashkv";
         envelope.identity = match path {
             "/raft" | "/raft/snapshot" | "/members/hashkv" | "/downgrade/enabled" => vec![cluster],
             _ if path.starts_with("/members/promote/") => vec![cluster],
@@ -37,10 +37,13 @@ impl Envelope {
 
     /// Writes a response, with the fields after its status line.
     pub fn write(&self, out: &mut Vec<u8>, response: &[u8]) {
-        let line = response.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
+        let line = response
+            .split_inclusive(|byte| *byte == b'\n')
+            .next()
+            .expect("a response has a status line");
         let start = out.len();
         out.extend_from_slice(line);
-        if !self.is_for_success || line.starts_with(b"HTTP/1.1 200") {
+        if !self.is_only_for_success || line.starts_with(b"HTTP/1.1 200") {
             h1::write_fields(out, &self.identity);
         }
         h1::write_fields(out, self.framing.connection().as_slice());

@@ -9,7 +9,9 @@ use detcd::proto::raftpb::{self, MessageType};
 use prost::Message;
 use thiserror::Error;
 
-/// The largest accepted message.
+use super::dial::LENGTH_BYTES;
+
+/// The largest accepted message, as in etcd.
 const MESSAGE_MAX: u64 = 512 << 20;
 
 /// A peer sent a malformed or oversized message.
@@ -93,7 +95,7 @@ impl StreamWriter {
 
 fn write_with_length(message: &impl Message, out: &mut Vec<u8>) {
     let length = message.encoded_len();
-    out.reserve(size_of::<u64>() + length);
+    out.reserve(LENGTH_BYTES + length);
     out.extend_from_slice(&(length as u64).to_be_bytes());
     message.encode_raw(out);
 }
@@ -106,14 +108,22 @@ pub struct StreamReader {
     /// The sender and the receiver, which compact append frames omit.
     from: MemberId,
     to: MemberId,
-    /// For an incomplete message: the offset of its next part and the number of parts left.
-    seen: (usize, u64),
+    /// The progress in an incomplete message.
+    scan: Option<Scan>,
+}
+
+/// How far the length-prefixed parts of a message have been skipped.
+#[derive(Debug)]
+struct Scan {
+    /// The offset of the next part.
+    next: usize,
+    parts_left: u64,
 }
 
 impl StreamReader {
     /// Creates a reader for a new stream.
     pub fn new(kind: Stream, from: MemberId, to: MemberId) -> StreamReader {
-        StreamReader { kind, position: LogPosition::default(), from, to, seen: (0, 0) }
+        StreamReader { kind, position: LogPosition::default(), from, to, scan: None }
     }
 
     /// The next message, once it is complete. Link heartbeats are skipped.
@@ -125,7 +135,7 @@ impl StreamReader {
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<RaftMessage>, StreamError> {
         loop {
             let Some(end) = self.end(input)? else { return Ok(None) };
-            self.seen = (0, 0);
+            self.scan = None;
             let whole = input.split_to(end);
             let mut left = &whole[..];
             let message = self.message(&mut left)?;
@@ -143,33 +153,32 @@ impl StreamReader {
     /// The end offset of the next message, once it is complete. Each part is scanned only once,
     /// however slowly it arrives.
     fn end(&mut self, input: &[u8]) -> Result<Option<usize>, StreamError> {
-        let kind = match self.kind {
-            Stream::Message => WHOLE,
-            Stream::Append => input.first().copied().unwrap_or(KEEP_ALIVE),
+        // Only the append stream begins a frame with its type.
+        let (kind, start) = match (self.kind, input.first()) {
+            (_, None) => return Ok(None),
+            (Stream::Message, _) => (WHOLE, 0),
+            (Stream::Append, Some(&kind)) => (kind, 1),
         };
-        let start = usize::from(self.kind == Stream::Append);
-        if self.seen == (0, 0) {
-            self.seen = match kind {
-                KEEP_ALIVE => return Ok(input.first().map(|_| 1)),
-                WHOLE => (start, 1),
-                // The entry count, the length-prefixed entries, and the commit index.
-                ENTRIES => match number_at(input, start) {
-                    Some(count) => (start + 8, count),
-                    None => return Ok(None),
-                },
-                other => return Err(StreamError::Kind(other)),
-            };
-        }
-        let (next, parts) = &mut self.seen;
-        while *parts > 0 {
-            let Some(length) = number_at(input, *next) else { return Ok(None) };
-            if length.saturating_add(*next as u64) > MESSAGE_MAX {
+        let scan = match (&mut self.scan, kind) {
+            (Some(scan), _) => scan,
+            (_, KEEP_ALIVE) => return Ok(Some(start)),
+            (unbegun, WHOLE) => unbegun.insert(Scan { next: start, parts_left: 1 }),
+            // The entry count, the length-prefixed entries, and the commit index.
+            (unbegun, ENTRIES) => {
+                let Some(parts_left) = number_at(input, start) else { return Ok(None) };
+                unbegun.insert(Scan { next: start + LENGTH_BYTES, parts_left })
+            }
+            (_, other) => return Err(StreamError::Kind(other)),
+        };
+        while scan.parts_left > 0 {
+            let Some(length) = number_at(input, scan.next) else { return Ok(None) };
+            if length.saturating_add(scan.next as u64) > MESSAGE_MAX {
                 return Err(StreamError::TooLarge);
             }
-            *next += 8 + length as usize;
-            *parts -= 1;
+            scan.next += LENGTH_BYTES + length as usize;
+            scan.parts_left -= 1;
         }
-        let end = *next + if kind == ENTRIES { 8 } else { 0 };
+        let end = scan.next + if kind == ENTRIES { LENGTH_BYTES } else { 0 };
         Ok((input.len() >= end).then_some(end))
     }
 

@@ -109,9 +109,9 @@ impl Background {
     pub fn write(&self, page: &mut Page) {
         let name = "etcd_server_heartbeat_send_failures_total";
         let help = "Heartbeats sent more than two intervals after the last.";
-        page.described(name, "counter", help, self.late_heartbeats);
+        page.counter(name, help, self.late_heartbeats);
         let name = "etcd_server_snapshot_apply_in_progress_total";
-        page.described(name, "gauge", "1 while installing a snapshot.", self.installing.min(1));
+        page.gauge(name, "1 while installing a snapshot.", self.installing.min(1));
         let name = "etcd_mvcc_hash_rev_duration_seconds";
         page.timed(name, "Time to hash the keys at a revision.", &self.hashes);
         let name = "etcd_disk_backend_snapshot_duration_seconds";
@@ -120,7 +120,7 @@ impl Background {
         page.timed(name, "Time from a compaction's entry to its last removal.", &self.compactions);
         let name = "etcd_debugging_mvcc_db_compaction_last";
         let help = "Unix time at which a compaction last finished; 0 for never.";
-        page.described(name, "gauge", help, self.compacted_at);
+        page.gauge(name, help, self.compacted_at);
         page.timed("etcd_debugging_lease_ttl_total", "TTLs of granted leases.", &self.lease_ttls);
     }
 }

@@ -23,6 +23,7 @@ pub use self::page::{Histogram, Page};
 pub use self::transfers::Transfers;
 
 use self::background::Background;
+use self::page::Kind;
 use self::requests::Requests;
 use crate::grpc::{Handled, method_paths};
 use crate::tally::{Check, CheckResult, MessageCounts, Tally};
@@ -116,7 +117,7 @@ impl Metrics {
             metrics.started.insert(path, 0);
             metrics.messages.of(path);
             for code in Code::ALL {
-                metrics.calls.insert((path, code), 0);
+                metrics.calls.insert(Handled { path, code }, 0);
             }
             metrics.handling.insert(path, Histogram::of_calls());
         }
@@ -216,7 +217,8 @@ impl Metrics {
         &self,
         member: &Member,
         config: &Config,
-        (peers, round_trips): (&PeerCounts, &LiteMap<MemberId, Histogram>),
+        peers: &PeerCounts,
+        round_trips: &LiteMap<MemberId, Histogram>,
         now: Monotonic,
     ) -> String {
         let mut page = Page::default();
@@ -226,9 +228,9 @@ impl Metrics {
             all.add(counts);
         }
         let name = "etcd_network_client_grpc_received_bytes_total";
-        page.described(name, "counter", "Bytes of gRPC requests.", all.received_bytes);
+        page.counter(name, "Bytes of gRPC requests.", all.received_bytes);
         let name = "etcd_network_client_grpc_sent_bytes_total";
-        page.described(name, "counter", "Bytes of gRPC responses.", all.sent_bytes);
+        page.counter(name, "Bytes of gRPC responses.", all.sent_bytes);
         self.calls(&mut page);
         self.storage(&mut page, member);
         self.health(&mut page);
@@ -237,7 +239,7 @@ impl Metrics {
         cluster(&mut page, member, config);
         if config.flags.text("metrics") == "extensive" {
             let name = "grpc_server_handling_seconds";
-            page.family(name, "histogram", "Time from a call's headers to its end.");
+            page.family(name, Kind::Histogram, "Time from a call's headers to its end.");
             for (path, histogram) in &self.handling {
                 page.distribution(name, &method_labels(path), histogram);
             }
@@ -247,16 +249,23 @@ impl Metrics {
         peers.received_snapshots.write(&mut page, "receive", "From");
         let name = "etcd_network_peer_received_failures_total";
         let rows = peers.undecodable.iter().map(|(peer, count)| ([peer], *count));
-        page.table(name, "counter", "Posted messages that could not be decoded.", ["From"], rows);
+        page.table(
+            name,
+            Kind::Counter,
+            "Posted messages that could not be decoded.",
+            ["From"],
+            rows,
+        );
         let name = "etcd_network_peer_round_trip_time_seconds";
-        page.family(name, "histogram", "Time that probes of a peer took.");
+        page.family(name, Kind::Histogram, "Time that probes of a peer took.");
         for (peer, histogram) in round_trips {
             page.distribution(name, &[("To", &peer.to_string())], histogram);
         }
-        page.0
+        page.text
     }
 
     fn server(&self, page: &mut Page, member: &Member, config: &Config, now: Monotonic) {
+        // A member that has not joined its cluster has none of these values.
         let Some(view) = member.raft_view() else { return };
         let stats = member.stats(now).unwrap_or_default();
         let is_leader = u8::from(view.role == Role::Leader);
@@ -285,33 +294,38 @@ impl Metrics {
                 member.revision().unwrap_or(0) as u64,
             ),
         ] {
-            page.described(name, "gauge", help, value);
+            page.gauge(name, help, value);
         }
         let name = "etcd_server_quota_backend_bytes";
-        page.described(name, "gauge", "The size at which writes stop.", config.quota_or_default());
+        page.gauge(name, "The size at which writes stop.", config.quota_or_default());
         let name = "etcd_server_leader_changes_seen_total";
-        page.described(name, "counter", "New leaders learned of.", self.leader_changes);
+        page.counter(name, "New leaders learned of.", self.leader_changes);
         let name = "etcd_server_slow_apply_total";
-        page.described(name, "counter", "Requests logged as slow to apply.", self.slow_applies);
-        page.family("etcd_server_version", "gauge", "1, with this server's version as a label.");
+        page.counter(name, "Requests logged as slow to apply.", self.slow_applies);
+        page.family(
+            "etcd_server_version",
+            Kind::Gauge,
+            "1, with this server's version as a label.",
+        );
         page.line("etcd_server_version", &[("server_version", config.compat.server_version())], 1);
         let id = member.id().map(|id| id.to_string()).unwrap_or_default();
-        page.family("etcd_server_id", "gauge", "1, with this member's ID as a label.");
+        page.family("etcd_server_id", Kind::Gauge, "1, with this member's ID as a label.");
         page.line("etcd_server_id", &[("server_id", &id)], 1);
     }
 
     fn storage(&self, page: &mut Page, member: &Member) {
-        for (kind, samples) in [("counter", member.counters()), ("gauge", member.gauges())] {
-            for (name, help, value) in samples {
-                page.described(name, kind, help, value);
-            }
+        for (name, help, value) in member.counters() {
+            page.counter(name, help, value);
+        }
+        for (name, help, value) in member.gauges() {
+            page.gauge(name, help, value);
         }
         let name = "etcd_debugging_mvcc_compact_revision";
-        page.described(name, "gauge", "The last compaction's revision.", member.compact_revision());
+        page.gauge(name, "The last compaction's revision.", member.compact_revision());
         let name = "etcd_debugging_mvcc_events_total";
-        page.described(name, "counter", "Events sent to watchers.", self.events);
+        page.counter(name, "Events sent to watchers.", self.events);
         let is_busy = u8::from(!self.defrags.is_empty());
-        page.described("etcd_disk_defrag_inflight", "gauge", "1 while defragmenting.", is_busy);
+        page.gauge("etcd_disk_defrag_inflight", "1 while defragmenting.", is_busy);
         for (name, help, histogram) in [
             (
                 "etcd_disk_wal_fsync_duration_seconds",
@@ -342,36 +356,36 @@ impl Metrics {
             ("etcd_server_health_failures", "Requests for /health that failed.", false),
         ] {
             let count = self.checks.get(&CheckResult { check: None, has_passed }).unwrap_or(&0);
-            page.described(name, "counter", help, count);
+            page.counter(name, help, count);
         }
         let rows = self
             .last_checks
             .iter()
             .map(|(check, &has_passed)| ([check.name, check.endpoint], u64::from(has_passed)));
         let help = "1 if the check passed when it last ran.";
-        page.table("etcd_server_healthcheck", "gauge", help, ["name", "type"], rows);
+        page.table("etcd_server_healthcheck", Kind::Gauge, help, ["name", "type"], rows);
         let rows = self.checks.iter().filter_map(|(result, &count)| {
             let Check { endpoint, name } = result.check?;
             Some(([name, if result.has_passed { "success" } else { "error" }, endpoint], count))
         });
         let help = "Checks run, by result.";
         let labels = ["name", "status", "type"];
-        page.table("etcd_server_healthchecks_total", "counter", help, labels, rows);
+        page.table("etcd_server_healthchecks_total", Kind::Counter, help, labels, rows);
     }
 
     fn calls(&self, page: &mut Page) {
-        let received = self.messages.by_path(|it| it.received);
-        let sent = self.messages.by_path(|it| it.sent);
+        let received = self.messages.by_path(|counts| counts.received);
+        let sent = self.messages.by_path(|counts| counts.sent);
         for (name, help, counts) in [
             ("grpc_server_msg_received_total", "Messages from clients.", received),
             ("grpc_server_msg_sent_total", "Messages to clients.", sent),
         ] {
-            page.family(name, "counter", help);
+            page.family(name, Kind::Counter, help);
             for (path, count) in counts {
                 page.line(name, &method_labels(path), count);
             }
         }
-        let unreadable = self.messages.by_path(|it| it.unreadable);
+        let unreadable = self.messages.by_path(|counts| counts.unreadable);
         let rows = [
             ("/etcdserverpb.Lease/LeaseKeepAlive", "lease-keepalive"),
             ("/etcdserverpb.Watch/Watch", "watch"),
@@ -380,15 +394,15 @@ impl Metrics {
             Some(([api, "receive"], *unreadable.get(path).filter(|count| **count > 0)?))
         });
         let name = "etcd_network_server_stream_failures_total";
-        page.table(name, "counter", "Streams ended by a bad message.", ["API", "Type"], rows);
+        page.table(name, Kind::Counter, "Streams ended by a bad message.", ["API", "Type"], rows);
         let name = "grpc_server_started_total";
-        page.family(name, "counter", "Calls begun, by method.");
+        page.family(name, Kind::Counter, "Calls begun, by method.");
         for (path, count) in &self.started {
             page.line(name, &method_labels(path), count);
         }
         let name = "grpc_server_handled_total";
-        page.family(name, "counter", "Calls ended, by method and status.");
-        for ((path, code), count) in &self.calls {
+        page.family(name, Kind::Counter, "Calls ended, by method and status.");
+        for (Handled { path, code }, count) in &self.calls {
             let code = go_name(*code);
             let labels = [&[("grpc_code", &*code)], &method_labels(path)[..]].concat();
             page.line(name, &labels, count);
@@ -403,43 +417,58 @@ fn event_count(item: &StreamItem) -> u64 {
 fn cluster(page: &mut Page, member: &Member, config: &Config) {
     let Some(own) = member.id() else { return };
     let rows = member.cluster_version().map(|version| ([version.short()], 1));
-    page.table("etcd_cluster_version", "gauge", "The agreed version.", ["cluster_version"], rows);
+    page.table(
+        "etcd_cluster_version",
+        Kind::Gauge,
+        "The agreed version.",
+        ["cluster_version"],
+        rows,
+    );
     let rows = config.feature_gates().map(|(name, stage, is_on)| ([name, stage], u64::from(is_on)));
-    page.table("etcd_server_feature_enabled", "gauge", "1 if it is on.", ["name", "stage"], rows);
+    page.table(
+        "etcd_server_feature_enabled",
+        Kind::Gauge,
+        "1 if it is on.",
+        ["name", "stage"],
+        rows,
+    );
     let rows =
         member.alarms().into_iter().filter(|_| config.compat >= CompatVersion::V3_6).map(|alarm| {
             ([alarm.alarm().as_str_name().to_owned(), MemberId(alarm.member_id).to_string()], 1)
         });
     let labels = ["alarm_type", "server_id"];
-    page.table("etcd_debugging_server_alarms", "gauge", "Active alarms.", labels, rows);
+    page.table("etcd_debugging_server_alarms", Kind::Gauge, "Active alarms.", labels, rows);
     let peers = member.peer_activity();
     let labels = ["Local", "Remote"];
     let rows = peers.iter().map(|&(id, is_active, _)| ([own, id], u64::from(is_active)));
-    page.table("etcd_network_active_peers", "gauge", "1 while connected.", labels, rows);
+    page.table("etcd_network_active_peers", Kind::Gauge, "1 while connected.", labels, rows);
     let rows = peers.iter().map(|&(id, _, lost)| ([own, id], lost));
-    page.table("etcd_network_disconnected_peers_total", "counter", "Times lost.", labels, rows);
+    page.table("etcd_network_disconnected_peers_total", Kind::Counter, "Times lost.", labels, rows);
     if config.compat >= CompatVersion::V3_6 {
         let rows = member.members().into_iter().map(|info| ([own, info.id], 1));
-        page.table("etcd_network_known_peers", "gauge", "The cluster's members.", labels, rows);
+        page.table("etcd_network_known_peers", Kind::Gauge, "The cluster's members.", labels, rows);
     }
 }
 
 fn traffic(page: &mut Page, peers: &LiteMap<MemberId, Traffic>) {
     let mut family = |name, help, label, count: fn(&Traffic) -> u64| {
-        page.family(name, "counter", help);
+        page.family(name, Kind::Counter, help);
         for (peer, traffic) in peers {
             page.line(name, &[(label, &peer.to_string())], count(traffic));
         }
     };
-    family("etcd_network_peer_sent_bytes_total", "Bytes to a peer.", "To", |it| it.sent_bytes);
+    family("etcd_network_peer_sent_bytes_total", "Bytes to a peer.", "To", |counts| {
+        counts.sent_bytes
+    });
     let help = "Messages to a peer that were lost, and broken connections.";
-    family("etcd_network_peer_sent_failures_total", help, "To", |it| it.sent_failures);
+    family("etcd_network_peer_sent_failures_total", help, "To", |counts| counts.sent_failures);
     let help = "Bytes from a peer.";
-    family("etcd_network_peer_received_bytes_total", help, "From", |it| it.received_bytes);
+    family("etcd_network_peer_received_bytes_total", help, "From", |counts| counts.received_bytes);
 }
 
 fn method_labels(path: &str) -> [(&'static str, &str); 3] {
-    let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+    let (service, method) =
+        path.trim_start_matches('/').split_once('/').expect("a path names a service and a method");
     let kind = match method {
         "Watch" if service == "grpc.health.v1.Health" => "server_stream",
         "Watch" | "LeaseKeepAlive" => "bidi_stream",
@@ -457,12 +486,12 @@ mod tests {
     fn calls_are_labeled_by_method_and_code() {
         let mut metrics = Metrics::default();
         let mut page = Page::default();
-        metrics.handled(("/etcdserverpb.Watch/Watch", Code::Unavailable), 1);
+        metrics.handled(Handled { path: "/etcdserverpb.Watch/Watch", code: Code::Unavailable }, 1);
         metrics.calls(&mut page);
         let line = concat!(
             r#"grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch","#,
             r#"grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"} 1"#
         );
-        assert!(page.0.contains(line), "{}", page.0);
+        assert!(page.text.contains(line), "{}", page.text);
     }
 }

@@ -23,7 +23,8 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Creates a histogram whose bounds start at `first` and double.
+    /// Creates a histogram whose bounds start at `first` and double. Callers pass the buckets of
+    /// etcd's metric of the same name, so that dashboards and alerts carry over.
     pub fn new(first: Duration, buckets: usize) -> Histogram {
         Histogram::with_limits((0..buckets).map(|index| first * (1 << index)))
     }
@@ -47,29 +48,46 @@ impl Histogram {
     }
 }
 
+/// The type of a metric.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Counter,
+    Gauge,
+    Histogram,
+}
+
 /// The text of a metrics page.
 #[derive(Debug, Default)]
-pub struct Page(pub String);
+pub struct Page {
+    pub text: String,
+}
 
 impl Page {
+    /// One sample of the metric whose `family` was written last.
     pub(super) fn line(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels: Vec<String> =
             labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
         let labels =
             if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-        writeln!(self.0, "{name}{labels} {value}").expect("a string grows");
+        writeln!(self.text, "{name}{labels} {value}").expect("a string grows");
     }
 
-    pub(super) fn family(&mut self, name: &str, kind: &str, help: &str) {
-        writeln!(self.0, "# HELP {name} {help}").expect("a string grows");
-        writeln!(self.0, "# TYPE {name} {kind}").expect("a string grows");
+    /// The comments that introduce a metric.
+    pub(super) fn family(&mut self, name: &str, kind: Kind, help: &str) {
+        let kind = match kind {
+            Kind::Counter => "counter",
+            Kind::Gauge => "gauge",
+            Kind::Histogram => "histogram",
+        };
+        writeln!(self.text, "# HELP {name} {help}").expect("a string grows");
+        writeln!(self.text, "# TYPE {name} {kind}").expect("a string grows");
     }
 
     /// A metric with labels; left out while it has no series.
     pub(super) fn table<const N: usize>(
         &mut self,
         name: &str,
-        kind: &str,
+        kind: Kind,
         help: &str,
         labels: [&str; N],
         rows: impl IntoIterator<Item = ([impl Display; N], u64)>,
@@ -84,18 +102,25 @@ impl Page {
         }
     }
 
-    /// A metric without labels.
-    pub fn described(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
-        self.family(name, kind, help);
+    /// A counter without labels.
+    pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.family(name, Kind::Counter, help);
+        self.line(name, &[], value);
+    }
+
+    /// A gauge without labels.
+    pub fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.family(name, Kind::Gauge, help);
         self.line(name, &[], value);
     }
 
     /// A histogram without labels.
     pub fn timed(&mut self, name: &str, help: &str, histogram: &Histogram) {
-        self.family(name, "histogram", help);
+        self.family(name, Kind::Histogram, help);
         self.distribution(name, &[], histogram);
     }
 
+    /// The samples of one histogram. As Prometheus' conventions require, the name gives the unit.
     pub(super) fn distribution(
         &mut self,
         name: &str,
@@ -145,7 +170,11 @@ mod tests {
             "h_sum 100.0015",
             "h_count 2",
         ] {
-            assert!(page.0.lines().any(|actual| actual == line), "{line} is missing:\n{}", page.0);
+            assert!(
+                page.text.lines().any(|actual| actual == line),
+                "{line} is missing:\n{}",
+                page.text
+            );
         }
     }
 }

@@ -10,16 +10,23 @@ use detcd::member::io::{Input, Note, Output, PeerCall, PeerCallError, Role};
 use detcd::time::Monotonic;
 use litemap::LiteMap;
 
-use super::page::{Histogram, Page};
+use super::page::{Histogram, Kind, Page};
 use crate::tally::{Tally, UNKNOWN_VERSION};
 
 /// Clients choose this label, so the number of its values is bounded.
 const VERSIONS_MAX: usize = 32;
 
 #[derive(Debug, Default)]
+struct Started {
+    unary: u64,
+    stream: u64,
+}
+
+#[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// Unary and streaming calls, by the client's API version.
-    by_version: BTreeMap<String, [u64; 2]>,
+    /// Started calls, by the client's API version.
+    by_version: BTreeMap<String, Started>,
+    /// Whether requests are timed, which etcd does from 3.7 on with `--metrics extensive`.
     is_timing: bool,
     /// The type and arrival of timed requests without a reply.
     pending: BTreeMap<RequestId, (&'static str, Monotonic)>,
@@ -43,12 +50,15 @@ impl Requests {
 
     pub fn collect(&mut self, tally: &Tally) {
         let has_capacity = self.by_version.len() < VERSIONS_MAX;
-        let version = tally.api_version.as_deref();
-        let version = version.filter(|it| has_capacity || self.by_version.contains_key(*it));
-        let [unary, stream] =
-            self.by_version.entry(version.unwrap_or(UNKNOWN_VERSION).to_owned()).or_default();
-        *unary += tally.unary_calls;
-        *stream += tally.stream_calls;
+        let version = match &tally.api_version {
+            Some(version) if has_capacity || self.by_version.contains_key(version) => {
+                version.as_str()
+            }
+            _ => UNKNOWN_VERSION,
+        };
+        let started = self.by_version.entry(version.to_owned()).or_default();
+        started.unary += tally.unary_calls;
+        started.stream += tally.stream_calls;
     }
 
     pub fn input(&mut self, input: &Input, now: Monotonic) {
@@ -105,20 +115,26 @@ impl Requests {
     }
 
     pub fn write(&self, page: &mut Page) {
-        let rows = self.by_version.iter().flat_map(|(version, &[unary, stream])| {
+        let rows = self.by_version.iter().flat_map(|(version, &Started { unary, stream })| {
             [([version.as_str(), "stream"], stream), ([version.as_str(), "unary"], unary)]
         });
         let name = "etcd_server_client_requests_total";
         let labels = ["client_api_version", "type"];
-        page.table(name, "counter", "Calls begun.", labels, rows.filter(|(_, calls)| *calls > 0));
+        page.table(
+            name,
+            Kind::Counter,
+            "Calls begun.",
+            labels,
+            rows.filter(|(_, calls)| *calls > 0),
+        );
         let name = "etcd_server_learner_promote_successes";
-        page.described(name, "counter", "Learners promoted as the leader.", self.promoted);
+        page.counter(name, "Learners promoted as the leader.", self.promoted);
         let name = "etcd_server_learner_promote_failures";
         let rows = self.not_promoted.iter().map(|(reason, count)| ([reason], *count));
-        page.table(name, "counter", "Promotions that failed at this leader.", ["Reason"], rows);
+        page.table(name, Kind::Counter, "Promotions that failed at this leader.", ["Reason"], rows);
         let name = "etcd_server_request_duration_seconds";
         if !self.durations.is_empty() {
-            page.family(name, "histogram", "Time from a request to its reply.");
+            page.family(name, Kind::Histogram, "Time from a request to its reply.");
         }
         for ((is_ok, kind), histogram) in &self.durations {
             page.distribution(name, &[("success", &is_ok.to_string()), ("type", kind)], histogram);

@@ -6,7 +6,7 @@ use detcd::id::MemberId;
 use detcd::time::Monotonic;
 use litemap::LiteMap;
 
-use super::page::{Histogram, Page};
+use super::page::{Histogram, Kind, Page};
 
 /// The transfers of one direction. As in etcd, a series appears with its first event.
 #[derive(Debug, Default)]
@@ -41,19 +41,20 @@ impl Transfers {
         *self.failed.entry(peer).or_default() += 1;
     }
 
+    /// Writes the metrics. `direction` is part of their names, and `label` holds the peer.
     pub fn write(&self, page: &mut Page, direction: &str, label: &str) {
         let name = |suffix| format!("etcd_network_snapshot_{direction}_{suffix}");
         let rows = self.in_flight.iter().map(|(peer, count)| ([peer], *count));
-        page.table(&name("inflights_total"), "gauge", "Transfers under way.", [label], rows);
+        page.table(&name("inflights_total"), Kind::Gauge, "Transfers under way.", [label], rows);
         let rows = self.succeeded.iter().map(|(peer, histogram)| ([peer], histogram.count));
-        page.table(&name("success"), "counter", "Transfers completed.", [label], rows);
+        page.table(&name("success"), Kind::Counter, "Transfers completed.", [label], rows);
         let rows = self.failed.iter().map(|(peer, count)| {
             ([peer.map_or("UNKNOWN_SNAPSHOT_SENDER".to_owned(), |id| id.to_string())], *count)
         });
-        page.table(&name("failures"), "counter", "Transfers that failed.", [label], rows);
+        page.table(&name("failures"), Kind::Counter, "Transfers that failed.", [label], rows);
         let name = name("total_duration_seconds");
         if !self.succeeded.is_empty() {
-            page.family(&name, "histogram", "Time that completed transfers took.");
+            page.family(&name, Kind::Histogram, "Time that completed transfers took.");
         }
         for (peer, histogram) in &self.succeeded {
             page.distribution(&name, &[(label, &peer.to_string())], histogram);

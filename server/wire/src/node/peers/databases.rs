@@ -122,7 +122,10 @@ impl PeerConnections {
     pub(super) fn resume_upload(&mut self, number: u32, next: Option<Upload>) {
         if let Some((is_busy, upload)) = self.upload(number) {
             *is_busy = false;
-            *upload = upload.take().map(|before| next.unwrap_or(before));
+            // An upload whose last chunk has been read stays over.
+            if upload.is_some() && next.is_some() {
+                *upload = next;
+            }
         }
         self.touched.insert(number);
     }
@@ -132,12 +135,13 @@ impl PeerConnections {
         &mut self,
         context: &mut PeerContext<'_>,
         number: u32,
-        (part, is_last): (Bytes, bool),
+        chunk: Chunk,
     ) {
+        let is_last = chunk.is_last;
         let Some(before) = self.upload(number).and_then(|(_, upload)| upload.take()) else {
             return;
         };
-        let next = self.take_part(context, number, before, (part, is_last));
+        let next = self.take_part(context, number, before, chunk);
         if let Some((is_busy, upload)) = self.upload(number) {
             *is_busy = matches!(next, Upload::Database(_));
             *upload = (!is_last).then_some(next);
@@ -157,7 +161,7 @@ impl PeerConnections {
         context: &mut PeerContext<'_>,
         number: u32,
         upload: Upload,
-        (part, is_last): (Bytes, bool),
+        Chunk { bytes: part, is_last }: Chunk,
     ) -> Upload {
         let (id, bytes) = match upload {
             Upload::Unwanted => return Upload::Unwanted,
@@ -177,8 +181,11 @@ impl PeerConnections {
                     unread => {
                         // Go reports a plain EOF if the body ends just before the length or the
                         // message.
-                        let end =
-                            if matches!(start.len(), 0 | 8) { "EOF" } else { "unexpected EOF" };
+                        let end = if matches!(start.len(), 0 | peer::LENGTH_BYTES) {
+                            "EOF"
+                        } else {
+                            "unexpected EOF"
+                        };
                         let early = || format!("failed to decode raft message ({end})");
                         let text = unread.err().map_or_else(early, |error| error.to_string());
                         self.undecodable_snapshot(id, from);

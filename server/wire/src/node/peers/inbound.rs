@@ -6,6 +6,7 @@ use detcd::driver::peers::Stream as Kind;
 use detcd::id::{CallId, MemberId};
 use detcd::member::io::{DialRefusal, Input, PeerAnswer, PeerCallError};
 use detcd::message::RaftMessage;
+use detcd::storage::backend::Chunk;
 use detcd::time::Wall;
 use jiff::Timestamp;
 
@@ -20,18 +21,17 @@ impl PeerConnections {
         context: &mut PeerContext<'_>,
         number: u32,
         input: &mut BytesMut,
-    ) -> Result<bool, String> {
-        let text = |error: Malformed| error.to_string();
+    ) -> Result<bool, Malformed> {
         let Some(connection) = self.connections.get_mut(&number) else { return Ok(false) };
         let Role::Server { reader, is_busy, upload, envelope } = &mut connection.role else {
             return Ok(false);
         };
-        let Some(head) = reader.begun(input).map_err(text)? else { return Ok(false) };
+        let Some(head) = reader.begun(input)? else { return Ok(false) };
         let message = if upload.is_some() {
-            let (part, is_last) = reader.part(input).map_err(text)?;
+            let (part, is_last) = reader.part(input)?;
             let has_progressed = is_last || !part.is_empty();
             if has_progressed {
-                self.on_snapshot_chunk(context, number, (part, is_last));
+                self.on_snapshot_chunk(context, number, Chunk { bytes: part, is_last });
             }
             return Ok(has_progressed);
         } else if peer::is_snapshot(head) {
@@ -39,7 +39,7 @@ impl PeerConnections {
             *upload = Some(Upload::Unwanted);
             Message { head: head.clone(), body: Bytes::new() }
         } else {
-            match reader.next(input, peer::BODY_MAX).map_err(text)? {
+            match reader.next(input, peer::BODY_MAX)? {
                 Some(message) => message,
                 None => return Ok(false),
             }
@@ -119,15 +119,17 @@ impl PeerConnections {
         &mut self,
         context: &mut PeerContext<'_>,
         id: CallId,
-        result: Result<(), DialRefusal>,
+        mut result: Result<(), DialRefusal>,
     ) {
         let Some(Inbound { connection, request: Some((request, from)), body }) =
             self.inbound.remove(&id)
         else {
             return;
         };
-        let is_known = !matches!(request, RaftRequest::Stream(_)) || self.peers.knows(from);
-        let result = result.and(if is_known { Ok(()) } else { Err(DialRefusal::SenderNotFound) });
+        // Anybody in the cluster may post a message, but only a known peer gets a stream.
+        if result.is_ok() && matches!(request, RaftRequest::Stream(_)) && !self.peers.knows(from) {
+            result = Err(DialRefusal::SenderNotFound);
+        }
         if let Err(refusal) = result {
             if matches!(request, RaftRequest::Snapshot) {
                 self.counts.received_snapshots.fail(None);
@@ -157,6 +159,7 @@ impl PeerConnections {
                 // An empty body is complete already, and no further byte would report it.
                 self.receive(context, connection, &mut BytesMut::new());
             }
+            // The sender has gone while the member decided.
             RaftRequest::Snapshot => {}
             RaftRequest::Invalid(text) => {
                 self.answer(connection, |out| peer::error(out, 404, text))
@@ -205,5 +208,7 @@ impl PeerConnections {
 
 /// Formats a time as Go does in JSON.
 fn date(wall: Wall) -> String {
-    Timestamp::from_nanosecond(wall.unix_nanos().into()).unwrap_or_default().to_string()
+    Timestamp::from_nanosecond(wall.unix_nanos().into())
+        .expect("64 bits of nanoseconds are within its range")
+        .to_string()
 }

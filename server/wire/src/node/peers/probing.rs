@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use litemap::LiteMap;
 use serde_json::Value;
 
-use super::{PeerConnections, PeerContext, Purpose, host_of};
+use super::{Outbound, PeerConnections, PeerContext, Purpose, host_of};
 use crate::h1::{self, Message};
 use crate::node::NodeAction;
 use crate::node::metrics::Histogram;
@@ -137,9 +137,17 @@ impl PeerConnections {
                     let probe = Probe { peer, round_tripper, sent_at: now };
                     let mut request = Vec::new();
                     h1::request(&mut request, "GET", "/raft/probing", host_of(&url), &[], b"");
-                    let output = (request, None);
-                    let limits = (TIMEOUT, None);
-                    self.connect(context, &url, Purpose::Probe(probe), output, limits);
+                    self.connect(
+                        context,
+                        &url,
+                        Outbound {
+                            purpose: Purpose::Probe(probe),
+                            bytes: request,
+                            database: None,
+                            timeout: TIMEOUT,
+                            answer_timeout: None,
+                        },
+                    );
                 }
             }
         }
@@ -161,6 +169,7 @@ impl PeerConnections {
             let body: Value = serde_json::from_slice(&message.body).ok()?;
             body["Now"].as_str()?.parse().ok()
         };
+        // Any body without a timestamp is logged in Go's words for a truncated one.
         let answer = match answer {
             Ok(message) => read(message).ok_or_else(|| "unexpected end of JSON input".to_owned()),
             Err(error) => Err(error.to_owned()),

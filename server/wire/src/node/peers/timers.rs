@@ -3,7 +3,10 @@
 use detcd::report::LogLine;
 use detcd::time::Monotonic;
 
-use super::{Connection, NodeAction, PeerConnections, PeerContext, Role};
+use super::{Connection, DelayedDial, NodeAction, PeerConnections, PeerContext, Role};
+
+/// An idle stream gets this many keep-alives within the reader's timeout, as in etcd.
+const KEEP_ALIVES_PER_TIMEOUT: u32 = 3;
 
 impl PeerConnections {
     /// When `tick` is next due, or earlier.
@@ -17,11 +20,13 @@ impl PeerConnections {
     fn earliest_timer(&self) -> Monotonic {
         let deadline_of = |connection: &Connection| match &connection.role {
             Role::Server { .. } | Role::Closing => Monotonic::NEVER,
-            Role::Writer { last_write, .. } => last_write.after(self.read_timeout / 3),
+            Role::Writer { last_write, .. } => {
+                last_write.after(self.read_timeout / KEEP_ALIVES_PER_TIMEOUT)
+            }
             Role::Client { deadline, .. } | Role::Idle { deadline, .. } => *deadline,
             Role::Reader { last_read, .. } => last_read.after(self.read_timeout),
         };
-        let dials = self.delayed.iter().map(|(at, ..)| *at);
+        let dials = self.delayed.iter().map(|dial| dial.at);
         let has_peers = self.peers.addresses().next().is_some();
         let probes = has_peers.then(|| self.prober.next_deadline());
         let all = self.connections.values().map(deadline_of).chain(dials).chain(probes);
@@ -36,8 +41,8 @@ impl PeerConnections {
             return;
         }
         self.probe(context);
-        let due = Vec::from_iter(self.delayed.extract_if(.., |(at, ..)| *at <= now));
-        for (_, attempt, url) in due {
+        let due = Vec::from_iter(self.delayed.extract_if(.., |dial| dial.at <= now));
+        for DelayedDial { attempt, url, .. } in due {
             if self.peers.is_dialing(&attempt) {
                 self.dial(context, attempt, &url);
             }
@@ -46,7 +51,7 @@ impl PeerConnections {
         for (number, connection) in &mut self.connections {
             match &mut connection.role {
                 Role::Writer { writer, unsent, last_write, .. }
-                    if last_write.after(self.read_timeout / 3) <= now =>
+                    if last_write.after(self.read_timeout / KEEP_ALIVES_PER_TIMEOUT) <= now =>
                 {
                     *last_write = now;
                     if unsent.has_capacity(connection.output.len()) {

@@ -9,7 +9,7 @@ use detcd::time::Monotonic;
 use super::{Connection, PeerConnections, Role};
 use crate::h1;
 
-/// The maximum number of queued messages per stream. Further ones are dropped.
+/// The maximum number of queued messages per stream. Further ones are dropped, as in etcd.
 const UNSENT_MAX: usize = 4096;
 
 /// A stream with more unsent bytes is congested.
@@ -20,6 +20,7 @@ const CONGESTED_BYTES: usize = 1 << 18;
 pub(super) struct Unsent {
     /// The end offset of each message, counted from the start of the stream.
     ends: VecDeque<u64>,
+    /// The bytes added to the output buffer since the start of the stream.
     written: u64,
     /// The last append with entries, and its end offset.
     append: Option<(Append, u64)>,
@@ -90,7 +91,7 @@ impl PeerConnections {
             return false;
         }
         let append = Append::of(message);
-        if append.is_some_and(|it| unsent.is_duplicate(it, output.len())) {
+        if append.is_some_and(|append| unsent.is_duplicate(append, output.len())) {
             return true;
         }
         let mut frame = Vec::new();

@@ -165,6 +165,13 @@ impl Health {
             });
             return (503, format!(r#"{{"health":"false","reason":{reason}}}"#) + "\n");
         }
+        // Readers take a failed `data_corruption` for an alarm, and a failed `non_learner` for a
+        // role. Without a status neither is known, so the response names neither.
+        if self.endpoint == Endpoint::Ready
+            && let Err(error) = self.status()
+        {
+            return (503, format!("[-]status failed: {error}\n\n"));
+        }
         let mut lines = String::new();
         let mut is_healthy = true;
         for check in &self.checks {
@@ -291,7 +298,7 @@ mod tests {
             assert!(health.next().is_none());
             let (code, text) = health.response();
             assert_eq!(code, 503);
-            assert!(text.contains(ApiError::Stopped.text()), "{text}");
+            assert_eq!(text.trim_end(), format!("[-]status failed: {}", ApiError::Stopped.text()));
         }
     }
 }

@@ -614,8 +614,8 @@ impl PeerConnections {
     fn start_reading(&mut self, context: &mut PeerContext<'_>, number: u32, attempt: Attempt) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let Role::Client { reader, .. } = &mut connection.role else { return };
-        let to =
-            (context.peer_header)(None).expect("a member dials only once it has an identity").from;
+        // A member that has stopped since it dialed has no identity, and reads no messages.
+        let to = (context.peer_header)(None).map_or(MemberId(0), |header| header.from);
         connection.role = Role::Reader {
             from: attempt.peer,
             reader: std::mem::replace(reader, Reader::of_responses()),

@@ -11,10 +11,11 @@ pub type Members<'a> = BTreeMap<&'a str, &'a str>;
 pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
     let mut members = Members::new();
     let mut name = None;
-    let mut start = 1;
+    // The first character is the opening brace, unless the application has written no object.
+    let mut start = text.chars().next()?.len_utf8();
     let mut depth = 0_usize;
     let mut is_quoted = false;
-    let mut bytes = text.bytes().enumerate().skip(1);
+    let mut bytes = text.bytes().enumerate().skip(start);
     while let Some((at, byte)) = bytes.next() {
         match byte {
             b'"' => is_quoted = !is_quoted,
@@ -22,10 +23,14 @@ pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
             _ if is_quoted => {}
             b'{' | b'[' => depth += 1,
             b'}' | b']' if depth > 0 => depth -= 1,
-            b':' if name.is_none() => (name, start) = (Some(text[start..at].trim()), at + 1),
+            b':' if name.is_none() => {
+                name = Some(text[start..at].trim().trim_matches('"'));
+                start = at + 1;
+            }
             b',' | b'}' if depth == 0 => {
-                members
-                    .extend(name.take().map(|it| (it.trim_matches('"'), text[start..at].trim())));
+                if let Some(name) = name.take() {
+                    members.insert(name, text[start..at].trim());
+                }
                 start = at + 1;
                 if byte == b'}' {
                     return Some((members, start));
@@ -35,4 +40,14 @@ pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_that_starts_with_a_wide_character_is_not_sliced_within_it() {
+        assert_eq!(object("é: 1"), None);
+    }
 }

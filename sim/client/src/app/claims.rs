@@ -59,9 +59,10 @@ fn find(line: &str) -> Option<(&str, &str, &str)> {
     line.match_indices('"').find_map(|(at, _)| {
         let before = &line[..at];
         let (name, after) = line[at + 1..].split_once('"')?;
-        let is_meant = [ASSERT, ACQUIRE, RELEASE, GUIDANCE].contains(&name)
-            || name.starts_with("detsim_") && before.trim() == "{";
-        is_meant.then_some((before, name, after.trim_start().strip_prefix(':')?.trim_start()))
+        let content = after.trim_start().strip_prefix(':')?.trim_start();
+        let is_known = [ASSERT, ACQUIRE, RELEASE, GUIDANCE].contains(&name);
+        let is_misspelled = name.starts_with("detsim_") && before.trim() == "{";
+        (is_known || is_misspelled).then_some((before, name, content))
     })
 }
 
@@ -71,6 +72,7 @@ fn field<T: DeserializeOwned>(members: &Members<'_>, name: &str) -> Result<T, St
 }
 
 fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
+    // A message that is not valid JSON, for example because of a lone surrogate, is kept as written.
     let as_written = || members.get("message")?.strip_prefix('"')?.strip_suffix('"');
     let message: String =
         field(members, "message").or_else(|why| as_written().map(str::to_owned).ok_or(why))?;
@@ -81,22 +83,30 @@ fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
     let holds = match members.get("condition") {
         // This line only declares the assertion, which has not been evaluated yet.
         _ if members.contains_key("hit") && !field::<bool>(members, "hit")? => None,
-        Some(it) => Some(truth(it).ok_or("`condition` is neither true nor false")?),
+        Some(condition) => Some(truth(condition).ok_or("`condition` is neither true nor false")?),
         None if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) => Some(true),
         None => return Err("missing field `condition`".to_owned()),
     };
-    // Keep only the file name. The directories are those of the machine that built the program.
-    let location: Value = field(members, "location").unwrap_or_default();
-    let file = location["file"].as_str().and_then(|it| it.rsplit('/').next());
-    let location =
-        file.filter(|it| !it.is_empty()).map(|it| format!("{it}:{}", location["begin_line"]));
-    let details = match field::<Value>(members, "details") {
-        Ok(it) if it.is_null() || it.as_object().is_some_and(|it| it.is_empty()) => String::new(),
-        Ok(details) => details.to_string(),
-        Err(_) => members.get("details").copied().unwrap_or_default().to_owned(),
+    let location = location(members).unwrap_or_default();
+    let details = match members.get("details") {
+        None => String::new(),
+        Some(text) => match serde_json::from_str(text) {
+            Ok(Value::Null) => String::new(),
+            Ok(Value::Object(fields)) if fields.is_empty() => String::new(),
+            Ok(details) => details.to_string(),
+            // Details with a value that JSON lacks, such as `NaN`, are kept as written.
+            Err(_) => (*text).to_owned(),
+        },
     };
-    let location = location.unwrap_or_default();
     Ok(Some(Claim::Assertion(Box::new(Assertion { kind, message, holds, location, details }))))
+}
+
+/// Where an assertion is in the source, as `FILE:LINE`. An assertion is valid without it.
+fn location(members: &Members<'_>) -> Option<String> {
+    let location: Value = field(members, "location").ok()?;
+    // Keep only the file name. The directories are those of the machine that built the program.
+    let file = location["file"].as_str()?.rsplit('/').next()?;
+    (!file.is_empty()).then(|| format!("{file}:{}", location["begin_line"]))
 }
 
 /// Whether a condition holds. The Python SDK writes any value unchanged, so Python's rules of truth
@@ -111,7 +121,10 @@ fn truth(text: &str) -> Option<bool> {
         _ if text.eq_ignore_ascii_case("\"false\"") => None,
         _ => {
             let items = inside('[', ']').or(inside('{', '}')).map(str::trim).or(inside('"', '"'));
-            items.map(|it| !it.is_empty()).or_else(|| Some(text.parse::<f64>().ok()? != 0.0))
+            match items {
+                Some(items) => Some(!items.is_empty()),
+                None => Some(text.parse::<f64>().ok()? != 0.0),
+            }
         }
     }
 }

@@ -2,23 +2,33 @@
 
 /// The first failed test with its message, and the names of the others.
 pub fn summary(lines: &[&str]) -> Option<String> {
-    let (names, message) = of_go(lines).or_else(|| of_pytest(lines))?;
-    let message = message.map(|it| format!(": {}", it.trim())).unwrap_or_default();
-    let others = (names.len() > 1).then(|| format!(" (also failed: {})", names[1..].join(", ")));
-    Some(format!("{} failed{message}{}", names[0], others.unwrap_or_default()))
+    let Failed { names, message } = of_go(lines).or_else(|| of_pytest(lines))?;
+    let (first, others) = names.split_first()?;
+    let mut text = format!("{first} failed");
+    if let Some(message) = message {
+        text += &format!(": {}", message.trim());
+    }
+    if !others.is_empty() {
+        text += &format!(" (also failed: {})", others.join(", "));
+    }
+    Some(text)
 }
 
-/// The names of the failed tests, of which there is at least one, and the message of the first.
-type Failed<'a> = (Vec<&'a str>, Option<String>);
+/// The tests that failed, of which there is at least one.
+struct Failed<'a> {
+    names: Vec<&'a str>,
+    /// The message of the first.
+    message: Option<String>,
+}
 
 fn of_go<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     let failed = |line: &'a str| line.trim_start().strip_prefix("--- FAIL: ")?.split(' ').next();
-    let all = Vec::from_iter(lines.iter().filter_map(|it| failed(it)));
+    let all = Vec::from_iter(lines.iter().filter_map(|line| failed(line)));
     // A test fails whenever one of its subtests does, so only the subtests are listed.
     let is_parent = |name: &str| {
-        all.iter().any(|it| it.strip_prefix(name).is_some_and(|it| it.starts_with('/')))
+        all.iter().any(|other| other.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')))
     };
-    let names = Vec::from_iter(all.iter().copied().filter(|it| !is_parent(it)));
+    let names = Vec::from_iter(all.iter().copied().filter(|name| !is_parent(name)));
     let first = *names.first()?;
     // A test's log follows its result line or, with `-test.v`, a line that names the test. Errors
     // look like any other log entry but usually come last, so the last entry is used.
@@ -28,20 +38,28 @@ fn of_go<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
         let words = Vec::from_iter(line.split_whitespace());
         match words[..] {
             ["---" | "===", _, name, ..] => is_own = name == first,
-            ["panic:", ..] if is_own => return Some((names, Some(words.join(" ")))),
+            ["panic:", ..] if is_own => {
+                message = Some(words.join(" "));
+                break;
+            }
             _ if !is_own || !line.starts_with("    ") => {}
             [place, ..] if place.contains(".go:") && place.ends_with(':') => {
                 message = Some(words.join(" "))
             }
-            _ => message.iter_mut().for_each(|it| *it += &format!(" {}", words.join(" "))),
+            // Any other indented line continues the entry.
+            _ => {
+                if let Some(message) = &mut message {
+                    *message += &format!(" {}", words.join(" "));
+                }
+            }
         }
     }
-    Some((names, message))
+    Some(Failed { names, message })
 }
 
 fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
-    let (details, summary) =
-        lines.split_at(lines.iter().rposition(|it| it.contains("= short test summary info ="))?);
+    let (details, summary) = lines
+        .split_at(lines.iter().rposition(|line| line.contains("= short test summary info ="))?);
     let failed = |line: &&'a str| {
         let entry = line.strip_prefix("FAILED ").or_else(|| line.strip_prefix("ERROR "))?;
         Some(entry.split_once(" - ").unwrap_or((entry, "")))
@@ -49,9 +67,9 @@ fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     let (names, messages): (Vec<_>, Vec<_>) = summary.iter().filter_map(failed).unzip();
     // pytest's summary truncates each message to the terminal's width, so look for the full one.
     let short = messages.first()?.trim_end_matches("...");
-    let mut errors = details.iter().filter_map(|it| Some(it.strip_prefix("E  ")?.trim_start()));
-    let message = errors.find(|it| it.starts_with(short)).unwrap_or(messages[0]);
-    Some((names, (!message.is_empty()).then(|| message.to_owned())))
+    let mut errors = details.iter().filter_map(|line| Some(line.strip_prefix("E  ")?.trim_start()));
+    let message = errors.find(|error| error.starts_with(short)).unwrap_or(messages[0]);
+    Some(Failed { names, message: (!message.is_empty()).then(|| message.to_owned()) })
 }
 
 #[cfg(test)]

@@ -36,7 +36,8 @@ impl<L> LogTail<L> {
 
     /// The lines of the running process, or of the last one.
     pub fn of_last_process(&self) -> impl Iterator<Item = &L> {
-        self.lines.range(self.earlier.saturating_sub(self.dropped) as usize..).map(|(_, line)| line)
+        let earlier_kept = self.earlier.saturating_sub(self.dropped) as usize;
+        self.lines.range(earlier_kept..).map(|(_, line)| line)
     }
 
     /// The log for a run's record, without the names of servers.

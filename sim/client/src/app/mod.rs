@@ -7,6 +7,7 @@ mod json;
 mod log_tail;
 mod output;
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use detsim_world::{Program, WorldError};
@@ -21,26 +22,33 @@ pub const SDK_OUTPUT: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
 ///
 /// # Errors
 ///
-/// If there is no such executable, or one of the program's `files=` is missing.
+/// If there is no such executable, one of the program's `files=` is missing, or the current
+/// directory cannot be read.
 pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
-    use std::os::unix::fs::PermissionsExt;
     let name = &program.name;
-    let here = std::env::current_dir().unwrap_or_default();
+    let here = std::env::current_dir().map_err(|error| {
+        WorldError::Harness(format!("cannot read the current directory: {error}"))
+    })?;
     let missing = |what: String| WorldError::Harness(format!("there is no {what}"));
-    if let Some(file) = program.files.iter().find(|it| !Path::new(it).exists()) {
+    if let Some(file) = program.files.iter().find(|file| !Path::new(file).exists()) {
         return Err(missing(format!("file {file} in {}", here.display())));
     }
-    let (directories, place) = if name.contains('/') {
-        (vec![here.clone()], here.display().to_string())
+    let (directories, place) = if name.starts_with('/') {
+        (vec![PathBuf::new()], String::new())
+    } else if name.contains('/') {
+        (vec![PathBuf::new()], format!(" in {}", here.display()))
     } else {
+        // As in a shell, an empty `PATH` stands for the current directory.
         let path = std::env::var_os("PATH").unwrap_or_default();
-        (std::env::split_paths(&path).collect(), "PATH".to_owned())
+        (std::env::split_paths(&path).collect(), " in PATH".to_owned())
     };
-    let is_program = |path: &PathBuf| {
-        path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
-    };
-    let found =
-        directories.iter().map(|directory| here.join(directory).join(name)).find(is_program);
-    let place = if name.starts_with('/') { String::new() } else { format!(" in {place}") };
-    found.ok_or_else(|| missing(format!("executable {name}{place}")))
+    let mut candidates = directories.iter().map(|directory| here.join(directory).join(name));
+    candidates
+        .find(|path| is_executable(path))
+        .ok_or_else(|| missing(format!("executable {name}{place}")))
+}
+
+/// Whether a path names a file that its owner, its group or anybody else may execute.
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
 }

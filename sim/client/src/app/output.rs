@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use detsim_record::kubernetes::ApiRequest;
 use detsim_record::words::cut;
-use detsim_record::{AssertionKind, Claim, Holding, LogEvent, LogLevel, MemberLog, Time};
+use detsim_record::{
+    Assertion, AssertionKind, Claim, Holding, LogEvent, LogLevel, MemberLog, Time,
+};
 use detsim_world::AppEvent;
 
 use super::LogTail;
@@ -15,10 +17,12 @@ use super::claims::{self, Flaw};
 /// because an SDK may write a line each time that an assertion holds.
 const BYTES_PER_SECOND_MAX: usize = 8 << 20;
 /// The bytes that each write or line counts in addition to its content, so that many small writes
-/// also reach the limit.
+/// also reach the limit. About 100,000 short lines do.
 const OVERHEAD_BYTES: usize = 64;
 /// The log keeps this many characters of a line.
 const LINE_CHARS_MAX: usize = 2_000;
+/// An error quotes this many characters of a malformed line.
+const QUOTED_CHARS_MAX: usize = 200;
 /// A line that is still incomplete after this many bytes is broken there.
 const LINE_BYTES_MAX: usize = 4 << 20;
 
@@ -39,8 +43,9 @@ pub struct Output {
     log: LogTail<(LogLevel, String)>,
     /// The incomplete last line of each stream.
     partial: [Vec<u8>; 3],
-    /// When the current second began, and how many bytes were written in it.
-    second: (Time, usize),
+    /// When the second began in which `second_bytes` were written.
+    second_began_at: Time,
+    second_bytes: usize,
     has_failed: bool,
     /// The assertions that were reported, each with its condition. Repetitions are not reported
     /// again.
@@ -58,8 +63,10 @@ impl Output {
     /// Handles output, and returns the events that it contains. The bytes were written between the
     /// two times of `when`, of which the second is now.
     pub fn write(&mut self, stream: Stream, bytes: &[u8], when: (Time, Time)) -> Vec<AppEvent> {
-        if when.1 >= self.second.0.after(Duration::from_secs(1)) {
-            self.second = (when.1, 0);
+        let (_, now) = when;
+        if now >= self.second_began_at.after(Duration::from_secs(1)) {
+            self.second_began_at = now;
+            self.second_bytes = 0;
         }
         let mut events = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -71,13 +78,12 @@ impl Output {
             if part.ends_with(b"\n") || partial.len() > LINE_BYTES_MAX {
                 events.extend(self.end_line(stream, when, true));
             } else if stream != Stream::Sdk {
-                self.second.1 += OVERHEAD_BYTES;
+                self.second_bytes += OVERHEAD_BYTES;
             }
-            if self.second.1 > BYTES_PER_SECOND_MAX {
+            if self.second_bytes > BYTES_PER_SECOND_MAX {
                 let limit = BYTES_PER_SECOND_MAX >> 20;
                 let why = format!(
-                    "writes too much output: more than {limit} MB or 100,000 lines in a \
-                         second"
+                    "writes too much output: more than {limit} MB or 100,000 lines in a second"
                 );
                 events.extend(self.fail(why));
             }
@@ -90,16 +96,19 @@ impl Output {
     pub fn end_process(&mut self, when: (Time, Time), has_succeeded: bool) -> Vec<AppEvent> {
         let streams = [Stream::Out, Stream::Error, Stream::Sdk].into_iter();
         let mut events: Vec<_> =
-            streams.flat_map(|it| self.end_line(it, when, has_succeeded)).collect();
+            streams.flat_map(|stream| self.end_line(stream, when, has_succeeded)).collect();
         let held = std::mem::take(&mut self.held).into_iter();
-        events.extend(held.map(|it| AppEvent::Claimed(when.0, Claim::Release(it))));
+        let (earliest, _) = when;
+        events.extend(held.map(|holding| AppEvent::Claimed(earliest, Claim::Release(holding))));
         events
     }
 
+    /// Reports misbehaviour, but only the first.
     fn fail(&mut self, why: String) -> Option<AppEvent> {
         (!std::mem::replace(&mut self.has_failed, true)).then_some(AppEvent::Misbehaved(why))
     }
 
+    /// Handles the buffered line of a stream. `is_whole` is false if a kill may have cut it off.
     fn end_line(&mut self, stream: Stream, when: (Time, Time), is_whole: bool) -> Vec<AppEvent> {
         let bytes = std::mem::take(&mut self.partial[stream as usize]);
         let line = String::from_utf8_lossy(&bytes);
@@ -125,13 +134,16 @@ impl Output {
                 Err(Flaw::CutOff) if !is_whole => {}
                 Err(flaw) => {
                     // The reason comes first, because reports shorten the message.
-                    let why = format!("wrote a malformed assertion ({flaw}): `{}`", cut(line, 200));
+                    let why = format!(
+                        "wrote a malformed assertion ({flaw}): `{}`",
+                        cut(line, QUOTED_CHARS_MAX)
+                    );
                     events.extend(self.fail(why));
                 }
             }
         }
         if is_text || !events.is_empty() {
-            self.second.1 += bytes.len() + OVERHEAD_BYTES;
+            self.second_bytes += bytes.len() + OVERHEAD_BYTES;
         }
         events
     }
@@ -143,19 +155,23 @@ impl Output {
         };
         match claim {
             Claim::Request(_) => None,
-            Claim::Acquire(it) => self.held.insert(it.clone()).then(|| of("acquires", it)),
-            Claim::Release(it) => self.held.remove(it).then(|| of("releases", it)),
-            Claim::Assertion(it) => {
-                self.asserted.insert((it.kind, it.message.clone(), it.holds)).then(|| {
-                    let (level, how) = match it.holds {
-                        _ if it.is_violated() => (LogLevel::Error, "is violated"),
-                        Some(true) => (LogLevel::Info, "holds"),
-                        Some(false) => (LogLevel::Debug, "does not hold yet"),
-                        None => (LogLevel::Debug, "is declared"),
-                    };
-                    let text = format!("{:?} \"{}\" {how} {}", it.kind, it.message, it.details);
-                    (level, text.trim_end().to_owned())
-                })
+            Claim::Acquire(held) => self.held.insert(held.clone()).then(|| of("acquires", held)),
+            Claim::Release(held) => self.held.remove(held).then(|| of("releases", held)),
+            Claim::Assertion(assertion) => {
+                let Assertion { kind, message, holds, details, .. } = &**assertion;
+                if !self.asserted.insert((*kind, message.clone(), *holds)) {
+                    return None;
+                }
+                let (level, how) = match holds {
+                    _ if assertion.is_violated() => (LogLevel::Error, "is violated"),
+                    Some(true) => (LogLevel::Info, "holds"),
+                    Some(false) => (LogLevel::Debug, "does not hold yet"),
+                    None => (LogLevel::Debug, "is declared"),
+                };
+                Some((
+                    level,
+                    format!("{kind:?} \"{message}\" {how} {details}").trim_end().to_owned(),
+                ))
             }
         }
     }
@@ -173,14 +189,17 @@ impl Output {
         if let Some(tests) = super::failed_tests::summary(&lines) {
             return cut(&tests, LINE_CHARS_MAX);
         }
-        let of_go =
-            lines.iter().find(|it| it.starts_with("panic: ") || it.starts_with("fatal error: "));
-        let of_rust = lines.windows(2).find(|it| it[0].contains(" panicked at ")).map(|it| &it[1]);
-        let of_java = lines.iter().find(|it| it.starts_with("Exception in thread \"main\""));
+        let of_go = lines
+            .iter()
+            .find(|line| line.starts_with("panic: ") || line.starts_with("fatal error: "));
+        // Rust prints the message on the line after the location.
+        let of_rust =
+            lines.windows(2).find(|pair| pair[0].contains(" panicked at ")).map(|pair| &pair[1]);
+        let of_java = lines.iter().find(|line| line.starts_with("Exception in thread \"main\""));
         // Node prints the error, its stack, its fields, and then its own version.
-        let is_node = lines.last().is_some_and(|it| it.starts_with("Node.js v"));
+        let is_node = lines.last().is_some_and(|line| line.starts_with("Node.js v"));
         let of_node =
-            lines.iter().rfind(|it| is_node && !it.starts_with(' ') && it.contains("Error"));
+            lines.iter().rfind(|line| is_node && !line.starts_with(' ') && line.contains("Error"));
         of_go
             .or(of_rust)
             .or(of_java)

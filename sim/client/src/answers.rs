@@ -62,6 +62,7 @@ impl Awaited {
         })
     }
 
+    /// The frame that ends the call.
     pub fn end(self, name: OpId, ending: Ending) -> Result<ServerFrame, DecodeError> {
         Ok(match (self, ending) {
             (_, Ending::Unprocessed) => ServerFrame::Unprocessed(name),
@@ -80,7 +81,8 @@ impl Awaited {
 }
 
 /// Converts a gRPC status to an error. The code is checked only for definite refusals, because only
-/// their codes are the same in all etcd releases.
+/// their codes are the same in all etcd releases. `CallError::Disk` is the only variant that holds
+/// free text, so it carries every error that is not one of etcd's known ones.
 pub(super) fn error(code: Code, text: String) -> CallError {
     if text == NOT_PRIMARY && code == Code::Unknown {
         return CallError::Disk(with_code("Unknown", &text));

@@ -32,9 +32,9 @@ impl Codec {
         }
     }
 
-    /// Encodes a frame. Frames of calls that have ended are dropped. If the frame begins a call
-    /// that may become a Raft proposal, returns the call's ID and its HTTP/2 stream, which is 0
-    /// with HTTP/1.1.
+    /// Encodes a frame. Frames of calls that have ended are dropped. If the frame begins a unary
+    /// gRPC call, returns the call's ID and its HTTP/2 stream. If it begins any call over HTTP/1.1,
+    /// returns its ID and 0. Only these calls may become Raft proposals.
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match &mut self.0 {
             Inner::Grpc(codec) => codec.encode(frame),

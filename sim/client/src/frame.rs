@@ -13,6 +13,9 @@ use crate::convert::Shape;
 /// The approximate size of a frame's headers, and of a message that has no keys or values.
 const OVERHEAD_BYTES: usize = 120;
 
+/// The approximate size of a key-value pair's revisions, version and lease.
+const KEY_VALUE_BYTES: usize = 20;
+
 /// A frame from a client.
 #[derive(Debug)]
 pub enum ClientFrame {
@@ -47,7 +50,8 @@ pub enum ServerFrame {
 }
 
 impl ClientFrame {
-    /// The approximate size of the encoded frame.
+    /// The approximate size of the encoded frame, which the simulated network charges for a frame
+    /// that is passed without encoding. Only the content of a put is counted.
     pub fn size_bytes(&self) -> u32 {
         let content = if let ClientFrame::Begin(_, Shape::Unary(request), ..) = self
             && let Request::Put(put) = &**request
@@ -66,7 +70,7 @@ impl ServerFrame {
         let content = match self {
             ServerFrame::Reply(_, result, _) => match &**result {
                 Ok(Response::Range(range)) => {
-                    range.kvs.iter().map(|kv| kv.key.len() + kv.value.len() + 20).sum()
+                    range.kvs.iter().map(|kv| kv.key.len() + kv.value.len() + KEY_VALUE_BYTES).sum()
                 }
                 _ => 0,
             },

@@ -37,36 +37,40 @@ pub struct Codec {
     habits: Option<Habits>,
     /// The open calls, by HTTP/2 stream.
     calls: BTreeMap<u32, (OpId, Awaited)>,
+    /// The stream of each open call.
     streams: BTreeMap<OpId, u32>,
 }
 
 impl Codec {
     pub fn new(window_bytes: u32, dialect: Option<Dialect>) -> Codec {
-        let (habits, channel) = dialect.map(|it| Habits::open(it, window_bytes)).unzip();
-        let (calls, streams) = Default::default();
+        let (habits, channel) = dialect.map(|dialect| Habits::open(dialect, window_bytes)).unzip();
         let channel = channel.unwrap_or_else(|| Channel::new(window_bytes));
-        Codec { channel, habits, calls, streams }
+        Codec { channel, habits, calls: BTreeMap::new(), streams: BTreeMap::new() }
     }
 
     pub fn take_output(&mut self) -> Vec<u8> {
         let output = self.channel.take_output();
-        self.habits.iter_mut().for_each(|habits| habits.sent(&output));
+        if let Some(habits) = &mut self.habits {
+            habits.sent(&output);
+        }
         output
     }
 
+    /// Encodes a frame, unless its call has ended. Returns the ID and the stream of a unary call
+    /// that the frame begins.
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match frame {
             ClientFrame::Begin(name, Shape::Unary(request), options, timeout) => {
                 let question = grpc::question(&request);
                 let awaited = Awaited::reply(question.read);
-                let stream = self.begin(name, question.path, (&options, timeout), awaited);
+                let stream = self.begin(name, question.path, &options, timeout, awaited);
                 self.send(stream, question.message, true);
                 return Some((name, stream));
             }
             ClientFrame::Begin(name, Shape::Stream(kind, message), options, timeout) => {
                 let (method, bytes) = grpc::encode_message(&message);
                 let awaited = Awaited::Items(kind);
-                let stream = self.begin(name, method.path, (&options, timeout), awaited);
+                let stream = self.begin(name, method.path, &options, timeout, awaited);
                 self.send(stream, bytes, method.has_single_request);
             }
             ClientFrame::Begin(_, Shape::Page(_), ..) => {
@@ -92,12 +96,13 @@ impl Codec {
         &mut self,
         name: OpId,
         path: &'static str,
-        (options, timeout): (&CallOptions, Option<Duration>),
+        options: &CallOptions,
+        timeout: Option<Duration>,
         awaited: Awaited,
     ) -> u32 {
         let fields = metadata(options, "token", "hasleader");
         let stream = match &mut self.habits {
-            Some(habits) => habits.call(&mut self.channel, (path, fields), timeout),
+            Some(habits) => habits.call(&mut self.channel, path, fields, timeout),
             None => self.channel.call(path, fields),
         };
         self.calls.insert(stream, (name, awaited));

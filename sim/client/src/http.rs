@@ -3,7 +3,7 @@
 
 use detcd::member::io::StreamKind;
 use detcd_wire::capture::{Capture, Captured, Events};
-use detcd_wire::grpc::{self, Ending, Fields};
+use detcd_wire::grpc::{self, Ending};
 use detsim_record::OpId;
 
 use super::answers::{Awaited, Unreadable};
@@ -46,8 +46,10 @@ pub struct Codec {
 impl Codec {
     pub fn new(dialect: Option<Dialect>) -> Codec {
         let mut codec = Codec::default();
-        codec.request(page(FIRST_PATH));
+        codec.request(Request::page(FIRST_PATH));
         if let Some(dialect) = dialect {
+            // The dialect sends a first request of its own. The capture has seen the plain one, and
+            // takes the response for the answer to it.
             codec.output.clear();
             codec.habits = Some(Habits::open(dialect, HOST, &mut codec.output));
         }
@@ -61,7 +63,10 @@ impl Codec {
     pub fn encode(&mut self, frame: ClientFrame) {
         let (name, shape, options, timeout) = match frame {
             ClientFrame::Begin(name, shape, options, timeout) => (name, shape, options, timeout),
-            ClientFrame::Cancel(_) => return self.call = None,
+            ClientFrame::Cancel(_) => {
+                self.call = None;
+                return;
+            }
             ClientFrame::Window(..) => return,
             ClientFrame::Message(..) => unreachable!("a request has one body"),
         };
@@ -69,12 +74,13 @@ impl Codec {
         let awaited = match &shape {
             Shape::Page(path) => {
                 self.call = Some((name, None));
-                return self.request(page(path));
+                return self.request(Request::page(path));
             }
             Shape::Unary(request) => Awaited::reply(grpc::question(request).read),
             Shape::Stream(kind, _) => Awaited::Items(*kind),
         };
-        let (path, body) = gateway_request(&shape).expect("it has a route");
+        let (path, body) =
+            gateway_request(&shape).expect("only calls with a route use the gateway");
         let purpose = match awaited {
             Awaited::Reply { .. } => Purpose::Unary,
             Awaited::Items(StreamKind::Watch | StreamKind::KeepAlive) => Purpose::Duplex,
@@ -110,8 +116,11 @@ impl Codec {
         let translated = habits.receive(bytes, &mut self.output).map_err(Unreadable::Dialect)?;
         let mut frames = Vec::from_iter(translated.is_last.then_some(ServerFrame::GoAway));
         frames.extend(self.read(&translated.bytes)?);
-        let refused = self.call.take_if(|_| translated.is_refused);
-        frames.extend(refused.map(|(name, _)| ServerFrame::Unprocessed(name)));
+        if translated.is_refused
+            && let Some((name, _)) = self.call.take()
+        {
+            frames.push(ServerFrame::Unprocessed(name));
+        }
         Ok(frames)
     }
 
@@ -127,14 +136,14 @@ impl Codec {
     fn frame(&mut self, event: Captured) -> Result<Option<ServerFrame>, Unreadable> {
         Ok(match (event, self.call.take()) {
             (Captured::Last, call) => {
-                (self.call, self.is_last) = (call, true);
+                self.call = call;
+                self.is_last = true;
                 Some(ServerFrame::GoAway)
             }
             (Captured::Page(status, _), None) if self.requests == 1 => {
-                self.habits
-                    .iter()
-                    .try_for_each(|it| it.greeted(status))
-                    .map_err(Unreadable::Dialect)?;
+                if let Some(habits) = &self.habits {
+                    habits.greeted(status).map_err(Unreadable::Dialect)?;
+                }
                 Some(ServerFrame::Ready)
             }
             (Captured::Page(status, body), Some((name, _))) => {
@@ -157,16 +166,5 @@ impl Codec {
                 None
             }
         })
-    }
-}
-
-fn page(path: &str) -> Request<'_> {
-    Request {
-        purpose: Purpose::Page,
-        method: "GET",
-        path,
-        fields: Fields::new(),
-        body: "",
-        timeout: None,
     }
 }

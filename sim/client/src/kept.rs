@@ -30,6 +30,7 @@ struct Kept {
 }
 
 impl KeptResponses {
+    /// Starts keeping the response to an operation.
     pub fn keep(&mut self, op: OpId, call: &Call, detail: Detail) {
         // Finding the method means encoding the request again, so it is done only if the content is
         // needed.
@@ -45,16 +46,18 @@ impl KeptResponses {
     /// Adds an HTTP body or an encoded message. `content` is called only if the operation's content
     /// is kept.
     pub fn add(&mut self, op: OpId, content: impl FnOnce() -> Vec<u8>) {
-        if let Some(kept) = self.0.get_mut(&op).filter(|it| it.detail == Detail::Content) {
+        if let Some(kept) = self.0.get_mut(&op).filter(|kept| kept.detail == Detail::Content) {
             kept.content.extend(content());
         }
     }
 
+    /// What was kept for an operation; empty if it has asked for nothing.
     pub fn get(&self, op: OpId) -> RawResponse {
         let Some(Kept { detail, method, code, content }) = self.0.get(&op) else {
             return RawResponse::default();
         };
-        let mut raw = RawResponse { code: code.map(|it| CODES[it as usize]), ..Default::default() };
+        let mut raw =
+            RawResponse { code: code.map(|code| CODES[code as usize]), ..Default::default() };
         match method {
             _ if *detail == Detail::Code => {}
             None => raw.page = String::from_utf8_lossy(content).into_owned(),
@@ -75,7 +78,7 @@ impl KeptResponses {
 fn response_of(path: &str) -> MessageDescriptor {
     let (service, name) = path[1..].split_once('/').expect("it is a method's path");
     let service = DESCRIPTORS.get_service_by_name(service);
-    let method = service.and_then(|it| it.methods().find(|method| method.name() == name));
+    let method = service.and_then(|service| service.methods().find(|method| method.name() == name));
     method.expect("clients call methods of the API").output()
 }
 
@@ -89,25 +92,31 @@ fn flatten(prefix: &str, message: &DynamicMessage, fields: &mut Vec<(String, Fie
     }
 }
 
+/// Lists a value. A list yields its length, and then each item under its index.
 fn add_value(path: String, kind: &Kind, value: &Value, fields: &mut Vec<(String, FieldValue)>) {
     let value = match value {
         Value::Message(message) => return flatten(&format!("{path}."), message, fields),
         Value::List(items) => {
             fields.push((path.clone(), FieldValue::Number(items.len() as i128)));
-            let add = |(at, item)| add_value(format!("{path}.{at}"), kind, item, fields);
-            return items.iter().enumerate().for_each(add);
+            for (at, item) in items.iter().enumerate() {
+                add_value(format!("{path}.{at}"), kind, item, fields);
+            }
+            return;
         }
         Value::EnumNumber(number) => {
             let all = kind.as_enum().expect("an enum number belongs to an enum field");
-            let name = all.get_value(*number).map_or(number.to_string(), |it| it.name().into());
-            FieldValue::OneOf(name, all.values().map(|it| it.name().to_owned()).collect())
+            let name =
+                all.get_value(*number).map_or(number.to_string(), |value| value.name().into());
+            FieldValue::OneOf(name, all.values().map(|value| value.name().to_owned()).collect())
         }
-        Value::Bool(it) => FieldValue::OneOf(it.to_string(), vec!["false".into(), "true".into()]),
+        Value::Bool(flag) => {
+            FieldValue::OneOf(flag.to_string(), vec!["false".into(), "true".into()])
+        }
         Value::Bytes(bytes) => FieldValue::Text(String::from_utf8_lossy(bytes).into_owned()),
         Value::String(text) => FieldValue::Text(text.clone()),
-        Value::I64(it) => FieldValue::Number((*it).into()),
-        Value::U32(it) => FieldValue::Number((*it).into()),
-        Value::U64(it) => FieldValue::Number((*it).into()),
+        Value::I64(number) => FieldValue::Number((*number).into()),
+        Value::U32(number) => FieldValue::Number((*number).into()),
+        Value::U64(number) => FieldValue::Number((*number).into()),
         other => unreachable!("no response has a field like {other:?}"),
     };
     fields.push((path, value));
@@ -118,8 +127,8 @@ pub fn encode(response: &Response) -> Vec<u8> {
     macro_rules! encode {
         ($($plain:ident)*; $($auth:ident)*) => {
             match response {
-                $(Response::$plain(it) => it.encode_to_vec(),)*
-                $(Response::Auth(AuthResponse::$auth(it)) => it.encode_to_vec(),)*
+                $(Response::$plain(message) => message.encode_to_vec(),)*
+                $(Response::Auth(AuthResponse::$auth(message)) => message.encode_to_vec(),)*
                 Response::Auth(AuthResponse::Done(header)) => {
                     AuthEnableResponse { header: *header }.encode_to_vec()
                 }

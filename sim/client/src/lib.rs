@@ -99,9 +99,9 @@ enum Awaited {
     /// The end of a streamed range. The field holds the merged chunks so far.
     Range(Option<Box<pb::RangeResponse>>),
     Watch(Box<WatchState>),
-    /// The operation's timeout, until which it observes an election. The fields are the last header
-    /// and all responses so far.
-    Timeout(Header, Vec<Observation>),
+    /// The leaders of an election, until the operation times out. The fields are the last header and
+    /// all responses so far.
+    Observations(Header, Vec<Observation>),
 }
 
 #[derive(Debug)]
@@ -200,7 +200,9 @@ fn merge_chunk(all: &mut Option<Box<pb::RangeResponse>>, chunk: pb::RangeStreamR
     if let Some(chunk) = chunk.range_response {
         let all = all.get_or_insert_default();
         all.kvs.extend(chunk.kvs);
-        (all.header, all.more, all.count) = (chunk.header, chunk.more, chunk.count);
+        all.header = chunk.header;
+        all.more = chunk.more;
+        all.count = chunk.count;
     }
 }
 
@@ -290,14 +292,14 @@ impl Clients {
         timeout: Duration,
     ) {
         let mut shape = convert::shape(request);
-        let route = (endpoint, self.protocol(request));
+        let route = Route { endpoint, protocol: self.protocol(request) };
         let (call, awaited) = match request {
-            Call::Watch(watch) => self.add_watch(sockets, (op, route), watch, &mut shape),
+            Call::Watch(watch) => self.add_watch(sockets, op, route, watch, &mut shape),
             Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
             Call::Snapshot { into } => (op, Awaited::Snapshot(into.clone(), Vec::new())),
             Call::Range(range) if range.streamed => (op, Awaited::Range(None)),
-            Call::Concurrency(it) if matches!(**it, ConcurrencyCall::Observe { .. }) => {
-                (op, Awaited::Timeout(Header::default(), Vec::new()))
+            Call::Concurrency(call) if matches!(**call, ConcurrencyCall::Observe { .. }) => {
+                (op, Awaited::Observations(Header::default(), Vec::new()))
             }
             _ => (op, Awaited::Reply),
         };
@@ -320,8 +322,8 @@ impl Clients {
             Call::Http { .. } => return Protocol::Http,
             Call::Range(range) => !range.streamed,
             // Over the gateway, a watch can neither send further requests nor use flow control.
-            Call::Watch(it) => {
-                (it.stream, it.request_progress_ms, it.drain_bytes_per_s) == (0, 0, 0)
+            Call::Watch(watch) => {
+                watch.stream == 0 && watch.request_progress_ms == 0 && watch.drain_bytes_per_s == 0
             }
             _ => true,
         };
@@ -341,7 +343,7 @@ impl Clients {
 
     /// Sends an operation's request, unless it was sent before.
     fn begin(&mut self, sockets: &mut impl Sockets, op: OpId) {
-        let pending = self.pending.get_mut(&op).expect("it waits");
+        let pending = self.pending.get_mut(&op).expect("only a pending operation begins");
         let Some(shape) = pending.unsent.take() else { return };
         let call = self.calls.get_mut(&pending.call).expect("an operation has a call");
         let require_leader = call.watches.as_mut().is_some_and(|stream| stream.sent(op));
@@ -349,15 +351,14 @@ impl Clients {
             (Shape::Stream(_, message), true) => ClientFrame::Message(pending.call, message),
             (shape, _) => {
                 // As in etcd's client, a login carries no earlier token.
-                let is_login =
-                    matches!(&shape, Shape::Unary(it) if matches!(**it, Request::Authenticate(_)));
+                let is_login = matches!(&shape, Shape::Unary(request) if matches!(**request, Request::Authenticate(_)));
                 let credentials = match &pending.credentials {
                     Credentials::Token(_) if is_login => Credentials::None,
                     credentials => credentials.clone(),
                 };
                 let options = CallOptions { require_leader, credentials };
                 let stays_open =
-                    matches!(pending.awaited, Awaited::Watch(_) | Awaited::Timeout(..));
+                    matches!(pending.awaited, Awaited::Watch(_) | Awaited::Observations(..));
                 let timeout = (!stays_open).then(|| pending.deadline.since(sockets.now()));
                 ClientFrame::Begin(pending.call, shape, options, timeout)
             }
@@ -370,7 +371,9 @@ impl Clients {
         match frame {
             ServerFrame::Ready => {
                 self.pool.set_ready(from);
-                self.operations_on(from).into_iter().for_each(|op| self.begin(sockets, op));
+                for op in self.operations_on(from) {
+                    self.begin(sockets, op);
+                }
             }
             ServerFrame::GoAway => self.pool.retire(sockets, from),
             ServerFrame::Reply(op, result, code) => {
@@ -445,7 +448,7 @@ impl Clients {
         let pending = &self.pending[&op];
         let outcome = match (&pending.awaited, &pending.unsent) {
             (Awaited::Watch(watch), _) if watch.is_created => return,
-            (Awaited::Timeout(header, all), _) if !all.is_empty() => {
+            (Awaited::Observations(header, all), _) if !all.is_empty() => {
                 Outcome::Ok(Reply { header: *header, body: Body::Observed(all.clone()) })
             }
             (_, None) => pending.unanswered(detsim_spec::outcomes::TIMED_OUT),
@@ -466,7 +469,9 @@ impl Clients {
             Some(stream) if stream.watches.len() > 1 => stream.cancel(pending.call, op),
             _ => Some(ClientFrame::Cancel(pending.call)),
         };
-        frame.into_iter().for_each(|frame| sockets.send(call.connection, frame));
+        if let Some(frame) = frame {
+            sockets.send(call.connection, frame);
+        }
         if self.pool.protocol(call.connection) == Protocol::Http {
             self.pool.retire(sockets, call.connection);
         }
@@ -490,7 +495,7 @@ impl Clients {
                 merge_chunk(all, chunk);
                 self.consumed(sockets, name, bytes);
             }
-            (StreamItem::Observe(response), Some(Awaited::Timeout(header, all))) => {
+            (StreamItem::Observe(response), Some(Awaited::Observations(header, all))) => {
                 self.kept.add(name, || response.encode_to_vec());
                 *header = convert::header(response.header);
                 let kv = response.kv.map(convert::key_value).unwrap_or_default();
@@ -551,7 +556,9 @@ impl Clients {
     /// The operations that a call carries.
     fn operations_of(&self, name: OpId) -> Vec<OpId> {
         match self.calls.get(&name) {
-            Some(OpenCall { watches: Some(it), .. }) => it.watches.iter().copied().collect(),
+            Some(OpenCall { watches: Some(stream), .. }) => {
+                stream.watches.iter().copied().collect()
+            }
             Some(_) => vec![name],
             None => Vec::new(),
         }

@@ -20,8 +20,12 @@ pub enum Protocol {
 /// A connection's protocol, and its dialect if it has one.
 pub type Speech = (Protocol, Option<Dialect>);
 
-/// An endpoint and a protocol.
-pub(super) type Route = (usize, Protocol);
+/// Where a connection leads, and what it speaks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Route {
+    pub endpoint: usize,
+    pub protocol: Protocol,
+}
 
 /// The network and the clock, which the world provides to the clients. The world reports back
 /// through `Clients::receive` and `Clients::closed`. It must not do so from within these methods,
@@ -53,13 +57,15 @@ struct Connection {
     calls: Vec<OpId>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Pool {
+    /// How many calls share a gRPC connection at a time.
     calls_max: usize,
     /// The number of connections to an endpoint that take turns, if calls share connections.
     pub width: usize,
     pub dialects: Option<Dialect>,
     connections: Vec<Connection>,
+    /// The IDs of closed connections.
     free: Vec<ConnectionId>,
     /// The connections that are neither retired nor full, by endpoint and protocol.
     available: Vec<[Vec<ConnectionId>; 2]>,
@@ -67,8 +73,7 @@ pub(super) struct Pool {
 
 impl Pool {
     pub fn new(calls_max: usize) -> Pool {
-        let (dialects, connections, free, available) = Default::default();
-        Pool { calls_max, width: 1, dialects, connections, free, available }
+        Pool { calls_max, width: 1, ..Pool::default() }
     }
 
     /// Finds or opens a connection for a call.
@@ -78,11 +83,12 @@ impl Pool {
         route: Route,
         call: OpId,
     ) -> ConnectionId {
-        if self.width > 1 && self.calls_max > 1 && route.1 == Protocol::Grpc {
+        // The last available connection gets the call, so adding or rotating makes them take turns.
+        if self.width > 1 && self.calls_max > 1 && route.protocol == Protocol::Grpc {
             if self.available(route).len() < self.width {
-                _ = self.connect(sockets, route)
+                self.connect(sockets, route);
             } else {
-                self.available(route).rotate_left(1)
+                self.available(route).rotate_left(1);
             }
         }
         let id = loop {
@@ -99,7 +105,7 @@ impl Pool {
         id
     }
 
-    fn available(&mut self, (endpoint, protocol): Route) -> &mut Vec<ConnectionId> {
+    fn available(&mut self, Route { endpoint, protocol }: Route) -> &mut Vec<ConnectionId> {
         if self.available.len() <= endpoint {
             self.available.resize_with(endpoint + 1, Default::default);
         }
@@ -112,7 +118,7 @@ impl Pool {
     }
 
     pub fn protocol(&self, id: ConnectionId) -> Protocol {
-        self.connections[id].route.1
+        self.connections[id].route.protocol
     }
 
     fn connect(&mut self, sockets: &mut impl Sockets, route: Route) -> ConnectionId {
@@ -122,7 +128,11 @@ impl Pool {
         });
         self.connections[id] = Connection { route, ..Connection::default() };
         self.available(route).push(id);
-        sockets.connect(id, route.0, (route.1, self.dialects.as_mut().map(Dialect::split)));
+        sockets.connect(
+            id,
+            route.endpoint,
+            (route.protocol, self.dialects.as_mut().map(Dialect::split)),
+        );
         id
     }
 
@@ -133,14 +143,16 @@ impl Pool {
         }
         let calls = &mut self.connections[id].calls;
         // A linear search is fast here, because the call is usually among the oldest.
-        calls.iter().position(|it| *it == call).map(|at| calls.remove(at));
+        if let Some(at) = calls.iter().position(|other| *other == call) {
+            calls.remove(at);
+        }
         self.close_if_over(sockets, id);
     }
 
     /// Stops giving calls to a connection, and closes it once it has none.
     pub fn retire(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
         if !std::mem::replace(&mut self.connections[id].is_retired, true) {
-            self.available(self.connections[id].route).retain(|it| *it != id);
+            self.available(self.connections[id].route).retain(|other| *other != id);
             self.close_if_over(sockets, id);
         }
     }

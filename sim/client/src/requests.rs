@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use detcd::member::io::StreamMessage;
+use detcd::member::io::{StreamKind, StreamMessage};
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detcd_wire::grpc;
@@ -18,6 +18,11 @@ use crate::convert::{self, Shape};
 
 /// How a request can end.
 pub const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
+
+/// The indices of `ENDINGS`.
+const SUCCEEDS: usize = 0;
+const IS_REFUSED: usize = 1;
+const IS_LOST: usize = 2;
 
 /// Client errors that mean no response arrived.
 const UNANSWERED: [&str; 2] = [errors::CONNECTION_LOST, detsim_spec::outcomes::TIMED_OUT];
@@ -57,10 +62,12 @@ pub fn reached(run: &RunRecord) -> Vec<String> {
 /// lost here.
 fn ending(operation: &Operation) -> usize {
     match &operation.outcome {
-        Some(Outcome::Ok(_)) => 0,
-        Some(Outcome::Fail(text)) if UNANSWERED.iter().any(|it| text.starts_with(it)) => 2,
-        Some(Outcome::Fail(_)) => 1,
-        Some(Outcome::Unknown(_)) | None => 2,
+        Some(Outcome::Ok(_)) => SUCCEEDS,
+        Some(Outcome::Fail(text)) if UNANSWERED.iter().any(|error| text.starts_with(error)) => {
+            IS_LOST
+        }
+        Some(Outcome::Fail(_)) => IS_REFUSED,
+        Some(Outcome::Unknown(_)) | None => IS_LOST,
     }
 }
 
@@ -80,7 +87,7 @@ fn requests(call: &Call) -> impl Iterator<Item = Shape> {
     }
     let more = more.into_iter().map(|request| {
         let message = StreamMessage::Watch(pb::WatchRequest { request_union: Some(request) });
-        Shape::Stream(detcd::member::io::StreamKind::Watch, Box::new(message))
+        Shape::Stream(StreamKind::Watch, Box::new(message))
     });
     let is_sent = !matches!(call, Call::Foreign { .. });
     is_sent.then(|| convert::shape(call)).into_iter().chain(more)
@@ -91,16 +98,22 @@ enum Field {
     Scalar(usize),
     /// One row for each value of the enum other than the default.
     Enum(BTreeMap<u64, usize>),
-    /// The field's own row, and the index of its message in `Api::messages`.
-    Message(usize, usize),
+    Message(Nested),
+}
+
+/// A method with its request, or a field that holds a message.
+struct Nested {
+    row: usize,
+    /// The index of the message in `Api::messages`.
+    message: usize,
 }
 
 /// The coverage table, built from the API's protobuf definitions.
 #[derive(Default)]
 struct Api {
     rows: Vec<String>,
-    /// The row of each method and the index of its request message, by the method's path.
-    methods: BTreeMap<String, (usize, usize)>,
+    /// The methods, by path.
+    methods: BTreeMap<String, Nested>,
     /// The fields of each message, by field number. A message has one entry for each method that
     /// can contain it.
     messages: Vec<BTreeMap<u32, Field>>,
@@ -114,8 +127,10 @@ impl Api {
                 let name = format!("{}.{}", service.name(), method.name());
                 let row = api.row(name.clone());
                 let message = api.message(&name, &method.input(), &mut BTreeMap::new());
-                api.methods
-                    .insert(format!("/{}/{}", service.full_name(), method.name()), (row, message));
+                api.methods.insert(
+                    format!("/{}/{}", service.full_name(), method.name()),
+                    Nested { row, message },
+                );
             }
         }
         api
@@ -145,14 +160,17 @@ impl Api {
             let name = format!("{method} {within}{}", field.name());
             let rows = match field.kind() {
                 Kind::Enum(values) => {
-                    let values = values.values().filter(|it| it.number() != 0 || field.is_list());
-                    let rows = values
-                        .map(|it| (it.number() as u64, self.row(format!("{name}={}", it.name()))));
+                    let values =
+                        values.values().filter(|value| value.number() != 0 || field.is_list());
+                    let rows = values.map(|value| {
+                        (value.number() as u64, self.row(format!("{name}={}", value.name())))
+                    });
                     Field::Enum(rows.collect())
                 }
-                Kind::Message(inner) => {
-                    Field::Message(self.row(name), self.message(method, &inner, known))
-                }
+                Kind::Message(inner) => Field::Message(Nested {
+                    row: self.row(name),
+                    message: self.message(method, &inner, known),
+                }),
                 _ => Field::Scalar(self.row(name)),
             };
             self.messages[index].insert(field.number(), rows);
@@ -163,7 +181,7 @@ impl Api {
     /// Marks the rows of a request.
     fn mark(&self, shape: &Shape, rows: &mut [bool]) {
         let Some((path, bytes)) = shape.encode() else { return };
-        let (row, message) = self.methods[path];
+        let Nested { row, message } = self.methods[path];
         rows[row] = true;
         self.mark_fields(message, &bytes[grpc::PREFIX_BYTES..], rows);
     }
@@ -183,14 +201,16 @@ impl Api {
             };
             match &self.messages[message][&number] {
                 Field::Scalar(row) => rows[*row] = true,
-                Field::Message(row, inner) => {
-                    rows[*row] = true;
-                    self.mark_fields(*inner, content, rows);
+                Field::Message(nested) => {
+                    rows[nested.row] = true;
+                    self.mark_fields(nested.message, content, rows);
                 }
                 Field::Enum(values) => {
                     while !content.is_empty() {
                         let value = decode_varint(&mut content).expect(VALID);
-                        values.get(&value).into_iter().for_each(|row| rows[*row] = true);
+                        if let Some(row) = values.get(&value) {
+                            rows[*row] = true;
+                        }
                     }
                 }
             }

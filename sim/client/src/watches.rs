@@ -25,8 +25,9 @@ pub(super) struct WatchState {
     progress_after: Duration,
     /// The client's read rate, or 0 if it is unlimited.
     drain_bytes_per_s: u64,
-    /// When the last message was consumed, and its header.
-    last: (Time, Header),
+    /// When the last message was consumed.
+    last_at: Time,
+    last_header: Header,
 }
 
 /// A stream that carries one or more watches.
@@ -54,7 +55,7 @@ pub(super) struct WatchStream {
 
 impl WatchState {
     pub fn closed(&self) -> Outcome {
-        Outcome::Ok(Reply { header: self.last.1, body: Body::WatchClosed })
+        Outcome::Ok(Reply { header: self.last_header, body: Body::WatchClosed })
     }
 }
 
@@ -68,15 +69,23 @@ impl WatchStream {
     /// Removes a watch. Returns whether others are left.
     pub fn leave(&mut self, op: OpId) -> bool {
         self.watches.remove(&op);
-        let id = self.id(op).filter(|_| !self.unanswered.contains(&op));
-        self.left.extend(id.map(|id| (id, op)));
-        self.assigned_ids.as_mut().map(|ids| ids.remove(&op));
+        if let Some(id) = self.id(op)
+            && !self.unanswered.contains(&op)
+        {
+            self.left.insert(id, op);
+        }
+        if let Some(ids) = &mut self.assigned_ids {
+            ids.remove(&op);
+        }
         !self.watches.is_empty()
     }
 
     /// The ID of a watch on a shared stream, once it has one.
     fn id(&self, op: OpId) -> Option<i64> {
-        self.assigned_ids.as_ref().map_or(Some(own_id(op)), |ids| ids.get(&op).copied())
+        match &self.assigned_ids {
+            Some(ids) => ids.get(&op).copied(),
+            None => Some(own_id(op)),
+        }
     }
 
     /// The request that cancels one watch on a shared stream. `None` if the watch has no ID yet; it
@@ -91,17 +100,22 @@ impl WatchStream {
         let is_answered = |op: &OpId| {
             self.assigned_ids.is_some() || [TO_ALL, own_id(*op)].contains(&response.watch_id)
         };
-        let op =
-            self.unanswered.iter().position(is_answered).and_then(|at| self.unanswered.remove(at));
-        let (Some(op), Some(ids), false) = (op, &mut self.assigned_ids, response.canceled) else {
+        let Some(at) = self.unanswered.iter().position(is_answered) else { return false };
+        let op = self.unanswered.remove(at).expect("the position was just found");
+        let Some(ids) = &mut self.assigned_ids else { return false };
+        if response.canceled {
             return false;
-        };
-        ids.extend(self.watches.get(&op).map(|op| (*op, response.watch_id)));
-        !self.watches.contains(&op)
+        }
+        let is_abandoned = !self.watches.contains(&op);
+        if !is_abandoned {
+            ids.insert(op, response.watch_id);
+        }
+        is_abandoned
     }
 }
 
-/// The ID that a client gives to a watch on a shared stream.
+/// The ID that a client gives to a watch on a shared stream. It is never 0, which asks the member
+/// to choose.
 fn own_id(op: OpId) -> i64 {
     i64::from(op.0) + 1
 }
@@ -122,15 +136,17 @@ impl Clients {
     pub(super) fn add_watch(
         &mut self,
         sockets: &mut impl Sockets,
-        (op, route): (OpId, Route),
+        op: OpId,
+        route: Route,
         watch: &Watch,
         shape: &mut Shape,
     ) -> (OpId, Awaited) {
         let mut name = op;
         let is_shared = watch.stream > 0;
+        // With dialects, every other stream leaves the choice of IDs to the member.
         let server_assigns_ids = self.pool.dialects.is_some() && watch.stream % 2 == 1;
         if is_shared {
-            let known = self.joinable.entry((route.0, watch.stream, watch.require_leader));
+            let known = self.joinable.entry((route.endpoint, watch.stream, watch.require_leader));
             let known = known.or_insert(op);
             if self.calls.get(known).is_none_or(|call| self.pool.is_retired(call.connection)) {
                 *known = op;
@@ -145,7 +161,8 @@ impl Clients {
             }
         }
         let stream = self.open_call(sockets, name, route).watches.get_or_insert_default();
-        (stream.is_shared, stream.requires_leader) = (is_shared, watch.require_leader);
+        stream.is_shared = is_shared;
+        stream.requires_leader = watch.require_leader;
         if server_assigns_ids {
             stream.assigned_ids.get_or_insert_default();
         }
@@ -155,7 +172,8 @@ impl Clients {
             is_created: false,
             progress_after: Duration::from_millis(watch.request_progress_ms),
             drain_bytes_per_s: watch.drain_bytes_per_s,
-            last: Default::default(),
+            last_at: Time::default(),
+            last_header: Header::default(),
         };
         (name, Awaited::Watch(Box::new(state)))
     }
@@ -188,7 +206,7 @@ impl Clients {
                 watches.filter(|op| stream.unanswered.front() == Some(op)).collect()
             }
             TO_ALL => {
-                watches.filter(|op| self.watch(*op).is_some_and(|it| it.is_created)).collect()
+                watches.filter(|op| self.watch(*op).is_some_and(|watch| watch.is_created)).collect()
             }
             id => watches.filter(|op| stream.id(*op) == Some(id)).collect(),
         }
@@ -208,10 +226,10 @@ impl Clients {
             return self.consume(sockets, name, response, bytes);
         }
         let watches = self.recipients(name, &response).into_iter().filter_map(|op| self.watch(op));
-        let rate = watches.map(|it| it.drain_bytes_per_s).filter(|rate| *rate > 0).min();
-        let takes = rate.map_or(0, |rate| bytes.max(1) * 1_000_000_000 / rate);
+        let rate = watches.map(|watch| watch.drain_bytes_per_s).filter(|rate| *rate > 0).min();
+        let takes_ns = rate.map_or(0, |rate| bytes.max(1) * 1_000_000_000 / rate);
         let stream = self.stream(name).expect("it was found");
-        let at = stream.free_at.max(sockets.now()).after(Duration::from_nanos(takes));
+        let at = stream.free_at.max(sockets.now()).after(Duration::from_nanos(takes_ns));
         stream.free_at = at;
         stream.unread.push_back((response, bytes));
         self.timers.push(Reverse((at, name, Timer::Drain)));
@@ -219,7 +237,9 @@ impl Clients {
 
     /// Lets a slow client consume the next response.
     pub(super) fn drain(&mut self, sockets: &mut impl Sockets, name: OpId) {
-        if let Some((response, bytes)) = self.stream(name).and_then(|it| it.unread.pop_front()) {
+        if let Some((response, bytes)) =
+            self.stream(name).and_then(|stream| stream.unread.pop_front())
+        {
             self.consume(sockets, name, response, bytes);
         }
     }
@@ -238,7 +258,9 @@ impl Clients {
         if response.created && stream.answered(&response) {
             sockets.send(self.calls[&name].connection, cancel(name, response.watch_id));
         }
-        watches.iter().for_each(|op| self.kept.add(*op, || response.encode_to_vec()));
+        for op in &watches {
+            self.kept.add(*op, || response.encode_to_vec());
+        }
         if let Some(op) = late {
             self.events
                 .push_back(ClientEvent::Watched(op, convert::watch_message(response.clone())));
@@ -249,21 +271,26 @@ impl Clients {
         for (&op, message) in watches.iter().zip(messages) {
             let pending = self.pending.get_mut(&op).expect("a stream's watches are pending");
             let Awaited::Watch(watch) = &mut pending.awaited else { unreachable!("it is a watch") };
-            watch.last = (now, header);
+            watch.last_at = now;
+            watch.last_header = header;
             if !std::mem::replace(&mut watch.is_created, true) && !watch.progress_after.is_zero() {
                 self.timers.push(Reverse((now.after(watch.progress_after), op, Timer::Progress)));
             }
             self.events.push_back(ClientEvent::Watched(op, message));
         }
         self.consumed(sockets, name, bytes);
-        watches.into_iter().filter(|_| has_ended).for_each(|op| self.close_watch(sockets, op));
+        if has_ended {
+            for op in watches {
+                self.close_watch(sockets, op);
+            }
+        }
     }
 
     /// Requests progress on a watch if it has been idle for long enough.
     pub(super) fn request_progress(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let Some(watch) = self.watch(op) else { return };
         let now = sockets.now();
-        let mut due = watch.last.0.after(watch.progress_after);
+        let mut due = watch.last_at.after(watch.progress_after);
         if due <= now {
             due = now.after(watch.progress_after);
             let name = self.pending[&op].call;

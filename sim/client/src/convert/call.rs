@@ -15,7 +15,7 @@ use super::reply::{alarm, permission};
 #[error("it {0}")]
 pub struct Inexpressible(&'static str);
 
-/// Converts a unary request to a call. Returns `None` for a read that no checker examines.
+/// Converts a unary request to a call. Returns `None` for a malformed request that has no effect.
 ///
 /// # Errors
 ///
@@ -27,95 +27,121 @@ pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
         Request::Put(put) => Call::Put(put_call(put)),
         Request::DeleteRange(delete) => Call::DeleteRange(delete_call(delete)),
         Request::Txn(txn) => txn_call(txn).into(),
-        Request::Compact(it) => Call::Compact { revision: it.revision, physical: it.physical },
-        Request::LeaseGrant(it) => Call::LeaseGrant { id: it.id, ttl_s: it.ttl },
-        Request::LeaseRevoke(it) => Call::LeaseRevoke { id: it.id },
-        Request::LeaseTimeToLive(it) => Call::LeaseTimeToLive { id: it.id, keys: it.keys },
+        Request::Compact(request) => {
+            Call::Compact { revision: request.revision, physical: request.physical }
+        }
+        Request::LeaseGrant(request) => Call::LeaseGrant { id: request.id, ttl_s: request.ttl },
+        Request::LeaseRevoke(request) => Call::LeaseRevoke { id: request.id },
+        Request::LeaseTimeToLive(request) => {
+            Call::LeaseTimeToLive { id: request.id, keys: request.keys }
+        }
         Request::LeaseLeases(_) => Call::LeaseLeases,
-        Request::MemberAdd(it) => {
-            Call::MemberAdd { peer_urls: it.peer_ur_ls, is_learner: it.is_learner }
+        Request::MemberAdd(request) => {
+            Call::MemberAdd { peer_urls: request.peer_ur_ls, is_learner: request.is_learner }
         }
-        Request::MemberRemove(it) => Call::MemberRemove { id: it.id },
-        Request::MemberUpdate(it) => Call::MemberUpdate { id: it.id, peer_urls: it.peer_ur_ls },
-        Request::MemberPromote(it) => Call::MemberPromote { id: it.id },
-        Request::MemberList(it) => Call::MemberList { linearizable: it.linearizable },
-        Request::MoveLeader(it) => Call::MoveLeader { target: it.target_id },
+        Request::MemberRemove(request) => Call::MemberRemove { id: request.id },
+        Request::MemberUpdate(request) => {
+            Call::MemberUpdate { id: request.id, peer_urls: request.peer_ur_ls }
+        }
+        Request::MemberPromote(request) => Call::MemberPromote { id: request.id },
+        Request::MemberList(request) => Call::MemberList { linearizable: request.linearizable },
+        Request::MoveLeader(request) => Call::MoveLeader { target: request.target_id },
         Request::Status(_) => Call::Status,
-        Request::HashKv(it) => Call::HashKv { revision: it.revision },
+        Request::HashKv(request) => Call::HashKv { revision: request.revision },
         Request::Hash(_) => Call::Hash,
-        Request::Alarm(it) => return Ok(alarm_call(&it)),
+        Request::Alarm(request) => return Ok(alarm_call(&request)),
         Request::Defragment(_) => Call::Defragment,
-        Request::Downgrade(it) => {
+        Request::Downgrade(request) => {
             use DowngradeAction::{Cancel, Enable, Validate};
-            let action = [Enable, Cancel].into_iter().find(|known| *known as i32 == it.action);
-            Call::Downgrade { action: action.unwrap_or(Validate), version: it.version }
+            // An unknown action changes nothing, just like a validation.
+            let action = [Enable, Cancel].into_iter().find(|known| *known as i32 == request.action);
+            Call::Downgrade { action: action.unwrap_or(Validate), version: request.version }
         }
-        Request::Authenticate(it) => Call::Authenticate { user: it.name, password: it.password },
-        Request::Auth(it) => return Ok(auth_call(*it).map(|call| Call::Auth(Box::new(call)))),
-        Request::Lock(it) => concurrency(ConcurrencyCall::Lock(contender(it.name, it.lease)?)),
-        Request::Unlock(it) => concurrency(ConcurrencyCall::Unlock(owner_of(it.key)?)),
-        Request::Campaign(it) => {
-            let contender = contender(it.name, it.lease)?;
-            concurrency(ConcurrencyCall::Campaign { contender, value: it.value.into() })
+        Request::Authenticate(request) => {
+            Call::Authenticate { user: request.name, password: request.password }
         }
-        Request::Proclaim(it) => {
-            let (contender, create_revision) = leader(it.leader)?;
-            let value = it.value.into();
+        Request::Auth(request) => {
+            return Ok(auth_call(*request).map(|call| Call::Auth(Box::new(call))));
+        }
+        Request::Lock(request) => {
+            concurrency(ConcurrencyCall::Lock(contender(request.name, request.lease)?))
+        }
+        Request::Unlock(request) => concurrency(ConcurrencyCall::Unlock(owner_of(request.key)?)),
+        Request::Campaign(request) => {
+            let contender = contender(request.name, request.lease)?;
+            concurrency(ConcurrencyCall::Campaign { contender, value: request.value.into() })
+        }
+        Request::Proclaim(request) => {
+            let (contender, create_revision) = leader(request.leader)?;
+            let value = request.value.into();
             concurrency(ConcurrencyCall::Proclaim { contender, create_revision, value })
         }
-        Request::Resign(it) => {
-            let (contender, create_revision) = leader(it.leader)?;
+        Request::Resign(request) => {
+            let (contender, create_revision) = leader(request.leader)?;
             concurrency(ConcurrencyCall::Resign { contender, create_revision })
         }
-        Request::Leader(it) => concurrency(ConcurrencyCall::Leader { name: it.name.into() }),
+        Request::Leader(request) => {
+            concurrency(ConcurrencyCall::Leader { name: request.name.into() })
+        }
     }))
 }
 
 fn contender(name: bytes::Bytes, lease: i64) -> Result<Contender, Inexpressible> {
-    let contender = Some(Contender { name: name.into(), lease }).filter(|_| lease != 0);
-    contender.ok_or(Inexpressible("calls the lock or the election service without a lease"))
+    if lease == 0 {
+        return Err(Inexpressible("calls the lock or the election service without a lease"));
+    }
+    Ok(Contender { name: name.into(), lease })
 }
 
 /// Parses the key of a lock or an election, which has the form `NAME/LEASE`.
 fn owner_of(key: bytes::Bytes) -> Result<Contender, Inexpressible> {
     let owner = key.iter().rposition(|byte| *byte == b'/').and_then(|slash| {
         let lease = i64::from_str_radix(str::from_utf8(&key[slash + 1..]).ok()?, 16).ok()?;
-        contender(key.slice(..slash), lease).ok().filter(|it| *it.key().0 == *key)
+        // The key must be spelled exactly as the server would spell it.
+        contender(key.slice(..slash), lease).ok().filter(|owner| *owner.key().0 == *key)
     });
     owner.ok_or(Inexpressible("names a lock or election key that is not of the form NAME/LEASE"))
 }
 
+/// The owner and the create revision of an election key. A missing key is refused like an empty one.
 fn leader(key: Option<v3electionpb::LeaderKey>) -> Result<(Contender, i64), Inexpressible> {
     let key = key.unwrap_or_default();
     Ok((owner_of(key.key)?, key.rev))
 }
 
+/// Returns `None` for a grant without a permission, which etcd refuses.
 pub(super) fn auth_call(request: AuthRequest) -> Option<AuthCall> {
     Some(match request {
         AuthRequest::Enable(_) => AuthCall::Enable,
         AuthRequest::Disable(_) => AuthCall::Disable,
         AuthRequest::Status(_) => AuthCall::Status,
-        AuthRequest::UserAdd(it) => AuthCall::UserAdd { user: it.name, password: it.password },
-        AuthRequest::UserDelete(it) => AuthCall::UserDelete { user: it.name },
-        AuthRequest::UserChangePassword(it) => {
-            AuthCall::UserPassword { user: it.name, password: it.password }
+        AuthRequest::UserAdd(request) => {
+            AuthCall::UserAdd { user: request.name, password: request.password }
         }
-        AuthRequest::UserGrantRole(it) => AuthCall::UserGrant { user: it.user, role: it.role },
-        AuthRequest::UserRevokeRole(it) => AuthCall::UserRevoke { user: it.name, role: it.role },
-        AuthRequest::RoleAdd(it) => AuthCall::RoleAdd { role: it.name },
-        AuthRequest::RoleDelete(it) => AuthCall::RoleDelete { role: it.role },
-        AuthRequest::RoleGrantPermission(it) => {
-            let Permission { key, range_end, right } = permission(it.perm?);
-            AuthCall::RoleGrant { role: it.name, right, key, range_end }
+        AuthRequest::UserDelete(request) => AuthCall::UserDelete { user: request.name },
+        AuthRequest::UserChangePassword(request) => {
+            AuthCall::UserPassword { user: request.name, password: request.password }
         }
-        AuthRequest::RoleRevokePermission(it) => AuthCall::RoleRevoke {
-            role: it.role,
-            key: it.key.into(),
-            range_end: it.range_end.into(),
+        AuthRequest::UserGrantRole(request) => {
+            AuthCall::UserGrant { user: request.user, role: request.role }
+        }
+        AuthRequest::UserRevokeRole(request) => {
+            AuthCall::UserRevoke { user: request.name, role: request.role }
+        }
+        AuthRequest::RoleAdd(request) => AuthCall::RoleAdd { role: request.name },
+        AuthRequest::RoleDelete(request) => AuthCall::RoleDelete { role: request.role },
+        AuthRequest::RoleGrantPermission(request) => {
+            let Permission { key, range_end, right } = permission(request.perm?);
+            AuthCall::RoleGrant { role: request.name, right, key, range_end }
+        }
+        AuthRequest::RoleRevokePermission(request) => AuthCall::RoleRevoke {
+            role: request.role,
+            key: request.key.into(),
+            range_end: request.range_end.into(),
         },
-        AuthRequest::UserGet(it) => AuthCall::UserGet { user: it.name },
+        AuthRequest::UserGet(request) => AuthCall::UserGet { user: request.name },
         AuthRequest::UserList(_) => AuthCall::UserList,
-        AuthRequest::RoleGet(it) => AuthCall::RoleGet { role: it.role },
+        AuthRequest::RoleGet(request) => AuthCall::RoleGet { role: request.role },
         AuthRequest::RoleList(_) => AuthCall::RoleList,
     })
 }
@@ -136,6 +162,7 @@ pub fn watch_call(create: pb::WatchCreateRequest) -> Watch {
     }
 }
 
+/// Returns `None` for a change of the alarm type `NONE`, which has no effect.
 pub(super) fn alarm_call(request: &pb::AlarmRequest) -> Option<Call> {
     use pb::alarm_request::AlarmAction;
     let entry = || {
@@ -229,11 +256,13 @@ fn compare(compare: pb::Compare) -> Compare {
     };
     // etcd compares with zero if the operand is missing, or does not match the target.
     let target = match (compare.target(), compare.target_union) {
-        (CompareTarget::Version, Some(TargetUnion::Version(it))) => Target::Version(it),
-        (CompareTarget::Create, Some(TargetUnion::CreateRevision(it))) => Target::Create(it),
-        (CompareTarget::Mod, Some(TargetUnion::ModRevision(it))) => Target::Mod(it),
-        (CompareTarget::Value, Some(TargetUnion::Value(it))) => Target::Value(it.into()),
-        (CompareTarget::Lease, Some(TargetUnion::Lease(it))) => Target::Lease(it),
+        (CompareTarget::Version, Some(TargetUnion::Version(operand))) => Target::Version(operand),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(operand))) => {
+            Target::Create(operand)
+        }
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(operand))) => Target::Mod(operand),
+        (CompareTarget::Value, Some(TargetUnion::Value(operand))) => Target::Value(operand.into()),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(operand))) => Target::Lease(operand),
         (CompareTarget::Version, _) => Target::Version(0),
         (CompareTarget::Create, _) => Target::Create(0),
         (CompareTarget::Mod, _) => Target::Mod(0),

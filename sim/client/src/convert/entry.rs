@@ -57,9 +57,12 @@ fn decode_v2(data: &Bytes) -> Decoded {
     )
 }
 
+/// The cluster version that an old leader sets through v2.
 fn v2_version(request: &v2pb::Request) -> Option<Command> {
-    let minor = Release::minor_of(request.val()).filter(|_| request.path() == "/0/version");
-    minor.map(Command::ClusterVersion)
+    if request.path() != "/0/version" {
+        return None;
+    }
+    Release::minor_of(request.val()).map(Command::ClusterVersion)
 }
 
 /// The attributes that a member publishes through v2 in a cluster with old members.
@@ -77,7 +80,7 @@ fn v2_attributes(request: &v2pb::Request) -> Option<Command> {
     Some(Command::Attributes { member, name, client_urls: client_urls.unwrap_or_default() })
 }
 
-/// The context of a configuration change: the affected member.
+/// The context of a configuration change: the affected member. Go writes an empty list as `null`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Context {
@@ -100,6 +103,7 @@ fn membership_change(change: &raftpb::ConfChange) -> Option<MembershipChange> {
         return Some(MembershipChange::Remove(member));
     }
     let context = serde_json::from_slice(change.context.as_deref().unwrap_or_default());
+    // Without a context that describes the member, the change says only which ID it adds.
     let Some(context) = context.ok().filter(|context: &Context| context.id == member) else {
         let is_learner = change.r#type() == Kind::ConfChangeAddLearnerNode;
         let is_addition = is_learner || change.r#type() == Kind::ConfChangeAddNode;
@@ -151,18 +155,20 @@ fn command(mut request: pb::InternalRaftRequest) -> Command {
             client_urls: attributes.client_urls,
         };
     }
-    if let Some(minor) = request.cluster_version_set.and_then(|it| Release::minor_of(&it.ver)) {
+    if let Some(minor) = request.cluster_version_set.and_then(|set| Release::minor_of(&set.ver)) {
         return Command::ClusterVersion(minor);
     }
     if let Some(downgrade) = request.downgrade_info_set {
         return Command::Downgrade(Release::minor_of(&downgrade.ver).filter(|_| downgrade.enabled));
     }
     if let Some(batch) = request.lease_checkpoint {
-        let leases = batch.checkpoints.iter().map(|it| (it.id, it.remaining_ttl));
+        let leases = batch.checkpoints.iter().map(|lease| (lease.id, lease.remaining_ttl));
         return Command::LeaseCheckpoints(leases.collect());
     }
     let what = match request.alarm {
-        Some(it) => format!("alarm {} of {:x}, action {}", it.alarm, it.member_id, it.action),
+        Some(pb::AlarmRequest { alarm, member_id, action }) => {
+            format!("alarm {alarm} of {member_id:x}, action {action}")
+        }
         None => "request of another service".to_owned(),
     };
     Command::Internal { what }
@@ -193,7 +199,7 @@ fn take_call(request: &mut pb::InternalRaftRequest) -> Option<Call> {
 
 fn take_auth_change(request: &mut pb::InternalRaftRequest) -> Option<AuthRequest> {
     fn take<T>(field: &mut Option<Box<T>>, kind: fn(T) -> AuthRequest) -> Option<AuthRequest> {
-        field.take().map(|it| kind(*it))
+        field.take().map(|request| kind(*request))
     }
     take(&mut request.auth_enable, AuthRequest::Enable)
         .or_else(|| take(&mut request.auth_disable, AuthRequest::Disable))

@@ -1,7 +1,8 @@
 //! Conversions between the record's types and etcd's protobuf types: calls to requests and back,
 //! responses to replies, log entries to commands.
 //!
-//! Conversions never add, default or repair anything, because the checkers examine their results.
+//! Conversions never repair anything, because the checkers examine their results. As in protobuf, a
+//! missing message, such as a header, reads as one whose fields are all zero.
 
 mod call;
 mod entry;
@@ -20,7 +21,8 @@ pub use request::{Shape, shape};
 /// run. `collect` would reuse the decoder's buffer, which has room for at least four of the
 /// decoder's larger items.
 fn exact<T>(items: impl Iterator<Item = T>) -> Vec<T> {
-    let mut all = Vec::with_capacity(items.size_hint().1.unwrap_or(0));
+    let (_, upper_bound) = items.size_hint();
+    let mut all = Vec::with_capacity(upper_bound.expect("the items come from a vector"));
     all.extend(items);
     all
 }

@@ -7,87 +7,103 @@ use detsim_record::{
     Permission, RangeReply, Reply, Right, TxnOpReply, TxnReply, WatchMessage,
 };
 
-/// Converts a unary response. Returns `None` if a required field is missing.
+/// Converts a unary response. Returns `None` if the response to `Leader` lacks its key.
 pub fn reply(response: Response) -> Option<Reply> {
     let (header, body) = match response {
-        Response::Range(mut r) => (r.header.take(), Body::Range(range_reply(r))),
-        Response::Put(r) => (r.header, Body::Put { prev_kv: r.prev_kv.map(key_value) }),
-        Response::DeleteRange(r) => {
-            let prev_kvs = r.prev_kvs.into_iter().map(key_value).collect();
-            (r.header, Body::DeleteRange { deleted: r.deleted, prev_kvs })
+        Response::Range(mut response) => {
+            (response.header.take(), Body::Range(range_reply(response)))
         }
-        Response::Txn(mut r) => (r.header.take(), Body::Txn(txn_reply(r))),
-        Response::Compact(r) => (r.header, Body::Compact),
-        Response::LeaseGrant(r) => (r.header, Body::LeaseGrant { id: r.id, ttl_s: r.ttl }),
-        Response::LeaseRevoke(r) => (r.header, Body::LeaseRevoke),
-        Response::LeaseTimeToLive(r) => {
+        Response::Put(response) => {
+            (response.header, Body::Put { prev_kv: response.prev_kv.map(key_value) })
+        }
+        Response::DeleteRange(response) => {
+            let prev_kvs = response.prev_kvs.into_iter().map(key_value).collect();
+            (response.header, Body::DeleteRange { deleted: response.deleted, prev_kvs })
+        }
+        Response::Txn(mut response) => (response.header.take(), Body::Txn(txn_reply(response))),
+        Response::Compact(response) => (response.header, Body::Compact),
+        Response::LeaseGrant(response) => {
+            (response.header, Body::LeaseGrant { id: response.id, ttl_s: response.ttl })
+        }
+        Response::LeaseRevoke(response) => (response.header, Body::LeaseRevoke),
+        Response::LeaseTimeToLive(response) => {
             let body = Body::LeaseTimeToLive {
-                id: r.id,
-                ttl_s: r.ttl,
-                granted_ttl_s: r.granted_ttl,
-                keys: r.keys.into_iter().map(Blob::from).collect(),
+                id: response.id,
+                ttl_s: response.ttl,
+                granted_ttl_s: response.granted_ttl,
+                keys: response.keys.into_iter().map(Blob::from).collect(),
             };
-            (r.header, body)
+            (response.header, body)
         }
-        Response::LeaseLeases(r) => {
-            (r.header, Body::LeaseLeases { ids: r.leases.iter().map(|lease| lease.id).collect() })
+        Response::LeaseLeases(response) => (
+            response.header,
+            Body::LeaseLeases { ids: response.leases.iter().map(|lease| lease.id).collect() },
+        ),
+        Response::MemberAdd(response) => {
+            let added = response.member.map(|member| member.id);
+            (response.header, Body::Members { added, members: members(response.members) })
         }
-        Response::MemberAdd(r) => {
-            let added = r.member.map(|member| member.id);
-            (r.header, Body::Members { added, members: members(r.members) })
-        }
-        Response::MemberRemove(r) => (r.header, member_list(r.members)),
-        Response::MemberUpdate(r) => (r.header, member_list(r.members)),
-        Response::MemberPromote(r) => (r.header, member_list(r.members)),
-        Response::MemberList(r) => (r.header, member_list(r.members)),
-        Response::MoveLeader(r) => (r.header, Body::MoveLeader),
-        Response::Status(r) => {
+        Response::MemberRemove(response) => (response.header, member_list(response.members)),
+        Response::MemberUpdate(response) => (response.header, member_list(response.members)),
+        Response::MemberPromote(response) => (response.header, member_list(response.members)),
+        Response::MemberList(response) => (response.header, member_list(response.members)),
+        Response::MoveLeader(response) => (response.header, Body::MoveLeader),
+        Response::Status(response) => {
             let body = Body::Status {
-                leader: r.leader,
-                raft_index: r.raft_index,
-                raft_applied_index: r.raft_applied_index,
-                is_learner: r.is_learner,
+                leader: response.leader,
+                raft_index: response.raft_index,
+                raft_applied_index: response.raft_applied_index,
+                is_learner: response.is_learner,
             };
-            (r.header, body)
+            (response.header, body)
         }
-        Response::HashKv(r) => {
+        Response::HashKv(response) => {
             let body = Body::HashKv {
-                hash: r.hash,
-                compact_revision: r.compact_revision,
-                hash_revision: r.hash_revision,
+                hash: response.hash,
+                compact_revision: response.compact_revision,
+                hash_revision: response.hash_revision,
             };
-            (r.header, body)
+            (response.header, body)
         }
-        Response::Alarm(r) => (r.header, Body::Alarms(alarms(&r.alarms))),
-        Response::Defragment(r) => (r.header, Body::Defragment),
-        Response::Downgrade(r) => (r.header, Body::Downgrade { version: r.version }),
+        Response::Alarm(response) => (response.header, Body::Alarms(alarms(&response.alarms))),
+        Response::Defragment(response) => (response.header, Body::Defragment),
+        Response::Downgrade(response) => {
+            (response.header, Body::Downgrade { version: response.version })
+        }
         Response::Auth(mut response) => (response.header_mut().take(), auth(response)),
-        Response::Lock(r) => {
-            (r.header, Body::Acquired { key: r.key.into(), create_revision: None })
+        Response::Lock(response) => {
+            (response.header, Body::Acquired { key: response.key.into(), create_revision: None })
         }
-        Response::Campaign(r) => {
-            let leader = r.leader.unwrap_or_default();
-            (r.header, Body::Acquired { key: leader.key.into(), create_revision: Some(leader.rev) })
+        Response::Campaign(response) => {
+            let leader = response.leader.unwrap_or_default();
+            (
+                response.header,
+                Body::Acquired { key: leader.key.into(), create_revision: Some(leader.rev) },
+            )
         }
-        Response::Leader(r) => (r.header, Body::Leader(Box::new(key_value(r.kv?)))),
-        Response::Unlock(r) => (r.header, Body::Concurrency),
-        Response::Proclaim(r) => (r.header, Body::Concurrency),
-        Response::Resign(r) => (r.header, Body::Concurrency),
-        Response::Hash(r) => (r.header, Body::Hash(r.hash)),
+        Response::Leader(response) => {
+            (response.header, Body::Leader(Box::new(key_value(response.kv?))))
+        }
+        Response::Unlock(response) => (response.header, Body::Concurrency),
+        Response::Proclaim(response) => (response.header, Body::Concurrency),
+        Response::Resign(response) => (response.header, Body::Concurrency),
+        Response::Hash(response) => (response.header, Body::Hash(response.hash)),
     };
     Some(Reply { header: self::header(header), body })
 }
 
 fn auth(response: AuthResponse) -> Body {
     match response {
-        AuthResponse::Authenticate(r) => Body::Authenticated { token: r.token },
-        AuthResponse::Status(r) => {
-            Body::AuthStatus { is_enabled: r.enabled, revision: r.auth_revision }
+        AuthResponse::Authenticate(response) => Body::Authenticated { token: response.token },
+        AuthResponse::Status(response) => {
+            Body::AuthStatus { is_enabled: response.enabled, revision: response.auth_revision }
         }
-        AuthResponse::UserGet(r) => Body::Names(r.roles),
-        AuthResponse::UserList(r) => Body::Names(r.users),
-        AuthResponse::RoleList(r) => Body::Names(r.roles),
-        AuthResponse::RoleGet(r) => Body::Permissions(r.perm.into_iter().map(permission).collect()),
+        AuthResponse::UserGet(response) => Body::Names(response.roles),
+        AuthResponse::UserList(response) => Body::Names(response.users),
+        AuthResponse::RoleList(response) => Body::Names(response.roles),
+        AuthResponse::RoleGet(response) => {
+            Body::Permissions(response.perm.into_iter().map(permission).collect())
+        }
         AuthResponse::Done(_) => Body::Auth,
     }
 }
@@ -193,20 +209,20 @@ fn txn_reply(response: pb::TxnResponse) -> TxnReply {
 fn op_reply(op: pb::ResponseOp) -> Option<TxnOpReply> {
     use pb::response_op::Response as Wire;
     Some(match op.response? {
-        Wire::ResponseRange(mut r) => {
-            let revision = header(r.header.take()).revision;
-            TxnOpReply::Range { revision, reply: range_reply(r) }
+        Wire::ResponseRange(mut response) => {
+            let revision = header(response.header.take()).revision;
+            TxnOpReply::Range { revision, reply: range_reply(response) }
         }
-        Wire::ResponsePut(r) => TxnOpReply::Put {
-            revision: header(r.header).revision,
-            prev_kv: r.prev_kv.map(key_value),
+        Wire::ResponsePut(response) => TxnOpReply::Put {
+            revision: header(response.header).revision,
+            prev_kv: response.prev_kv.map(key_value),
         },
-        Wire::ResponseDeleteRange(r) => TxnOpReply::DeleteRange {
-            revision: header(r.header).revision,
-            deleted: r.deleted,
-            prev_kvs: r.prev_kvs.into_iter().map(key_value).collect(),
+        Wire::ResponseDeleteRange(response) => TxnOpReply::DeleteRange {
+            revision: header(response.header).revision,
+            deleted: response.deleted,
+            prev_kvs: response.prev_kvs.into_iter().map(key_value).collect(),
         },
-        Wire::ResponseTxn(r) => TxnOpReply::Txn(txn_reply(*r)),
+        Wire::ResponseTxn(response) => TxnOpReply::Txn(txn_reply(*response)),
     })
 }
 
@@ -230,16 +246,16 @@ fn members(list: Vec<pb::Member>) -> Vec<MemberEntry> {
 /// metrics.
 pub fn page(status: u16, body: &[u8]) -> Outcome {
     let text = String::from_utf8_lossy(body);
-    let body = match (status, text.starts_with("# ").then(|| Metrics::read(&text))) {
-        (200, None) => Body::Page(text.trim_end().to_owned()),
-        (200, Some(Ok(metrics))) => Body::Metrics(Box::new(metrics)),
-        (200, Some(Err(line))) => return Outcome::Fail(format!("`{line}` is not a metric")),
-        _ => {
-            return Outcome::Fail(format!(
-                "HTTP {status}: {}",
-                text.trim_end().replace('\n', "; ")
-            ));
+    if status != 200 {
+        return Outcome::Fail(format!("HTTP {status}: {}", text.trim_end().replace('\n', "; ")));
+    }
+    let body = if text.starts_with("# ") {
+        match Metrics::read(&text) {
+            Ok(metrics) => Body::Metrics(Box::new(metrics)),
+            Err(line) => return Outcome::Fail(format!("`{line}` is not a metric")),
         }
+    } else {
+        Body::Page(text.trim_end().to_owned())
     };
     Outcome::Ok(Reply { header: Header::default(), body })
 }

@@ -23,7 +23,12 @@ pub enum Shape {
     Page(String),
 }
 
-/// Converts a call to the request that the client sends.
+/// Converts a call to the request that the client sends. The record's enums, such as sort orders
+/// and rights, have the numbers of their protobuf counterparts, and are converted by casts.
+///
+/// # Panics
+///
+/// If the call is `Call::Foreign`, which only an imported history has.
 pub fn shape(call: &Call) -> Shape {
     let request = match call {
         Call::Range(range) if range.streamed => {
@@ -130,9 +135,11 @@ fn concurrency_request(requested: &ConcurrencyCall) -> Shape {
         })
     };
     Shape::Unary(Box::new(match requested {
-        ConcurrencyCall::Lock(it) => Request::Lock(v3lockpb::LockRequest { name, lease: it.lease }),
-        ConcurrencyCall::Unlock(it) => {
-            Request::Unlock(v3lockpb::UnlockRequest { key: it.key().0.to_bytes() })
+        ConcurrencyCall::Lock(contender) => {
+            Request::Lock(v3lockpb::LockRequest { name, lease: contender.lease })
+        }
+        ConcurrencyCall::Unlock(owner) => {
+            Request::Unlock(v3lockpb::UnlockRequest { key: owner.key().0.to_bytes() })
         }
         ConcurrencyCall::Campaign { contender, .. } => {
             Request::Campaign(v3electionpb::CampaignRequest { name, lease: contender.lease, value })

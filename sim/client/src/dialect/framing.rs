@@ -23,7 +23,12 @@ const HAS_PRIORITY: u8 = 0x20;
 const PAYLOAD_MAX: usize = 16_384;
 /// The content of a priority: no parent stream, and a weight of 16.
 const NO_DEPENDENCY: [u8; 5] = [0, 0, 0, 0, 15];
-const TABLE_SIZES: [u32; 4] = [0, 100, 300, 4_096];
+/// The initial size of an HPACK table (RFC 9113, section 6.5.2).
+const TABLE_BYTES: u32 = 4_096;
+/// The table sizes to choose from. The small ones hold few fields, and so force evictions.
+const TABLE_SIZES: [u32; 4] = [0, 100, 300, TABLE_BYTES];
+/// The most that padding adds to a frame: a length byte, and up to 255 zeros.
+const PADDING_BYTES_MAX: usize = 256;
 
 /// Chooses the layout of each request's frames at random.
 #[derive(Debug)]
@@ -37,7 +42,7 @@ pub struct DrawnFramer {
     usual_flags: Option<u8>,
 }
 
-fn write(out: &mut Vec<u8>, (kind, flags): (u8, u8), stream: u32, payload: &[u8]) {
+fn write(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
     out.extend_from_slice(&[kind, flags]);
     out.extend_from_slice(&stream.to_be_bytes());
@@ -47,23 +52,24 @@ fn write(out: &mut Vec<u8>, (kind, flags): (u8, u8), stream: u32, payload: &[u8]
 impl DrawnFramer {
     pub fn new(mut dialect: Dialect) -> DrawnFramer {
         let usual = Encoder::BEST_FORMAT | Encoder::WITH_INDEXING;
+        // The two lowest flags choose Huffman coding for the name and for the value.
         let usual_flags = dialect.one_in(2).then(|| usual | dialect.stream.below(4) as u8);
-        DrawnFramer { dialect, encoder: Encoder::default(), table_limit: 4_096, usual_flags }
+        DrawnFramer { dialect, encoder: Encoder::default(), table_limit: TABLE_BYTES, usual_flags }
     }
 
     /// Occasionally writes a frame that must not affect any response.
     fn maybe_extra_frame(&mut self, out: &mut Vec<u8>, stream: u32) {
         match self.dialect.stream.below(32) {
-            0 => write(out, (PRIORITY, 0), stream, &NO_DEPENDENCY),
-            1 => write(out, (UNASSIGNED, 0xff), 0, b"ignored"),
+            0 => write(out, PRIORITY, 0, stream, &NO_DEPENDENCY),
+            1 => write(out, UNASSIGNED, 0xff, 0, b"ignored"),
             2 => {
                 // The settings are the HPACK table size for responses, the largest frame size, and
                 // an unknown one.
                 let table = *self.dialect.stream.pick(&TABLE_SIZES);
                 let settings = [(1_u16, table), (5, 1 << 20), (0xfe03, 1)];
-                let each =
-                    settings.map(|(id, it)| [&id.to_be_bytes()[..], &it.to_be_bytes()].concat());
-                write(out, (SETTINGS, 0), 0, &each.concat());
+                let each = settings
+                    .map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat());
+                write(out, SETTINGS, 0, 0, &each.concat());
             }
             _ => {}
         }
@@ -78,6 +84,7 @@ impl DrawnFramer {
                 .expect("the table size is within the encoder's limit");
         }
         for (name, value) in fields {
+            // Draw any combination of the encoder's five flags.
             let flags = self.usual_flags.unwrap_or_else(|| self.dialect.stream.below(32) as u8);
             let field = (name.as_bytes().to_vec(), value.as_bytes().to_vec(), flags);
             self.encoder.encode(field, &mut block).expect("HPACK can encode any bytes");
@@ -87,7 +94,7 @@ impl DrawnFramer {
 
     /// Pads one payload in eight with at most `spare` bytes. Also returns the `PADDED` flag, or 0.
     fn padded(&mut self, payload: &[u8], spare: usize) -> (Vec<u8>, u8) {
-        let spare = spare.min(PAYLOAD_MAX - payload.len()).min(256);
+        let spare = spare.min(PAYLOAD_MAX - payload.len()).min(PADDING_BYTES_MAX);
         if spare == 0 || !self.dialect.one_in(8) {
             return (payload.to_vec(), 0);
         }
@@ -105,30 +112,39 @@ impl Framer for DrawnFramer {
         self.maybe_extra_frame(out, stream);
         let block = self.block(fields);
         let parts = self.dialect.parts(&block);
-        let mut parts = parts.iter().flat_map(|it| it.chunks(PAYLOAD_MAX / 2)).peekable();
+        // Half a frame leaves room for a priority and for padding.
+        let mut parts = parts.iter().flat_map(|part| part.chunks(PAYLOAD_MAX / 2)).peekable();
         let mut first = parts.next().expect("a request has fields").to_vec();
         let mut flags = if parts.peek().is_none() { END_HEADERS } else { 0 };
         if self.dialect.one_in(8) {
-            (first, flags) = ([&NO_DEPENDENCY[..], &first].concat(), flags | HAS_PRIORITY);
+            first = [&NO_DEPENDENCY[..], &first].concat();
+            flags |= HAS_PRIORITY;
         }
         let (first, padded) = self.padded(&first, usize::MAX);
-        write(out, (HEADERS, flags | padded), stream, &first);
+        write(out, HEADERS, flags | padded, stream, &first);
         while let Some(part) = parts.next() {
             let flags = if parts.peek().is_none() { END_HEADERS } else { 0 };
-            write(out, (CONTINUATION, flags), stream, part);
+            write(out, CONTINUATION, flags, stream, part);
         }
     }
 
-    fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), spare: usize) -> usize {
-        let mut parts = self.dialect.parts(data.0);
+    fn data(
+        &mut self,
+        out: &mut Vec<u8>,
+        stream: u32,
+        data: &[u8],
+        is_last: bool,
+        spare: usize,
+    ) -> usize {
+        let mut parts = self.dialect.parts(data);
         let mut padding = 0;
-        if data.1 && !data.0.is_empty() && self.dialect.one_in(4) {
+        if is_last && !data.is_empty() && self.dialect.one_in(4) {
             parts.push(&[]);
         }
         for (count, part) in (1..).zip(&parts) {
             let (payload, padded) = self.padded(part, spare - padding);
-            let ends = if data.1 && count == parts.len() { END_STREAM } else { 0 };
-            write(out, (DATA, padded | ends), stream, &payload);
+            let ends = if is_last && count == parts.len() { END_STREAM } else { 0 };
+            write(out, DATA, padded | ends, stream, &payload);
             padding += payload.len() - part.len();
         }
         padding

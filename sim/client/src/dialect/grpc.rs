@@ -81,10 +81,13 @@ pub struct Habits {
     /// that began before its last ping. The client pings again only after the response on a later
     /// stream, because that resets the server's count of pings.
     pinged_after: Option<u32>,
+    /// The stream of the latest call.
     newest: u32,
     extra_calls: BTreeMap<u32, &'static ExtraCall>,
-    /// The stream of the client's health watch, with the last status.
-    health: Option<(u32, Bytes)>,
+    /// The stream of the client's health watch, if it has one.
+    health_stream: Option<u32>,
+    /// The last message of the health watch.
+    health: Bytes,
     /// A copy of the decoder that records applications' connections. It is tested here, and must
     /// see what the client sees.
     capture: Option<Capture>,
@@ -108,12 +111,13 @@ impl Habits {
         metadata.retain(|_| dialect.one_in(2));
         let compresses = dialect.one_in(6);
         metadata.extend(compresses.then(|| ("grpc-encoding", "gzip".into())));
-        let health = dialect.one_in(3).then(|| (channel.call(WATCH, Fields::new()), Bytes::new()));
-        health.iter().for_each(|(stream, _)| channel.send(*stream, EMPTY, true));
+        let health_stream = dialect.one_in(3).then(|| channel.call(WATCH, Fields::new()));
+        if let Some(stream) = health_stream {
+            channel.send(stream, EMPTY, true);
+        }
         let sets_deadlines = dialect.one_in(2);
         let pinged_after = dialect.one_in(2).then_some(0);
         let capture = dialect.one_in(4).then(Capture::default);
-        let (newest, extra_calls) = Default::default();
         let habits = Habits {
             dialect,
             metadata,
@@ -121,9 +125,10 @@ impl Habits {
             sets_deadlines,
             window_bytes,
             pinged_after,
-            newest,
-            extra_calls,
-            health,
+            newest: 0,
+            extra_calls: BTreeMap::new(),
+            health_stream,
+            health: Bytes::new(),
             capture,
         };
         (habits, channel)
@@ -133,7 +138,8 @@ impl Habits {
     pub fn call(
         &mut self,
         channel: &mut Channel,
-        (path, mut fields): (&'static str, Fields),
+        path: &'static str,
+        mut fields: Fields,
         timeout: Option<Duration>,
     ) -> u32 {
         if self.capture.is_none() && self.dialect.one_in(40) {
@@ -143,12 +149,15 @@ impl Habits {
             channel.send(stream, extra.body, true);
             self.extra_calls.insert(stream, extra);
         }
-        for (name, _) in fields.iter_mut().filter(|it| it.0 == "token") {
+        for (name, _) in fields.iter_mut().filter(|(name, _)| *name == "token") {
             *name = *self.dialect.stream.pick(&["token", "authorization"]);
         }
         fields.extend(self.metadata.iter().cloned());
-        let timeout = timeout.filter(|_| self.sets_deadlines);
-        fields.extend(timeout.map(|it| ("grpc-timeout", self.dialect.timeout(it).into())));
+        if self.sets_deadlines
+            && let Some(left) = timeout
+        {
+            fields.push(("grpc-timeout", self.dialect.timeout(left).into()));
+        }
         if self.dialect.one_in(8) {
             let id = self.dialect.stream.within(1..=u64::MAX - 1);
             let parent = format!("00-{id:032x}-{id:016x}-{:02x}", id % 2);
@@ -193,14 +202,16 @@ impl Habits {
             Captured::Ended(ending) => Some((stream, Err(ending))),
             _ => None,
         });
-        let read = events.iter().filter_map(|event| match event.clone() {
+        let mut read = events.iter().filter_map(|event| match event.clone() {
             ChannelEvent::Message { stream, message, .. } => Some((stream, Ok(message))),
             ChannelEvent::Ended { ending: Ending::Unprocessed, .. } => None,
             ChannelEvent::Ended { stream, ending } => Some((stream, Err(ending))),
             ChannelEvent::Ready | ChannelEvent::GoAway => None,
         });
-        let missed = read.into_iter().find(|event| !captured.any(|it| it == *event));
-        missed.map_or(Ok(()), |event| Err(format!("a capture misses {event:?}")))
+        match read.find(|event| !captured.any(|other| other == *event)) {
+            Some(event) => Err(format!("a capture misses {event:?}")),
+            None => Ok(()),
+        }
     }
 
     /// Reacts to an event. Returns true if the event belongs to no operation, so that the caller
@@ -214,11 +225,10 @@ impl Habits {
         event: &ChannelEvent,
         channel: &mut Channel,
     ) -> Result<bool, String> {
-        let is_health = |stream: &u32| self.health.as_ref().is_some_and(|it| it.0 == *stream);
+        let is_health = |stream: &u32| self.health_stream == Some(*stream);
         match event {
             ChannelEvent::Message { stream, message, .. } if is_health(stream) => {
-                let last = self.health.replace((*stream, message.clone()));
-                if last.is_some_and(|it| it.1 == message) {
+                if std::mem::replace(&mut self.health, message.clone()) == message {
                     return Err("a gRPC health watch got the same status twice in a row".to_owned());
                 }
                 check_health(message)?;
@@ -241,7 +251,9 @@ impl Habits {
             },
             ChannelEvent::GoAway => {
                 // Cancel the health watch, or a server that stops gracefully would wait for it.
-                self.health.iter().for_each(|(stream, _)| channel.cancel(*stream));
+                if let Some(stream) = self.health_stream {
+                    channel.cancel(stream);
+                }
                 return Ok(false);
             }
             ChannelEvent::Ready | ChannelEvent::Message { .. } => return Ok(false),
@@ -264,6 +276,7 @@ impl Habits {
 /// Checks that a health response says `SERVING` or `NOT_SERVING`.
 fn check_health(message: &[u8]) -> Result<(), String> {
     match message {
+        // Field 1 is a varint with the status.
         [8, 1 | 2] => Ok(()),
         _ => Err(format!("a gRPC health check returned the invalid status {message:?}")),
     }

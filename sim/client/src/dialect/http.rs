@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use detcd_wire::h1;
-use detcd_wire::h2::{Answer, Caller, Fields};
+use detcd_wire::h2::{Answer, Caller, ErrorCode, Fields};
 use detsim_kernel::seed::Draw;
 use flate2::read::GzDecoder;
 use tungstenite::handshake::derive_accept_key;
@@ -19,8 +19,7 @@ use super::framing::DrawnFramer;
 
 const WEBSOCKET_KEY: &str = "ZGV0c2ltIHdlYnNvY2tldA==";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// `REFUSED_STREAM` (RFC 9113, section 7).
-const REFUSED: u32 = 7;
+const REFUSED: u32 = ErrorCode::RefusedStream as u32;
 
 /// The possible first requests of a connection: method, path, body, and the statuses that etcd's
 /// releases return.
@@ -66,17 +65,31 @@ pub struct Request<'a> {
     pub timeout: Option<Duration>,
 }
 
-impl Request<'_> {
+impl<'a> Request<'a> {
+    /// A GET without header fields.
+    pub fn page(path: &'a str) -> Request<'a> {
+        Request {
+            purpose: Purpose::Page,
+            method: "GET",
+            path,
+            fields: Fields::new(),
+            body: "",
+            timeout: None,
+        }
+    }
+
     /// Writes the request in HTTP/1.1.
     pub fn write(&self, out: &mut Vec<u8>, host: &str) {
-        let fields: Vec<_> = self.fields.iter().map(|(name, it)| (*name, &**it)).collect();
+        let fields: Vec<_> = self.fields.iter().map(|(name, value)| (*name, &**value)).collect();
         h1::request(out, self.method, self.path, host, &fields, self.body.as_bytes());
     }
 
     fn write_head(&self, out: &mut Vec<u8>, host: &str, version: &str, more: &str) {
         let Request { method, path, .. } = self;
         out.extend(format!("{method} {path} HTTP/{version}\r\nHost: {host}\r\n").bytes());
-        self.fields.iter().for_each(|(name, it)| out.extend(format!("{name}: {it}\r\n").bytes()));
+        for (name, value) in &self.fields {
+            out.extend(format!("{name}: {value}\r\n").bytes());
+        }
         out.extend(format!("{more}\r\n").bytes());
     }
 }
@@ -123,17 +136,7 @@ impl Habits {
         }
         let &(method, path, body, greeting) = dialect.stream.pick(GREETINGS);
         let mut habits = Habits { dialect, carrier, host, greeting };
-        habits.send(
-            Request {
-                purpose: Purpose::Page,
-                method,
-                path,
-                fields: Fields::new(),
-                body,
-                timeout: None,
-            },
-            out,
-        );
+        habits.send(Request { method, body, ..Request::page(path) }, out);
         habits
     }
 
@@ -151,8 +154,11 @@ impl Habits {
     }
 
     pub fn send(&mut self, mut request: Request<'_>, out: &mut Vec<u8>) {
-        let timeout = request.timeout.filter(|_| self.dialect.one_in(3));
-        request.fields.extend(timeout.map(|it| ("grpc-timeout", self.dialect.timeout(it).into())));
+        if let Some(left) = request.timeout
+            && self.dialect.one_in(3)
+        {
+            request.fields.push(("grpc-timeout", self.dialect.timeout(left).into()));
+        }
         if request.path == "/metrics" && self.dialect.one_in(2) {
             request.fields.push(("accept-encoding", "gzip".into()));
         }
@@ -160,7 +166,7 @@ impl Habits {
         let length = format!("Content-Length: {}\r\n", request.body.len());
         if let Carrier::Http2(caller, stream) = &mut self.carrier {
             let line = [(":method", request.method), (":scheme", "https"), (":authority", host)];
-            let mut fields: Fields = line.map(|(name, it)| (name, it.into())).into();
+            let mut fields: Fields = line.map(|(name, value)| (name, value.into())).into();
             fields.push((":path", request.path.to_owned().into()));
             fields.push(("content-length", request.body.len().to_string().into()));
             *stream = caller.begin(&[fields, request.fields].concat());
@@ -170,7 +176,9 @@ impl Habits {
         match (self.dialect.stream.below(8), request.purpose) {
             // etcd forwards only the token from a WebSocket request, so a request with other fields
             // cannot use one.
-            (0..=2, Purpose::Duplex) if request.fields.iter().all(|it| it.0 == "authorization") => {
+            (0..=2, Purpose::Duplex)
+                if request.fields.iter().all(|(name, _)| *name == "authorization") =>
+            {
                 self.upgrade(request, out);
             }
             // Downloads do not use HTTP/1.0. A long response would end by closing the connection,
@@ -182,10 +190,9 @@ impl Habits {
             }
             (4, _) if !request.body.is_empty() => {
                 request.write_head(out, host, "1.1", "Transfer-Encoding: chunked\r\n");
-                self.dialect
-                    .parts(request.body.as_bytes())
-                    .iter()
-                    .for_each(|it| h1::chunk(out, it));
+                for part in self.dialect.parts(request.body.as_bytes()) {
+                    h1::chunk(out, part);
+                }
                 h1::last_chunk(out);
             }
             // Only these requests have a body that the handler reads. Go closes the connection if
@@ -202,7 +209,8 @@ impl Habits {
     /// put it.
     fn upgrade(&mut self, mut request: Request<'_>, out: &mut Vec<u8>) {
         for (name, token) in &mut request.fields {
-            (*name, *token) = ("sec-websocket-protocol", format!("Bearer, {token}").into());
+            *name = "sec-websocket-protocol";
+            *token = format!("Bearer, {token}").into();
         }
         let more = format!(
             "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
@@ -231,8 +239,11 @@ impl Habits {
             }
             Carrier::WebSocket(input, unsent) => {
                 input.extend_from_slice(bytes);
-                if unsent.is_some() && translated.add_upgrade(input)? {
-                    send_message(&mut self.dialect, &unsent.take().unwrap_or_default(), out);
+                if let Some(text) = unsent
+                    && translated.add_upgrade(input)?
+                {
+                    send_message(&mut self.dialect, text, out);
+                    *unsent = None;
                 }
                 while unsent.is_none() && translated.add_frame(input)? {}
             }
@@ -271,13 +282,15 @@ fn send_message(dialect: &mut Dialect, text: &str, out: &mut Vec<u8>) {
 }
 
 impl Translated {
+    /// Converts an HTTP/2 event. `last` is the stream of the last request.
     fn add(&mut self, answer: Answer, caller: &mut Caller, last: u32) -> Result<(), String> {
         let is_whole = match answer {
             Answer::Ready => false,
             Answer::Fields { fields, is_last, .. } => {
                 let status = fields.iter().find(|field| field.name == ":status");
                 if let Some(field) = status {
-                    let status = str::from_utf8(&field.value).ok().and_then(|it| it.parse().ok());
+                    let status =
+                        str::from_utf8(&field.value).ok().and_then(|digits| digits.parse().ok());
                     h1::chunked_response(&mut self.bytes, status.ok_or("a wrong status")?, &[]);
                 }
                 is_last
@@ -290,7 +303,8 @@ impl Translated {
                 is_last
             }
             Answer::Reset { code: REFUSED, .. } => {
-                (self.is_last, self.is_refused) = (true, true);
+                self.is_last = true;
+                self.is_refused = true;
                 false
             }
             Answer::Reset { code, .. } => {

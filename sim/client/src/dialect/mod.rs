@@ -25,6 +25,9 @@ const UNITS: [(u128, char); 6] = [
     (3_600_000_000_000, 'H'),
 ];
 
+/// The largest number in a `grpc-timeout`, which has at most eight digits.
+const TIMEOUT_COUNT_MAX: u128 = 99_999_999;
+
 /// The source of one connection's random choices.
 #[derive(Debug)]
 pub struct Dialect {
@@ -59,13 +62,12 @@ impl Dialect {
         parts
     }
 
-    /// A value for `grpc-timeout` that is slightly less than `left`, so that the member's timer
-    /// ends the call. A coarse unit may round it up. The value has at most eight digits, as gRPC
-    /// requires.
+    /// A value for `grpc-timeout` that is 3% less than `left`, so that the member's timer
+    /// usually ends the call before the client does. A coarse unit may round it up.
     fn timeout(&mut self, left: Duration) -> String {
         let nanos = (left - left / 32).as_nanos().max(1);
         let fits: Vec<_> =
-            UNITS.into_iter().filter(|(unit, _)| nanos / unit < 99_999_999).collect();
+            UNITS.into_iter().filter(|(unit, _)| nanos / unit < TIMEOUT_COUNT_MAX).collect();
         let (unit, letter) = fits[self.stream.by_rank(fits.len() as u64) as usize];
         format!("{}{letter}", nanos.div_ceil(unit))
     }

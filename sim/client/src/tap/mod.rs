@@ -102,7 +102,9 @@ impl<K: Ord> Taps<K> {
             return Vec::new();
         };
         let mut recorder = Recorder { member, counts: &mut self.counts, events: Vec::new() };
-        rpcs.into_values().for_each(|rpc| rpc.lose(&mut recorder));
+        for rpc in rpcs.into_values() {
+            rpc.lose(&mut recorder);
+        }
         recorder.events
     }
 
@@ -111,10 +113,13 @@ impl<K: Ord> Taps<K> {
     where
         K: Clone,
     {
-        let names: Vec<K> = self.connections.keys().filter(|it| is_meant(it)).cloned().collect();
+        let names: Vec<K> =
+            self.connections.keys().filter(|name| is_meant(name)).cloned().collect();
         names.iter().flat_map(|name| self.close(name)).collect()
     }
 
+    /// Feeds bytes to a capture, and records its events. A connection that cannot be read is closed
+    /// and reported, after the events that came before the error.
     fn read(
         &mut self,
         name: &K,
@@ -128,6 +133,7 @@ impl<K: Ord> Taps<K> {
         let mut recorder =
             Recorder { member: *member, counts: &mut self.counts, events: Vec::new() };
         let read = captured.into_iter().try_for_each(|(number, event)| {
+            // An RPC that stays open is put back.
             match (event, rpcs.remove(&number)) {
                 (Captured::Began { method, requires_leader }, _) => {
                     rpcs.extend(Rpc::new(method, requires_leader).map(|rpc| (number, rpc)));
@@ -141,7 +147,9 @@ impl<K: Ord> Taps<K> {
                 }
                 (Captured::Cancelled, Some(rpc)) => rpc.cancel(&mut recorder),
                 (Captured::Ended(ending), Some(rpc)) => rpc.end(ending, &mut recorder),
-                (Captured::Page(..) | Captured::Last, Some(rpc)) => drop(rpcs.insert(number, rpc)),
+                (Captured::Page(..) | Captured::Last, Some(rpc)) => {
+                    rpcs.insert(number, rpc);
+                }
                 (_, None) => {}
             }
             Ok(())

@@ -60,11 +60,17 @@ impl Rpc {
         use StreamKind::{KeepAlive, Range, Watch};
         let is_known = match method {
             Method::Unary(_) => true,
-            Method::Streaming(it) => matches!(it.kind, Watch | KeepAlive | Range),
+            Method::Streaming(method) => matches!(method.kind, Watch | KeepAlive | Range),
             Method::HealthCheck | Method::HealthList | Method::HealthWatch => false,
         };
-        let (waiting, range, stream, watches) = Default::default();
-        is_known.then_some(Rpc { method, requires_leader, waiting, range, stream, watches })
+        is_known.then_some(Rpc {
+            method,
+            requires_leader,
+            waiting: VecDeque::new(),
+            range: None,
+            stream: None,
+            watches: Vec::new(),
+        })
     }
 
     /// Handles a message from the client. Fails with the reason if a history cannot represent the
@@ -73,15 +79,17 @@ impl Rpc {
         let call = match self.method {
             Method::Unary(method) => {
                 let request = (method.decode)(message).map_err(undecodable)?;
-                convert::call(request).map_err(|it| it.to_string())?
+                convert::call(request).map_err(|error| error.to_string())?
             }
             Method::Streaming(method) => match (method.decode)(message).map_err(undecodable)? {
-                StreamMessage::KeepAlive(it) => Some(Call::LeaseKeepAlive { id: it.id }),
-                StreamMessage::Range(it) => {
-                    Some(Call::Range(Range { streamed: true, ..convert::range_call(it) }))
+                StreamMessage::KeepAlive(lease) => Some(Call::LeaseKeepAlive { id: lease.id }),
+                StreamMessage::Range(range) => {
+                    Some(Call::Range(Range { streamed: true, ..convert::range_call(range) }))
                 }
-                StreamMessage::Watch(it) => {
-                    it.request_union.into_iter().for_each(|it| self.watch_request(it, recorder));
+                StreamMessage::Watch(request) => {
+                    if let Some(request) = request.request_union {
+                        self.watch_request(request, recorder);
+                    }
                     None
                 }
                 StreamMessage::Snapshot(_) | StreamMessage::Observe(_) => None,
@@ -106,7 +114,9 @@ impl Rpc {
             RequestUnion::CancelRequest(cancel) => {
                 let is_meant =
                     |watch: &mut OpenWatch| watch.is_created && watch.id == cancel.watch_id;
-                self.watches.extract_if(.., is_meant).for_each(|it| it.close(recorder));
+                for watch in self.watches.extract_if(.., is_meant) {
+                    watch.close(recorder);
+                }
             }
             RequestUnion::ProgressRequest(_) => {}
         }
@@ -130,7 +140,9 @@ impl Rpc {
             Method::Unary(method) => convert::reply((method.read)(message)?),
             Method::HealthCheck | Method::HealthList | Method::HealthWatch => None,
         };
-        if let Some((reply, open)) = reply.and_then(|it| Some((it, self.waiting.pop_front()?))) {
+        if let Some(reply) = reply
+            && let Some(open) = self.waiting.pop_front()
+        {
             to.complete(open, Outcome::Ok(reply));
         }
         Ok(())
@@ -141,8 +153,11 @@ impl Rpc {
         // The member responds to create requests in order, and gives a rejected watch no ID.
         let is_answered =
             |watch: &OpenWatch| !watch.is_created && (id == TO_ALL || [0, id].contains(&watch.id));
-        let answered =
-            self.watches.iter().find(|it| created && is_answered(it)).map(|it| it.open.id);
+        let answered = self
+            .watches
+            .iter()
+            .find(|watch| created && is_answered(watch))
+            .map(|watch| watch.open.id);
         let is_recipient = |watch: &OpenWatch| {
             if created {
                 Some(watch.open.id) == answered
@@ -151,34 +166,38 @@ impl Rpc {
             }
         };
         let message = convert::watch_message(response);
-        for watch in self.watches.iter_mut().filter(|it| is_recipient(it)) {
-            (watch.is_created, watch.last) = (true, convert::header(header));
-            watch.id = if created { id } else { watch.id };
+        for watch in self.watches.iter_mut().filter(|watch| is_recipient(watch)) {
+            watch.is_created = true;
+            watch.last = convert::header(header);
+            if created {
+                watch.id = id;
+            }
             recorder.events.push(AppEvent::Watched(watch.open.id, message.clone()));
         }
-        let ended = self.watches.extract_if(.., |it| canceled && is_recipient(it));
-        ended.for_each(|it| it.close(recorder));
+        for watch in self.watches.extract_if(.., |watch| canceled && is_recipient(watch)) {
+            watch.close(recorder);
+        }
     }
 
     /// Handles the end of the RPC by the member.
     pub fn end(mut self, ending: Ending, recorder: &mut Recorder<'_>) {
         match (ending, self.range.take()) {
             (Ending::Done, range) => {
-                if let Some((range, open)) =
-                    range.and_then(|it| Some((it, self.waiting.pop_front()?)))
+                if let Some(range) = range
+                    && let Some(open) = self.waiting.pop_front()
                 {
                     let reply = convert::reply(Response::Range(*range)).expect("it is a range");
                     recorder.complete(open, Outcome::Ok(reply));
                 }
                 self.close(errors::STREAM_ENDED, recorder);
             }
-            (Ending::Unprocessed, _) => self.fail(recorder, |_| unanswered(true, errors::REFUSED)),
+            (Ending::Unprocessed, _) => {
+                self.fail(recorder, |_| Outcome::Fail(errors::REFUSED.to_owned()))
+            }
             // After the first chunk, an error is about a later state than the read's revision, so
             // it must not count as a refusal.
             (Ending::Failed(_, text), Some(_)) => {
-                self.fail(recorder, |_| {
-                    unanswered(true, &format!("{}{text}", errors::STREAM_BROKE))
-                });
+                self.fail(recorder, |_| Outcome::Fail(format!("{}{text}", errors::STREAM_BROKE)));
             }
             (Ending::Failed(code, text), None) => {
                 let error = error(code, text);
@@ -197,13 +216,19 @@ impl Rpc {
         self.fail(recorder, |is_read| unanswered(is_read, errors::CONNECTION_LOST));
     }
 
+    /// Closes the watches in good order, and leaves the other operations unanswered.
     fn close(mut self, why: &str, recorder: &mut Recorder<'_>) {
-        self.watches.drain(..).for_each(|it| it.close(recorder));
+        for watch in self.watches.drain(..) {
+            watch.close(recorder);
+        }
         self.fail(recorder, |is_read| unanswered(is_read, why));
     }
 
+    /// Completes all operations. `outcome` is told whether the operation is a read.
     fn fail(self, recorder: &mut Recorder<'_>, outcome: impl Fn(bool) -> Outcome) {
-        let all = self.waiting.into_iter().chain(self.watches.into_iter().map(|it| it.open));
-        all.for_each(|open| recorder.complete(open, outcome(open.is_read)));
+        for open in self.waiting.into_iter().chain(self.watches.into_iter().map(|watch| watch.open))
+        {
+            recorder.complete(open, outcome(open.is_read));
+        }
     }
 }

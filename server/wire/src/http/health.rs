@@ -121,8 +121,12 @@ impl Health {
         }
     }
 
-    fn status(&self) -> Result<&pb::StatusResponse, &String> {
-        self.status.as_ref().expect("the status is requested first").as_ref()
+    fn status(&self) -> Result<&pb::StatusResponse, &str> {
+        self.status
+            .as_ref()
+            .expect("the status is requested first")
+            .as_ref()
+            .map_err(String::as_str)
     }
 
     /// Why `/health` fails, judging by the results so far. A member refuses to give its status only

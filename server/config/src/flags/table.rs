@@ -48,6 +48,7 @@ const ROTATION: &str = concat!(
     r#""localtime": false, "compress": false}"#
 );
 
+/// The values of `--v2-deprecation`. From 3.6 on, the first is no longer allowed.
 const V2_STAGES: &[&str] =
     &["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
@@ -77,7 +78,7 @@ pub const TABLE: &[Flag] = &[
     flag("compact-hash-check-time", Duration, "1m").since(V3_6),
     flag("compaction-batch-limit", Int, "0").since(V3_6),
     flag("compaction-sleep-interval", Duration, "0s").since(V3_6),
-    flag("compat-version", Choice(&["3.5", "3.6", "3.7"]), "3.6"),
+    flag("compat-version", Choice(&["3.5", "3.6", "3.7"]), CompatVersion::NEWEST.name()),
     flag("config", Ignored, ""),
     flag("config-file", Text, ""),
     flag("corrupt-check-time", Duration, "0s").since(V3_6),

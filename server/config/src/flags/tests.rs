@@ -539,3 +539,9 @@ fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
     assert_eq!(local(true, &urls).as_deref(), Some("192.0.2.1"));
     assert_eq!(local(false, &urls), None);
 }
+
+#[test]
+fn the_listed_default_version_is_the_one_in_effect() {
+    let config = good("");
+    assert_eq!(config.flags.text("compat-version"), config.compat.name());
+}

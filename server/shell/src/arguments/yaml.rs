@@ -51,7 +51,10 @@ fn space_comments(mut text: String) -> String {
 /// Decodes UTF-8, or UTF-16 after a byte order mark.
 fn decode(bytes: &[u8]) -> Result<String, String> {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = rest.as_chunks().0.iter().copied().map(unit).collect();
+        let (pairs, []) = rest.as_chunks() else {
+            return Err("incomplete UTF-16 character".to_owned());
+        };
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
         String::from_utf16(&units).map_err(|error| error.to_string())
     };
     match bytes {
@@ -264,5 +267,11 @@ mod tests {
     fn aliases_expand_only_so_far() {
         let text = format!("a: &a {}\nb: [{}]", "x".repeat(1 << 16), "*a, ".repeat(100));
         assert!(to_json(text.as_bytes()).unwrap_err().to_string().ends_with("excessive aliasing"));
+    }
+
+    #[test]
+    fn utf_16_that_ends_within_a_character_is_refused() {
+        assert!(to_json(b"\xff\xfea\0").is_ok());
+        assert!(to_json(b"\xff\xfea\0b").is_err());
     }
 }

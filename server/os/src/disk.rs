@@ -128,6 +128,7 @@ struct OsFile {
     file: fs::File,
     is_read_only: bool,
     is_locked: bool,
+    /// The mappings of this file, which must not see its later changes.
     mappings: Vec<Weak<Mapping>>,
 }
 
@@ -194,7 +195,8 @@ impl File for OsFile {
 
     fn allocate(&mut self, len: u64) -> io::Result<()> {
         match fallocate(&self.file, FallocateFlags::empty(), 0, len) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.file.set_len(len),
+            // Like `fallocate`, the fallback never shortens the file.
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.file.set_len(len.max(self.len()?)),
             result => Ok(result?),
         }
     }
@@ -214,6 +216,7 @@ impl File for OsFile {
         Ok(())
     }
 
+    /// `None` if no descriptor is left for a duplicate.
     fn reader(&self) -> Option<Box<dyn Reader>> {
         Some(Box::new(OsReader(self.file.try_clone().ok()?)))
     }

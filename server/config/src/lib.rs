@@ -68,6 +68,9 @@ pub const TOO_MANY_LEARNERS: &str = "membership: too many learner members in clu
 /// The default of `Config::step_keys_max`.
 pub const STEP_KEYS_MAX: usize = 5_000;
 
+/// etcd's quota if `--quota-backend-bytes` is 0.
+const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
+
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterState {
@@ -110,7 +113,7 @@ pub struct Config {
     pub discovery_token: String,
     /// The domain whose SRV records list the members; empty for none.
     pub discovery_srv: String,
-    /// Why SRV discovery failed, if it did.
+    /// Why SRV discovery failed; empty if it did not.
     pub srv_failure: String,
     pub force_new_cluster: bool,
     pub heartbeat_interval_ms: u64,
@@ -192,13 +195,6 @@ pub struct Config {
     pub planted: Planted,
 }
 
-impl Config {
-    /// The quota in bytes as etcd reports it, which is negative if there is none.
-    pub fn quota_or_default(&self) -> i64 {
-        if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes }
-    }
-}
-
 impl Default for Config {
     fn default() -> Config {
         Config {
@@ -270,6 +266,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The quota in bytes as etcd reports it, which is negative if there is none.
+    pub fn quota_or_default(&self) -> i64 {
+        if self.quota_backend_bytes == 0 { DEFAULT_QUOTA_BYTES } else { self.quota_backend_bytes }
+    }
+
     /// Whether the initial members come from a discovery service.
     pub fn discovers(&self) -> bool {
         !self.discovery.is_empty() || !self.discovery_endpoints.is_empty()
@@ -300,7 +301,8 @@ impl Config {
         Duration::from_secs(5) + Duration::from_millis(2 * self.election_timeout_ms)
     }
 
-    /// The timeout for connecting to a peer.
+    /// The timeout for connecting to a peer. As in etcd, it is a second for queueing, and an election
+    /// timeout for the round trip.
     pub fn dial_timeout(&self) -> Duration {
         Duration::from_secs(1) + Duration::from_millis(self.election_timeout_ms)
     }

@@ -274,6 +274,7 @@ impl FromStr for Defect {
 /// Whether this build can plant defects.
 pub const IS_BUILT_IN: bool = cfg!(feature = "planted");
 
+/// The length of the bit set of defects.
 const WORDS: usize = if IS_BUILT_IN { Defect::ALL.len().div_ceil(64) } else { 0 };
 
 /// The defects that a component has, if any. Without the `planted` feature it has none, and no
@@ -327,14 +328,19 @@ impl<T: Default> Default for Stash<T> {
 }
 
 impl<T: Default> Stash<T> {
+    /// Changes the state, if this build keeps it.
     pub fn update(&mut self, change: impl FnOnce(&mut T)) {
-        self.0.first_mut().map(change);
+        if let Some(state) = self.0.first_mut() {
+            change(state);
+        }
     }
 
+    /// Takes the state, and leaves the default.
     pub fn take(&mut self) -> T {
         self.0.first_mut().map(std::mem::take).unwrap_or_default()
     }
 
+    /// Reads the state. A build that does not keep it returns the default of the result.
     pub fn read<R: Default>(&self, read: impl FnOnce(&T) -> R) -> R {
         self.0.first().map(read).unwrap_or_default()
     }

@@ -26,7 +26,8 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-/// Non-ASCII whitespace and non-graphic characters are not printable.
+/// Non-ASCII whitespace and non-graphic characters are not printable. Rust exposes its table of the
+/// latter only through `escape_debug`.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return true;
@@ -71,9 +72,9 @@ fn decimal(value: u64, unit: u64) -> String {
     if fraction.is_empty() { whole.to_string() } else { format!("{whole}.{fraction}") }
 }
 
-/// Like `duration`, for a span that cannot be negative.
+/// Like `duration`, for a span that cannot be negative. It saturates at Go's limit of 292 years.
 pub fn span(time: std::time::Duration) -> String {
-    duration(time.as_nanos() as i64)
+    duration(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
 }
 
 /// Formats a size in SI units with two or three digits, rounding half to even.
@@ -88,6 +89,7 @@ pub fn size(bytes: u64) -> String {
         scale *= 1000;
         unit += 1;
     }
+    // etcd's library rounds twice: half up to tenths, and then half to even when it prints them.
     let tenths = (u128::from(bytes) * 20 + scale) / (2 * scale);
     if tenths < 100 {
         return format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit]);

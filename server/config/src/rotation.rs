@@ -5,6 +5,9 @@ use serde_json::Value;
 
 const MEGABYTE: u64 = 1 << 20;
 
+/// The size limit if `maxsize` is 0 or missing, as in etcd's lumberjack library.
+const DEFAULT_MEGABYTES: u64 = 100;
+
 /// Why the flag cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RotationError {
@@ -49,15 +52,17 @@ impl Rotation {
         let number = |name| match field(name) {
             None => Ok(0),
             // A negative number counts as zero.
-            Some(value) => (value.as_i64().map(|number| number.max(0).unsigned_abs()))
-                .ok_or_else(|| invalid(name, "a whole number")),
+            Some(value) => match value.as_i64() {
+                Some(number) => Ok(number.max(0).unsigned_abs()),
+                None => Err(invalid(name, "a whole number")),
+            },
         };
         let truth = |name| match field(name) {
             None => Ok(false),
             Some(value) => value.as_bool().ok_or_else(|| invalid(name, "true or false")),
         };
         let megabytes = match number("maxsize")? {
-            0 => 100,
+            0 => DEFAULT_MEGABYTES,
             megabytes => megabytes,
         };
         Ok(Rotation {

@@ -73,6 +73,7 @@ pub enum TokenKind {
     Disabled,
 }
 
+/// The signatures of `Signer::disabled`.
 struct NoSignatures;
 
 impl Signatures for NoSignatures {
@@ -120,7 +121,7 @@ pub fn parse(
     lines: &mut Vec<LogLine>,
 ) -> Result<TokenKind, InvalidAuthOptions> {
     let mut parts = text.split(',');
-    let kind = parts.next().unwrap_or_default();
+    let kind = parts.next().expect("even an empty text has one part");
     let mut options: Vec<(&str, &str)> = Vec::new();
     for part in parts {
         let line = LogLine::error("invalid token option").with("option", text);
@@ -153,6 +154,8 @@ pub fn parse(
     }
 }
 
+/// Reads the options of `jwt`, in the order in which etcd reports their errors. An empty option
+/// counts as missing.
 fn signing(
     options: &[(&str, &str)],
     read: impl Fn(&str) -> Result<Vec<u8>, String>,
@@ -162,10 +165,15 @@ fn signing(
         let found = options.iter().find(|(known, _)| *known == name);
         found.map_or("", |(_, value)| value)
     };
-    let lifetime = Some(option("ttl")).filter(|text| !text.is_empty()).unwrap_or(LIFETIME);
+    let lifetime = match option("ttl") {
+        "" => LIFETIME,
+        given => given,
+    };
     let lifetime_nanos = parse_duration(lifetime).map_err(|error| error.to_string())?;
-    let key =
-        |name| Some(option(name)).filter(|path| !path.is_empty()).map_or(Ok(Vec::new()), &read);
+    let key = |name| match option(name) {
+        "" => Ok(Vec::new()),
+        path => read(path),
+    };
     let public_key = key("pub-key")?;
     let private_key = key("priv-key")?;
     let method = option("sign-method");

@@ -42,7 +42,12 @@ pub fn strip_scheme(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest)
 }
 
-/// A parsed URL. Compares and sorts as its printed form.
+/// Whether the scheme of a URL in its printed form requires TLS.
+pub fn is_secure(url: &str) -> bool {
+    url.starts_with("https:") || url.starts_with("unixs:")
+}
+
+/// A parsed URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Url {
     /// In lower case.
@@ -54,6 +59,7 @@ pub struct Url {
     pub host: String,
     /// From the first `/` on.
     pub path: String,
+    /// The scheme was followed by a single slash, as in `unix:/path`.
     no_authority: bool,
     query: Option<String>,
     /// Empty if there is none.
@@ -186,6 +192,7 @@ pub fn parse_ip(host: &str) -> Option<IpAddr> {
     host.parse().ok()
 }
 
+/// Parses a URL without its fragment.
 fn parse_body(text: &str) -> Result<Url, String> {
     if text.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
         return Err("net/url: invalid control character in URL".to_owned());
@@ -238,6 +245,7 @@ fn split_scheme(text: &str) -> Result<(&str, &str), String> {
     Ok(("", text))
 }
 
+/// Splits an authority into the user, if any, and the host with its port.
 fn parse_authority(authority: &str) -> Result<(Option<String>, String), String> {
     let (user, host) = match authority.rsplit_once('@') {
         Some((user, host)) => (Some(user.to_owned()), host),
@@ -262,10 +270,9 @@ fn check_host(host: &str) -> Result<(), String> {
         return Err(format!("invalid port {} after host", quote(port)));
     }
     // Only the zone of an IPv6 address is escaped.
-    let host = &host.replacen("%25", "", host.starts_with('[').into());
+    let host = if host.starts_with('[') { &host.replacen("%25", "", 1) } else { host };
     if let Some(at) = host.find('%') {
-        let escape: String = host[at..].chars().take(3).collect();
-        return Err(format!("invalid URL escape {}", quote(&escape)));
+        return Err(invalid_escape(&host[at..]));
     }
     match host.chars().find(|c| c.is_ascii() && !is_host_byte(*c as u8)) {
         Some(bad) => Err(format!("invalid character {} in host name", quote(&bad.to_string()))),
@@ -275,13 +282,17 @@ fn check_host(host: &str) -> Result<(), String> {
 
 fn check_escapes(path: &str) -> Result<(), String> {
     for (at, _) in path.match_indices('%') {
-        let digits = path.as_bytes().get(at + 1..at + 3).unwrap_or_default();
-        if digits.len() < 2 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            let escape: String = path[at..].chars().take(3).collect();
-            return Err(format!("invalid URL escape {}", quote(&escape)));
+        let digits = path.as_bytes().get(at + 1..at + 3);
+        if !digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)) {
+            return Err(invalid_escape(&path[at..]));
         }
     }
     Ok(())
+}
+
+/// The error for the escape at the start of `text`: a percent sign and two more characters.
+fn invalid_escape(text: &str) -> String {
+    format!("invalid URL escape {}", quote(&text.chars().take(3).collect::<String>()))
 }
 
 fn is_host_byte(byte: u8) -> bool {

@@ -146,7 +146,7 @@ impl NumberError {
     }
 
     /// The message of Go's `strconv` package.
-    fn long(self) -> &'static str {
+    pub fn long(self) -> &'static str {
         match self {
             NumberError::Syntax => "invalid syntax",
             NumberError::Range => "value out of range",
@@ -174,24 +174,23 @@ pub fn parse_int(text: &str) -> Result<i64, NumberError> {
 /// If the text is not such a number, or does not fit into 64 bits.
 pub fn parse_uint(text: &str) -> Result<u64, NumberError> {
     let lower = text.to_ascii_lowercase();
-    let prefixes = [("0x", 16), ("0b", 2), ("0o", 8)];
-    let found = prefixes.iter().find_map(|(prefix, base)| {
-        let digits = lower.strip_prefix(prefix)?;
-        Some((digits.to_owned(), *base))
-    });
-    let (digits, base) = match found {
-        Some((digits, base)) => (strip_underscores(&digits)?, base),
-        None if lower.len() > 1 && lower.starts_with('0') => (strip_underscores(&lower[1..])?, 8),
-        None if lower.starts_with('_') => return Err(NumberError::Syntax),
-        None => (strip_underscores(&lower)?, 10),
+    let (digits, base) = match lower.as_bytes() {
+        [b'0', b'x', ..] => (&lower[2..], 16),
+        [b'0', b'o', ..] => (&lower[2..], 8),
+        [b'0', b'b', ..] => (&lower[2..], 2),
+        [b'0', _, ..] => (&lower[1..], 8),
+        [b'_', ..] => return Err(NumberError::Syntax),
+        _ => (&lower[..], 10),
     };
-    if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
+    let digits = strip_underscores(digits)?;
+    if !digits.chars().all(|digit| digit.is_digit(base)) {
         return Err(NumberError::Syntax);
     }
     u64::from_str_radix(&digits, base).map_err(|_| NumberError::Range)
 }
 
-/// Strips underscores. At most one is allowed between two digits.
+/// Strips underscores, and refuses an empty text. One underscore is allowed between two digits,
+/// or after a base's prefix.
 fn strip_underscores(digits: &str) -> Result<String, NumberError> {
     let digits = digits.strip_prefix('_').unwrap_or(digits);
     if digits.split('_').any(str::is_empty) {
@@ -245,6 +244,7 @@ pub fn parse_duration(text: &str) -> Result<i64, DurationError> {
             .checked_mul(unit)
             .and_then(|part| nanos.checked_add(part))
             .and_then(|nanos| nanos.checked_add(fraction_nanos(fraction, unit)))
+            // This is the magnitude of the most negative duration.
             .filter(|nanos| *nanos <= 1 << 63)
             .ok_or_else(invalid)?;
         rest = after;
@@ -260,6 +260,7 @@ fn split_digits(text: &str) -> (&str, &str) {
 /// Truncated to whole nanoseconds; more than eighteen digits cannot matter.
 fn fraction_nanos(digits: &str, unit: u128) -> u128 {
     let digits = &digits[..digits.len().min(18)];
+    // The only text of digits that does not parse is the empty one.
     let numerator: u128 = digits.parse().unwrap_or(0);
     numerator * unit / 10_u128.pow(digits.len() as u32)
 }

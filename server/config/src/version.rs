@@ -134,6 +134,15 @@ impl CompatVersion {
     /// The version of every member, real or simulated, without `--compat-version`.
     pub const NEWEST: CompatVersion = CompatVersion::V3_7;
 
+    /// All versions, newest first.
+    pub const ALL: [CompatVersion; 3] =
+        [CompatVersion::V3_7, CompatVersion::V3_6, CompatVersion::V3_5];
+
+    /// The inverse of `name`.
+    pub fn from_name(name: &str) -> Option<CompatVersion> {
+        CompatVersion::ALL.into_iter().find(|version| version.name() == name)
+    }
+
     /// The reported server version, `X.Y.Z`: the release that `scripts/peers.sh` compares with.
     pub const fn server_version(self) -> &'static str {
         match self {

@@ -15,11 +15,17 @@ pub mod usage;
 /// If it cannot be read.
 pub fn read(path: &std::path::Path) -> std::io::Result<bytes::Bytes> {
     #[cfg(target_os = "linux")]
-    if let Some(len @ 0x400_0000..) =
-        path.metadata().ok().filter(|it| it.is_file()).map(|it| it.len())
-        && let Some(content) = mapping::whole(&std::fs::File::open(path)?, len)
     {
-        return Ok(content);
+        /// A smaller file is simply copied. The size is a chosen trade-off: a copy takes memory that
+        /// the kernel cannot reclaim, but stays valid if the file changes.
+        const MAPPED_BYTES_MIN: u64 = 64 << 20;
+        let file = path.metadata()?;
+        if file.is_file()
+            && file.len() >= MAPPED_BYTES_MIN
+            && let Some(content) = mapping::whole(&std::fs::File::open(path)?, file.len())
+        {
+            return Ok(content);
+        }
     }
     std::fs::read(path).map(Into::into)
 }

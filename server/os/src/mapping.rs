@@ -50,8 +50,11 @@ unsafe impl Sync for Mapping {}
 impl Mapping {
     /// Maps and prefaults the first `len` bytes of a file; `None` if that fails.
     pub(super) fn of(file: &fs::File, len: u64) -> Option<Arc<Mapping>> {
-        let is_there = file.metadata().is_ok_and(|data| data.len() >= len);
-        let len = usize::try_from(len).ok().filter(|&len| len > 0 && is_there)?;
+        // Touching a page beyond the end of the file would raise SIGBUS.
+        if len == 0 || file.metadata().ok()?.len() < len {
+            return None;
+        }
+        let len = usize::try_from(len).ok()?;
         // SAFETY: a new address range, which nothing else refers to.
         let start =
             unsafe { mm::mmap(ptr::null_mut(), len, PROTECTION, MapFlags::PRIVATE, file, 0).ok()? };
@@ -162,7 +165,8 @@ const PROTECTION: ProtFlags = ProtFlags::READ.union(ProtFlags::WRITE);
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: the mapping owns the range, and its last chunk has been dropped.
+        // SAFETY: the mapping owns the range, and its last chunk has been dropped. A failure would
+        // only leak address space.
         let _ = unsafe { mm::munmap(self.start.as_ptr(), self.len) };
     }
 }

@@ -3,7 +3,7 @@
 //! contract-cluster.md, section 1.1.
 
 use super::environment::add_from_environment;
-use super::{ConfigError, DefaultHost, FlagStage, compat_version, find, parse_on, read_all};
+use super::{ConfigError, DefaultHost, FlagStage, find, parse_on, read_all};
 use crate::quote::quote;
 use crate::report::LogLine;
 use crate::{CompatVersion, Config};
@@ -54,12 +54,13 @@ pub fn parse_arguments(
         let word = if compat == CompatVersion::V3_5 { format!("'{word}'") } else { quote(word) };
         return Err(ConfigError::new(FlagStage::Verify, format!("{word} is not a valid flag")));
     }
-    let version = pairs.iter().rev().find(|(name, _)| name == "version");
+    let version = pairs.iter().rfind(|(name, _)| name == "version");
     if version.is_some_and(|(_, value)| crate::value::parse_bool(value) == Some(true)) {
         return Ok(Command::Version(compat));
     }
     let file = last(&pairs, "config-file").or_else(|| last(environment, "ETCD_CONFIG_FILE"));
     if let Some(file) = file {
+        // Of the environment, only this variable applies to a file, and so only it is checked.
         let variable = environment.iter().filter(|(name, _)| name == "ETCD_COMPAT_VERSION");
         add_from_environment(&Vec::from_iter(variable.cloned()), compat, &mut pairs, lines)?;
         return Ok(Command::File(file, compat));
@@ -82,6 +83,7 @@ enum Next<'a> {
     End(Option<&'a String>),
 }
 
+/// Takes the next flag with its value. The error is the message of Go's `flag` package.
 fn next_flag<'a>(
     words: &mut std::slice::Iter<'a, String>,
     compat: CompatVersion,
@@ -117,19 +119,17 @@ fn next_flag<'a>(
 
 /// Scans for `--compat-version` or its variable, which determines the set of valid flags.
 fn requested_version(arguments: &[String], environment: &[(String, String)]) -> CompatVersion {
-    let variable = last(environment, "ETCD_COMPAT_VERSION");
-    let mut found = Vec::from_iter(variable.map(|value| ("compat-version".to_owned(), value)));
+    let mut requested = last(environment, "ETCD_COMPAT_VERSION");
     for (at, word) in arguments.iter().enumerate().filter(|(_, word)| word.starts_with('-')) {
-        let name = word.trim_start_matches('-');
-        let value = match name.strip_prefix("compat-version") {
+        let value = match word.trim_start_matches('-').strip_prefix("compat-version") {
             Some("") => arguments.get(at + 1).cloned(),
             Some(value) => value.strip_prefix('=').map(str::to_owned),
             None => None,
         };
-        found.extend(value.map(|value| ("compat-version".to_owned(), value)));
+        requested = value.or(requested);
     }
     // An invalid version is reported later, in argument order.
-    compat_version(&found).unwrap_or_default()
+    requested.as_deref().and_then(CompatVersion::from_name).unwrap_or(CompatVersion::NEWEST)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ pub(super) fn add_from_environment(
     pairs: &mut Vec<(String, String)>,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), ConfigError> {
+    // These serve only to check each value, so that an error can name its variable.
     let mut settings = Settings::defaults(compat);
     let mut features = Features::defaults(compat);
     for (name, value) in environment.iter().filter(|(name, _)| name.starts_with(PREFIX)) {

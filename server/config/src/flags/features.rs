@@ -16,7 +16,7 @@ struct Gate {
     is_alpha: bool,
     default: bool,
     first: CompatVersion,
-    /// The `experimental-` flag that this gate replaces.
+    /// The `experimental-` flag that this gate replaces; empty if there is none.
     forerunner: &'static str,
 }
 
@@ -57,8 +57,14 @@ impl Config {
     /// The source address of connections to peers. With `SetMemberLocalAddr` it is the first
     /// advertised peer address that is neither loopback nor a wildcard; names are not resolved.
     pub fn local_address(&self) -> Option<IpAddr> {
-        let urls = self.initial_advertise_peer_urls.iter().filter(|_| self.set_member_local_addr);
-        let mut addresses = urls.filter_map(|url| parse_ip(Url::parse(url).ok()?.host_port()?.0));
+        if !self.set_member_local_addr {
+            return None;
+        }
+        let mut addresses = self.initial_advertise_peer_urls.iter().filter_map(|url| {
+            let url = Url::parse(url).ok()?;
+            let (host, _) = url.host_port()?;
+            parse_ip(host)
+        });
         addresses.find(|ip| !ip.to_canonical().is_loopback() && !ip.is_unspecified())
     }
 }
@@ -135,6 +141,7 @@ impl Features {
                 continue;
             }
             let on = settings.is_on(forerunner);
+            // etcd searches the text too, so `LeaseCheckpoint` also matches `LeaseCheckpointPersist`.
             if gates.contains(name) {
                 let gate = format!("--feature-gates={name}={}", self.is_on(name));
                 return Err(format!(

@@ -62,7 +62,8 @@ pub fn parse_file(
             let others: Vec<Entry<'_>> = others.copied().collect();
             config(&others, compat, default_host).err().as_ref() != Some(&error)
         };
-        let blamed: Vec<&str> = entries.iter().filter(matters).map(|it| &*it.key.path).collect();
+        let blamed: Vec<&str> =
+            entries.iter().filter(matters).map(|entry| &*entry.key.path).collect();
         error.in_file(path, &blamed)
     })
 }
@@ -83,6 +84,7 @@ impl<'a> Reader<'a> {
             let path = format!("{prefix}{name}");
             let exact = self.keys.iter().position(|key| key.path == path);
             let folded = || self.keys.iter().position(|key| key.path.eq_ignore_ascii_case(&path));
+            // A dot separates sections only in `Key::path`, and not in a file.
             let Some(at) = exact.or_else(folded).filter(|_| !name.contains('.')) else {
                 self.unknown.push(path);
                 continue;
@@ -128,6 +130,7 @@ fn check(shape: Shape, value: &Json) -> Result<(), String> {
     if fits || value.is_null() { Ok(()) } else { Err(expected) }
 }
 
+/// Builds the configuration from the keys of a file.
 fn config(
     entries: &[Entry<'_>],
     compat: CompatVersion,
@@ -188,6 +191,7 @@ fn setting(
     shape: Shape,
     value: &Json,
 ) -> Result<Option<Value>, String> {
+    // `check` has left only strings and nulls, and Go reads a null in a list as an empty string.
     let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
     Ok(match (shape, value) {
         (Shape::Any, _) | (_, Json::Null) => None,
@@ -218,8 +222,9 @@ fn setting(
 /// Prints a URL that is given as the fields of Go's `url.URL`.
 fn url(parts: &Json) -> String {
     let part = |expected: &str| {
-        let mut parts = parts.as_object()?.iter();
-        parts.rfind(|(name, _)| name.eq_ignore_ascii_case(expected))?.1.as_str()
+        let (_, value) =
+            parts.as_object()?.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(expected))?;
+        value.as_str()
     };
     let [host, path] = ["Host", "Path"].map(|name| part(name).unwrap_or_default());
     format!("{}://{host}{path}", part("Scheme").unwrap_or("http"))

@@ -72,6 +72,14 @@ const NOT_AT_THE_TOP: [&str; 6] = [
     "version",
 ];
 
+/// A set of ports with TLS settings of its own. It indexes the pairs of settings below.
+#[derive(Clone, Copy)]
+enum Side {
+    Client,
+    Peer,
+}
+
+/// The name of a key within its section, its type and its effect.
 type Row = (&'static str, Shape, Effect);
 
 /// Fields without a tag. A file that a Go program has marshalled contains them all.
@@ -171,14 +179,15 @@ pub fn file_keys(compat: CompatVersion) -> Vec<Key> {
     add("", &UNTAGGED);
     add("", &top_of_version(compat));
     add("socket-options", &SOCKET_OPTIONS);
-    add("ClientTLSInfo", &tls_info(0, compat));
-    add("PeerTLSInfo", &tls_info(1, compat));
-    add("client-transport-security", &security(0, compat));
-    add("peer-transport-security", &security(1, compat));
+    add("ClientTLSInfo", &tls_info(Side::Client, compat));
+    add("PeerTLSInfo", &tls_info(Side::Peer, compat));
+    add("client-transport-security", &security(Side::Client, compat));
+    add("peer-transport-security", &security(Side::Peer, compat));
     if compat > V3_5 {
         let token = (compat > V3_6).then_some(("client.auth.token", Text, Unsupported));
         add("discovery-config", &Vec::from_iter(DISCOVERY.into_iter().chain(token)));
     }
+    // Every other flag is a key of its own name at the top.
     let is_nested =
         |name| keys.iter().any(|key| key.effect == Sets(name) && key.path.contains('.'));
     let flags = TABLE.iter().filter(|flag| flag.is_in(compat) && !is_nested(flag.name));
@@ -215,15 +224,15 @@ fn top_of_version(compat: CompatVersion) -> Vec<Row> {
     rows
 }
 
-/// The keys of a transport security section; `side` is 0 for clients and 1 for peers.
-fn security(side: usize, compat: CompatVersion) -> Vec<Row> {
+/// The keys of a transport security section.
+fn security(side: Side, compat: CompatVersion) -> Vec<Row> {
     let rows = SECURITY.iter().filter(|(name, ..)| *name != SKIP_SAN || compat > V3_5);
-    rows.map(|&(name, shape, settings)| (name, shape, Sets(settings[side]))).collect()
+    rows.map(|&(name, shape, settings)| (name, shape, Sets(settings[side as usize]))).collect()
 }
 
 /// The fields of a `TLSInfo`. A file has no other way to name a revocation list.
-fn tls_info(side: usize, compat: CompatVersion) -> Vec<Row> {
-    let sets = |settings: [&'static str; 2]| Sets(settings[side]);
+fn tls_info(side: Side, compat: CompatVersion) -> Vec<Row> {
+    let sets = |settings: [&'static str; 2]| Sets(settings[side as usize]);
     let mut rows = TLS_INFO.to_vec();
     rows.extend([
         ("CRLFile", Text, sets(["client-crl-file", "peer-crl-file"])),

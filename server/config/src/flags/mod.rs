@@ -73,6 +73,7 @@ enum FlagStage {
 
 impl ConfigError {
     fn new(stage: FlagStage, text: String) -> ConfigError {
+        // Go exits with 2 for a bad command line and for a panic.
         let exit_code = if matches!(stage, FlagStage::Parse | FlagStage::Panic) { 2 } else { 1 };
         ConfigError { exit_code, text, stage, origin: Vec::new() }
     }
@@ -83,11 +84,14 @@ impl ConfigError {
     }
 
     fn in_file(mut self, path: &str, keys: &[&str]) -> ConfigError {
+        // The error is logged with the file and its keys, but keeps the exit code of the panic.
         if self.stage == FlagStage::Panic {
             self.stage = FlagStage::Verify;
         }
         self.origin.push(("path", path.to_owned()));
-        self.origin.extend((!keys.is_empty()).then(|| ("keys", keys.join(", "))));
+        if !keys.is_empty() {
+            self.origin.push(("keys", keys.join(", ")));
+        }
         self
     }
 
@@ -191,19 +195,15 @@ fn configure(
 
 /// The etcd version whose flags apply. The last `compat-version` wins.
 fn compat_version(flags: &[(String, String)]) -> Result<CompatVersion, ConfigError> {
-    let given = flags.iter().rfind(|(name, _)| name == "compat-version");
-    Ok(match given.map(|(_, text)| text.as_str()) {
-        None => CompatVersion::default(),
-        Some("3.5") => CompatVersion::V3_5,
-        Some("3.6") => CompatVersion::V3_6,
-        Some("3.7") => CompatVersion::V3_7,
-        Some(other) => {
-            let text = invalid("compat-version", ValueKind::Text, other, "invalid value");
-            return Err(ConfigError::new(FlagStage::Parse, text));
-        }
+    let Some((name, text)) = flags.iter().rfind(|(name, _)| name == "compat-version") else {
+        return Ok(CompatVersion::NEWEST);
+    };
+    CompatVersion::from_name(text).ok_or_else(|| {
+        ConfigError::new(FlagStage::Parse, invalid(name, ValueKind::Text, text, "invalid value"))
     })
 }
 
+/// Parses and stores a flag by its name. The error is the whole message of Go's `flag` package.
 fn read(
     name: &str,
     text: &str,
@@ -223,6 +223,7 @@ fn adopt(
     settings: &mut Settings,
     features: &mut Features,
 ) -> Result<(), String> {
+    // The program has replaced the invalid bytes of its arguments and variables.
     if text.contains(char::REPLACEMENT_CHARACTER) {
         return Err("not UTF-8".to_owned());
     }
@@ -248,11 +249,10 @@ fn invalid(name: &str, kind: ValueKind, text: &str, cause: &str) -> String {
 
 /// The warnings and notes that etcd logs at startup for this configuration.
 pub fn warnings(config: &Config) -> Vec<LogLine> {
-    let warn = |text: &str| LogLine::warn(text);
     let deprecated = config.flags.explicit().filter_map(|flag| deprecation(flag, config.compat));
-    let mut lines: Vec<LogLine> = deprecated.map(|text| warn(&text)).collect();
+    let mut lines: Vec<LogLine> = deprecated.map(|text| LogLine::warn(text)).collect();
     if config.flags.list("listen-client-http-urls").is_empty() {
-        lines.push(warn(
+        lines.push(LogLine::warn(
             "Running http and grpc server on single port. \
              This is not recommended for production.",
         ));
@@ -262,13 +262,13 @@ pub fn warnings(config: &Config) -> Vec<LogLine> {
             CompatVersion::V3_5 => "experimental-enable-lease-checkpoint-persist",
             CompatVersion::V3_6 | CompatVersion::V3_7 => "feature gate LeaseCheckpointPersist",
         };
-        lines.push(warn(&format!(
+        lines.push(LogLine::warn(format!(
             "Detected that checkpointing is enabled without persistence. Consider enabling {what}"
         )));
     }
     if config.name == "default" && config.compat > CompatVersion::V3_5 {
         lines.push(
-            warn(
+            LogLine::warn(
                 "it isn't recommended to use default name, please set a value for --name. Note \
                  that etcd might run into issue when multiple members have the same default name",
             )
@@ -280,14 +280,14 @@ pub fn warnings(config: &Config) -> Vec<LogLine> {
             Some(address) => {
                 LogLine::info("setting member local address").with("LocalAddr", address)
             }
-            None => {
-                warn("unable to set a member local address due to lack of suitable local addresses")
-                    .with("advertise-peer-urls", list(&config.initial_advertise_peer_urls))
-            }
+            None => LogLine::warn(
+                "unable to set a member local address due to lack of suitable local addresses",
+            )
+            .with("advertise-peer-urls", list(&config.initial_advertise_peer_urls)),
         });
     }
     if config.flags.text("data-dir").is_empty() {
-        let line = warn("'data-dir' was empty; using default");
+        let line = LogLine::warn("'data-dir' was empty; using default");
         lines.push(line.with("data-dir", &config.data_dir));
     }
     lines

@@ -7,6 +7,9 @@ use crate::CompatVersion;
 use crate::value::{Value, ValueKind, parse};
 
 /// A value for every flag of one etcd version.
+///
+/// The program, not the user, chooses which flag to read as which type, so a getter panics if the
+/// flag has another type. The getters of numbers also panic if this version lacks the flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     values: BTreeMap<&'static str, Value>,
@@ -121,8 +124,8 @@ impl Settings {
     /// Chooses between a flag and its `experimental-` predecessor. The predecessor wins if it was
     /// set explicitly or if this version lacks the new flag.
     pub fn effective_flag(&self, name: &'static str) -> &'static str {
-        let predicate = |flag: &&Flag| flag.name.strip_prefix("experimental-") == Some(name);
-        let forerunner = TABLE.iter().find(predicate).map_or(name, |flag| flag.name);
+        let is_forerunner = |flag: &&Flag| flag.name.strip_prefix("experimental-") == Some(name);
+        let forerunner = TABLE.iter().find(is_forerunner).map_or(name, |flag| flag.name);
         let has_name = self.values.contains_key(name);
         if !has_name || self.is_explicit(forerunner) { forerunner } else { name }
     }

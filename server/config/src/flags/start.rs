@@ -7,7 +7,7 @@ use super::DefaultHost;
 use super::features::Features;
 use super::settings::Settings;
 use crate::quote::quote;
-use crate::url::Url;
+use crate::url::{Url, is_secure, strip_scheme};
 use crate::value::{Value, parse_duration};
 use crate::{AutoCompaction, ClusterState, CompatVersion, Config};
 
@@ -167,7 +167,6 @@ pub(super) fn check_and_parse_compaction(settings: &Settings) -> Result<AutoComp
     let has_certificate = settings.is_on("auto-tls")
         || !settings.text("cert-file").is_empty()
         || !settings.text("key-file").is_empty();
-    let is_secure = |url: &str| url.starts_with("https:") || url.starts_with("unixs:");
     let clients = settings.list("listen-client-urls");
     let http = settings.list("listen-client-http-urls");
     for url in clients.iter().chain(http) {
@@ -184,9 +183,8 @@ pub(super) fn check_and_parse_compaction(settings: &Settings) -> Result<AutoComp
                     secure url"
             .to_owned());
     }
-    let address = |url: &str| url.split_once("://").map(|(_, address)| address.to_owned());
     if let Some(url) =
-        http.iter().find(|http| clients.iter().any(|url| address(url) == address(http)))
+        http.iter().find(|http| clients.iter().any(|url| strip_scheme(url) == strip_scheme(http)))
     {
         return Err(format!(
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same \
@@ -271,7 +269,7 @@ fn cluster(settings: &Settings, derived: Derived) -> Config {
         initial_cluster_token: settings.text("initial-cluster-token").to_owned(),
         initial_advertise_peer_urls: derived.advertise_peer_urls,
         listen_peer_urls: settings.list("listen-peer-urls").to_vec(),
-        advertise_client_urls: derived.advertise_client_urls.unwrap_or_default(),
+        advertise_client_urls: derived.advertise_client_urls.expect("`verify` has required them"),
         listen_client_urls: settings.list("listen-client-urls").to_vec(),
         discovery: settings.text("discovery").to_owned(),
         discovery_endpoints: settings.list("discovery-endpoints").to_vec(),
@@ -294,18 +292,18 @@ fn cluster(settings: &Settings, derived: Derived) -> Config {
     }
 }
 
-/// Sets the limits on sizes, counts and memory.
+/// Sets the limits on sizes, counts and memory. For most of them, zero keeps the default.
 fn set_limits(config: &mut Config, settings: &Settings) {
     if settings.get("max-learners").is_some() {
-        config.max_learners = usize::try_from(settings.int("max-learners")).unwrap_or(0);
+        config.max_learners =
+            usize::try_from(settings.int("max-learners")).expect("a negative number was refused");
     }
     config.max_txn_ops = settings.uint("max-txn-ops") as usize;
     config.max_request_bytes = settings.uint("max-request-bytes").min(REQUEST_BYTES_MAX) as usize;
     config.quota_backend_bytes = settings.int("quota-backend-bytes");
-    config.snapshot_count = match (settings.uint("snapshot-count"), config.compat) {
-        (0, CompatVersion::V3_5) => 100_000,
-        (0, _) => 10_000,
-        (count, _) => count,
+    config.snapshot_count = match settings.uint("snapshot-count") {
+        0 => Settings::defaults(config.compat).uint("snapshot-count"),
+        count => count,
     };
     let catchup = settings.effective_flag("snapshot-catchup-entries");
     if settings.uint(catchup) > 0 {
@@ -317,8 +315,8 @@ fn set_limits(config: &mut Config, settings: &Settings) {
     // The product wraps, as Go's unsigned arithmetic does in etcd.
     config.bootstrap_defrag_bytes = settings.uint(defrag).wrapping_mul(1 << 20);
     let batch = settings.int(settings.effective_flag("compaction-batch-limit"));
-    if batch > 0 {
-        config.compaction_batch_limit = batch.unsigned_abs() as usize;
+    if let Ok(limit @ 1..) = usize::try_from(batch) {
+        config.compaction_batch_limit = limit;
     }
     if let Ok(limit @ 1..) = usize::try_from(settings.int("backend-batch-limit")) {
         config.backend_batch_limit = limit;
@@ -332,23 +330,19 @@ fn set_limits(config: &mut Config, settings: &Settings) {
 /// Sets the intervals of periodic tasks.
 fn set_intervals(config: &mut Config, settings: &Settings) {
     let span = |name| positive(settings.nanos(settings.effective_flag(name)));
-    let progress = span("watch-progress-notify-interval");
-    if !progress.is_zero() {
-        config.watch_progress_notify_interval = progress;
-    }
-    let pause = span("compaction-sleep-interval");
-    if !pause.is_zero() {
-        config.compaction_sleep_interval = pause;
-    }
-    let batch = positive(settings.nanos("backend-batch-interval"));
-    if !batch.is_zero() {
-        config.backend_batch_interval = batch;
+    // Zero keeps the default.
+    for (name, interval) in [
+        ("watch-progress-notify-interval", &mut config.watch_progress_notify_interval),
+        ("compaction-sleep-interval", &mut config.compaction_sleep_interval),
+        ("backend-batch-interval", &mut config.backend_batch_interval),
+    ] {
+        if !span(name).is_zero() {
+            *interval = span(name);
+        }
     }
     // As in etcd, the default timeouts are also the minimum.
-    config.raft_read_timeout =
-        config.raft_read_timeout.max(positive(settings.nanos("raft-read-timeout")));
-    config.raft_write_timeout =
-        config.raft_write_timeout.max(positive(settings.nanos("raft-write-timeout")));
+    config.raft_read_timeout = config.raft_read_timeout.max(span("raft-read-timeout"));
+    config.raft_write_timeout = config.raft_write_timeout.max(span("raft-write-timeout"));
     config.corrupt_check_time = span("corrupt-check-time");
     config.compact_hash_check_time = span("compact-hash-check-time");
     config.downgrade_check_time = span("downgrade-check-time");
@@ -364,5 +358,5 @@ fn set_intervals(config: &mut Config, settings: &Settings) {
 
 /// Clamps a negative duration to zero.
 fn positive(nanos: i64) -> Duration {
-    Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
+    Duration::from_nanos(nanos.max(0).unsigned_abs())
 }

@@ -1,8 +1,10 @@
 //! The line `starting an etcd server`, which lists the settings in force under etcd's field names.
 
+use std::time::Duration;
+
 use crate::CompatVersion::{V3_5, V3_6, V3_7};
 use crate::json::list;
-use crate::quote::duration;
+use crate::quote::{duration, span};
 use crate::report::LogLine;
 use crate::value::Value;
 use crate::{AutoCompaction, Config};
@@ -80,14 +82,16 @@ impl Config {
 
     fn tuning_fields(&self) -> Vec<(&'static str, String)> {
         let flags = &self.flags;
-        let span = |name| duration(flags.nanos(flags.effective_flag(name)));
-        let millis = |ms: u64| duration(ms as i64 * 1_000_000);
+        let of_flag = |name| duration(flags.nanos(flags.effective_flag(name)));
+        let millis = |ms: u64| span(Duration::from_millis(ms));
+        // The election timeout in effect is a whole number of heartbeats.
         let ticks = self.election_timeout_ms / self.heartbeat_interval_ms;
-        let retention = duration(match self.auto_compaction {
-            AutoCompaction::Off => 0,
-            AutoCompaction::Periodic(time) => time.as_nanos() as i64,
-            AutoCompaction::Revisions(count) => count,
-        });
+        let retention = match self.auto_compaction {
+            AutoCompaction::Off => duration(0),
+            AutoCompaction::Periodic(time) => span(time),
+            // etcd keeps a number of revisions in a duration, and prints it as nanoseconds.
+            AutoCompaction::Revisions(count) => duration(count),
+        };
         let quota = self.quota_or_default();
         let catchup = flags.uint(flags.effective_flag("snapshot-catchup-entries"));
         vec![
@@ -96,12 +100,12 @@ impl Config {
             ("snapshot-catchup-entries", catchup.to_string()),
             ("quota-backend-bytes", quota.to_string()),
             ("initial-corrupt-check", self.initial_corrupt_check.to_string()),
-            ("corrupt-check-time-interval", span("corrupt-check-time")),
+            ("corrupt-check-time-interval", of_flag("corrupt-check-time")),
             ("compact-check-time-enabled", self.compact_hash_check.to_string()),
-            ("compact-check-time-interval", span("compact-hash-check-time")),
+            ("compact-check-time-interval", of_flag("compact-hash-check-time")),
             ("auto-compaction-retention", retention.clone()),
             ("auto-compaction-interval", retention),
-            ("downgrade-check-interval", span("downgrade-check-time")),
+            ("downgrade-check-interval", of_flag("downgrade-check-time")),
         ]
     }
 }

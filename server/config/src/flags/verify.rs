@@ -25,6 +25,9 @@ impl<T: Into<String>> From<T> for InvalidConfig {
 /// The longest election timeout, in milliseconds.
 const ELECTION_MAX_MS: u64 = 50_000;
 
+/// The election timeout must be at least this many heartbeat intervals.
+const ELECTION_HEARTBEATS_MIN: u64 = 5;
+
 pub(super) const NO_ADVERTISED_CLIENT_URLS: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 
@@ -233,10 +236,10 @@ fn timing(settings: &Settings) -> Result<(), InvalidConfig> {
     if election == 0 {
         return Err("--election-timeout must be >0 (set to 0ms)".into());
     }
-    if heartbeat.saturating_mul(5) > election {
+    if heartbeat.saturating_mul(ELECTION_HEARTBEATS_MIN) > election {
         return Err(format!(
-            "--election-timeout[{election}ms] should be at least as 5 times as \
-             --heartbeat-interval[{heartbeat}ms]"
+            "--election-timeout[{election}ms] should be at least as \
+             {ELECTION_HEARTBEATS_MIN} times as --heartbeat-interval[{heartbeat}ms]"
         )
         .into());
     }
@@ -257,6 +260,7 @@ fn tracing(settings: &Settings) -> Result<(), InvalidConfig> {
         ..0 => "tracing sampling rate must be positive",
         _ => "tracing sampling rate must be less than 1000000",
     };
+    // The misspelling is etcd's.
     Err(format!("distributed tracing configurition is not valid: ({why})").into())
 }
 
@@ -269,11 +273,11 @@ fn checkpoints_and_hash_checks(
         return Err(match compat {
             V3_5 => {
                 "setting experimental-enable-lease-checkpoint-persist requires \
-                     experimental-enable-lease-checkpoint"
+                 experimental-enable-lease-checkpoint"
             }
             V3_6 | V3_7 => {
                 "enabling feature gate LeaseCheckpointPersist requires enabling \
-                            feature gate LeaseCheckpoint"
+                 feature gate LeaseCheckpoint"
             }
         }
         .into());
@@ -302,6 +306,7 @@ fn tls(settings: &Settings) -> Result<(), InvalidConfig> {
             .into());
         }
     }
+    // The names of the versions sort in their order.
     if !highest.is_empty() && lowest > highest {
         return Err(
             format!("min version ({lowest}) is greater than max version ({highest})").into()

@@ -25,6 +25,7 @@ pub fn check(shown: &[u8], address: IpAddr) -> Result<Option<Lookup>, Credential
     if addresses.contains(&address) || addresses.is_empty() && names.is_empty() {
         Ok(None)
     } else if names.is_empty() {
+        // This fails, with an error that lists the certificate's addresses.
         check_host(&shown, &address.to_string()).map(|()| None)
     } else {
         Ok(Some(Lookup { address, names: names.into_iter().map(str::to_owned).collect() }))
@@ -58,8 +59,10 @@ impl Lookup {
 
 /// Whether a certificate name matches a host. As in etcd, `*` matches any number of labels.
 fn covers(name: &str, host: &str) -> bool {
-    let domain = name.strip_prefix('*').filter(|domain| domain.starts_with('.'));
-    domain.map_or(name == host, |domain| host.ends_with(domain))
+    match name.strip_prefix('*') {
+        Some(domain) if domain.starts_with('.') => host.ends_with(domain),
+        _ => name == host,
+    }
 }
 
 #[cfg(test)]

@@ -31,6 +31,11 @@ pub const UNDERSTOOD: [Oid<'static>; 10] = [
 /// The extensions that must not be critical: both key identifiers, and authorityInfoAccess.
 const INFORMATIVE: [Oid<'static>; 3] = [oid!(2.5.29.14), oid!(2.5.29.35), oid!(1.3.6.1.5.5.7.1.1)];
 
+/// The remote end chooses its certificate, so the log shows only this much of a name or of an OID.
+/// Real ones are far shorter.
+const QUOTED_CHARS_MAX: usize = 128;
+const OID_BYTES_MAX: usize = 64;
+
 /// The value of an extension, by its variant of `ParsedExtension`.
 macro_rules! extension {
     ($certificate:expr, $variant:ident) => {
@@ -62,7 +67,7 @@ pub fn parse(der: &[u8]) -> Result<Certificate<'_>, CredentialError> {
 }
 
 fn require(holds: bool, otherwise: &str) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
+    if holds { Ok(()) } else { Err(otherwise.to_owned()) }
 }
 
 fn check_fields(certificate: &Certificate<'_>) -> Result<(), String> {
@@ -79,7 +84,7 @@ fn check_fields(certificate: &Certificate<'_>) -> Result<(), String> {
         let is_whole = count_elements(name.as_raw()) == Some(name.iter().count());
         let is_text = name
             .iter_attributes()
-            .all(|it| is_readable(it.attr_type()) && text(it.attr_value()).is_some());
+            .all(|part| is_readable(part.attr_type()) && text(part.attr_value()).is_some());
         require(is_whole && is_text, "invalid subject or issuer name")?;
     }
     KeyType::of(certificate.public_key())?;
@@ -122,7 +127,7 @@ fn is_valid(extension: &X509Extension<'_>) -> bool {
         }
         ParsedExtension::ExtendedKeyUsage(usages) => usages.other.iter().all(is_readable),
         ParsedExtension::AuthorityInfoAccess(access) => {
-            access.iter().all(|it| is_readable(&it.access_method))
+            access.iter().all(|entry| is_readable(&entry.access_method))
         }
         ParsedExtension::CertificatePolicies(policies) => {
             let mut seen = BTreeSet::new();
@@ -197,7 +202,7 @@ fn count_elements(sequence: &[u8]) -> Option<usize> {
     let Ok(([], Any { mut data, .. })) = Any::from_der(sequence) else { return None };
     let mut count = 0;
     while !data.is_empty() {
-        data = Any::from_der(data).ok()?.0;
+        (data, _) = Any::from_der(data).ok()?;
         count += 1;
     }
     Some(count)
@@ -205,7 +210,8 @@ fn count_elements(sequence: &[u8]) -> Option<usize> {
 
 /// Whether `text` is empty, or consists of nonempty labels of visible ASCII.
 pub fn is_domain(text: &str) -> bool {
-    let is_label = |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_graphic());
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic());
     text.is_empty() || text.split('.').all(is_label)
 }
 
@@ -236,9 +242,9 @@ fn text(value: &Any<'_>) -> Option<String> {
         Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
         // Go tolerates `*` and `&`, which are common.
         Tag::PrintableString => {
-            of_bytes(|it| it.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(it))
+            of_bytes(|byte| byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(byte))
         }
-        Tag::NumericString => of_bytes(|it| it.is_ascii_digit() || *it == b' '),
+        Tag::NumericString => of_bytes(|byte| byte.is_ascii_digit() || *byte == b' '),
         Tag::Ia5String => of_bytes(u8::is_ascii),
         Tag::T61String => of_bytes(|_| true),
         Tag::BmpString => {
@@ -247,8 +253,10 @@ fn text(value: &Any<'_>) -> Option<String> {
             };
             let units = units.iter().map(|unit| u16::from_be_bytes(*unit));
             // Unicode's noncharacters are invalid, and `from_u32` rejects surrogates.
-            let is_character = |unit: &u16| !matches!(unit, 0xfdd0..=0xfdef | 0xfffe..);
-            units.map(|unit| char::from_u32(Some(unit).filter(is_character)?.into())).collect()
+            let is_character = |unit: u16| !matches!(unit, 0xfdd0..=0xfdef | 0xfffe..);
+            units
+                .map(|unit| if is_character(unit) { char::from_u32(unit.into()) } else { None })
+                .collect()
         }
         _ => None,
     }
@@ -264,7 +272,9 @@ pub fn extensions<'c, 'a>(certificate: &'c Certificate<'a>) -> &'c [X509Extensio
 pub fn unhandled_extension<'c>(certificate: &'c Certificate<'c>) -> Option<&'c X509Extension<'c>> {
     let mut critical = extensions(certificate).iter().filter(|extension| extension.critical);
     critical.find(|extension| match extension.parsed_extension() {
-        ParsedExtension::SubjectAlternativeName(it) => !it.general_names.iter().any(is_supported),
+        ParsedExtension::SubjectAlternativeName(names) => {
+            !names.general_names.iter().any(is_supported)
+        }
         ParsedExtension::NameConstraints(constraints) => !subtrees(constraints).all(is_supported),
         _ => !UNDERSTOOD.contains(&extension.oid),
     })
@@ -318,14 +328,13 @@ pub fn describe_name(name: &X509Name<'_>) -> String {
 
 /// How the log refers to an extension.
 pub fn describe_extension(extension: &X509Extension<'_>) -> String {
-    let oid = Some(&extension.oid).filter(|oid| oid.as_bytes().len() <= 64);
-    format!(
-        "extension {}",
-        oid.map_or_else(|| "with an overlong OID".to_owned(), Oid::to_id_string)
-    )
+    if extension.oid.as_bytes().len() > OID_BYTES_MAX {
+        return "extension with an overlong OID".to_owned();
+    }
+    format!("extension {}", extension.oid.to_id_string())
 }
 
 /// Quotes untrusted text, truncated to a length that suits the log.
 pub fn quote(text: &str) -> String {
-    format!("{:?}", text.chars().take(128).collect::<String>())
+    format!("{:?}", text.chars().take(QUOTED_CHARS_MAX).collect::<String>())
 }

@@ -62,7 +62,8 @@ impl File {
             let why = if String::from_utf8_lossy(&text).contains("ENCRYPTED") {
                 "the private key is encrypted; remove its passphrase with `openssl pkey`"
             } else {
-                "failed to find a private key in PEM; name a file with a PKCS #1, PKCS #8 or SEC 1 key"
+                "failed to find a private key in PEM; name a file with a PKCS #1, PKCS #8 or \
+                 SEC 1 key"
             };
             CredentialError(format!("{}: {why}", self.path))
         })
@@ -77,6 +78,7 @@ impl File {
         let split = |key: &SubjectPublicKeyInfo<'_>| {
             Some((KeyType::of(key).ok()?, key.subject_public_key.data.to_vec()))
         };
+        // A key without a certificate is a SubjectPublicKeyInfo, or an RSA key in PKCS #1.
         let bare =
             |der: &[u8]| match (SubjectPublicKeyInfo::from_der(der), RSAPublicKey::from_der(der)) {
                 (Ok((_, key)), _) => split(&key),
@@ -84,10 +86,19 @@ impl File {
                 _ => None,
             };
         let text = self.relabeled(&["RSA PUBLIC KEY"], "PUBLIC KEY");
-        let certified =
-            || split(certificate::parse(self.certificates().ok()?.first()?).ok()?.public_key());
-        let key = SubjectPublicKeyInfoDer::from_pem_slice(&text);
-        key.map_or_else(|_| certified(), |der| bare(&der)).ok_or_else(|| {
+        let key = match SubjectPublicKeyInfoDer::from_pem_slice(&text) {
+            Ok(der) => bare(&der),
+            Err(_) => {
+                if let Ok([leaf, ..]) = self.certificates().as_deref()
+                    && let Ok(leaf) = certificate::parse(leaf)
+                {
+                    split(leaf.public_key())
+                } else {
+                    None
+                }
+            }
+        };
+        key.ok_or_else(|| {
             CredentialError(format!(
                 "{}: failed to find a public key in PEM; name a file with a public key or a \
                  certificate",
@@ -174,7 +185,8 @@ impl Revoked {
         let mut serials = BTreeSet::new();
         for list in &lists {
             let (_, list) = CertificateRevocationList::from_der(list).map_err(|_| fail())?;
-            serials.extend(list.iter_revoked_certificates().map(|it| it.serial().to_bytes_be()));
+            serials
+                .extend(list.iter_revoked_certificates().map(|entry| entry.serial().to_bytes_be()));
         }
         Ok(Revoked { path: file.path.clone(), serials: Arc::new(serials) })
     }

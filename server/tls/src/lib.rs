@@ -151,7 +151,7 @@ impl Session {
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier.clone());
         let (own, certified) = own.map(|own| (own.path, own.certified)).unzip();
         let mut config = match certified {
-            Some(it) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(it))),
+            Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
@@ -264,7 +264,10 @@ impl Session {
 
     /// The remote certificate, once the handshake has proven possession of its key.
     fn certificate(&self) -> Option<&CertificateDer<'static>> {
-        self.connection.peer_certificates()?.first().filter(|_| !self.connection.is_handshaking())
+        if self.is_handshaking() {
+            return None;
+        }
+        self.connection.peer_certificates()?.first()
     }
 
     /// The common name of the remote certificate, if one was presented; empty if it has no name.
@@ -280,7 +283,8 @@ impl Session {
     ///
     /// If the certificate is malformed, or lists only addresses and not the caller's.
     pub fn check_address(&self, address: IpAddr) -> Result<Option<Lookup>, CredentialError> {
-        self.certificate().map_or(Ok(None), |shown| address::check(shown, address))
+        let Some(shown) = self.certificate() else { return Ok(None) };
+        address::check(shown, address)
     }
 }
 

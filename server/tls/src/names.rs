@@ -7,6 +7,9 @@ use detcd::config::flags::Settings;
 use crate::certificate::{Certificate, common_name, describe, hosts, quote};
 use crate::error::CredentialError;
 
+/// A certificate may list any number of names, so an error shows only this many.
+const SHOWN_NAMES_MAX: usize = 16;
+
 /// The names allowed in the remote certificate. If empty, any name is allowed.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
@@ -19,10 +22,7 @@ pub struct Names {
 impl Names {
     /// Reads the `cert-allowed-*` flags with this prefix.
     pub fn of(flags: &Settings, prefix: &str) -> Names {
-        let list = |name: &str| {
-            let flag = format!("{prefix}cert-allowed-{name}");
-            if flags.get(&flag).is_some() { flags.list(&flag).to_vec() } else { Vec::new() }
-        };
+        let list = |name: &str| flags.list(&format!("{prefix}cert-allowed-{name}")).to_vec();
         let flags = format!("--{prefix}cert-allowed");
         Names { flags, common: list("cn"), hosts: list("hostname") }
     }
@@ -79,12 +79,11 @@ pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), Crede
     if is_valid {
         return Ok(());
     }
-    // A certificate may list any number of names, so the message shows only the first 16.
     let listed = addresses.iter().map(IpAddr::to_string).chain(names.into_iter().map(quote));
-    let listed = Some(listed.take(16).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty());
+    let listed = listed.take(SHOWN_NAMES_MAX).collect::<Vec<_>>().join(", ");
     Err(CredentialError(format!(
         "x509: certificate is valid for {}, not {host}; add that to the subjectAltName of {}",
-        listed.as_deref().unwrap_or("no host"),
+        if listed.is_empty() { "no host" } else { &listed },
         describe(certificate)
     )))
 }

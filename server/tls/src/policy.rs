@@ -22,7 +22,8 @@ impl CipherPolicy {
         let requested = flags.list("cipher-suites");
         if !requested.is_empty() {
             provider.cipher_suites.retain(|suite| {
-                let name = suite.suite().as_str().unwrap_or_default();
+                let name =
+                    suite.suite().as_str().expect("rustls names the suites that it implements");
                 // Go also accepts the names of the ChaCha20 suites without their `_SHA256`.
                 let is_selected = |requested: &String| {
                     name.strip_prefix(requested.as_str())

@@ -43,7 +43,7 @@ impl KeyType {
         let bytes = &*key.subject_public_key.data;
         if *algorithm == oid!(1.2.840.113549.1.1.1) {
             // rsaEncryption, whose parameters must be NULL.
-            let has_null = parameters.as_ref().is_some_and(|it| it.tag() == Tag::Null);
+            let has_null = parameters.as_ref().is_some_and(|value| value.tag() == Tag::Null);
             match key.parsed() {
                 Ok(PublicKey::RSA(key)) if has_null => Ok(KeyType::of_rsa(&key)),
                 _ => Err("invalid RSA public key"),
@@ -57,7 +57,7 @@ impl KeyType {
                 (oid!(1.3.132.0.34), 48),
                 (oid!(1.3.132.0.35), 66),
             ];
-            let named = parameters.as_ref().and_then(|it| it.as_oid().ok());
+            let named = parameters.as_ref().and_then(|value| value.as_oid().ok());
             let curve = curves.iter().find(|(curve, _)| Some(curve) == named.as_ref());
             let (_, size) = curve.ok_or("unsupported elliptic curve, or one that is not named")?;
             // An uncompressed point is the byte 4 and two coordinates.
@@ -82,6 +82,7 @@ impl KeyType {
     }
 }
 
+/// The hash of a signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hash {
     Sha256,
@@ -143,9 +144,8 @@ impl Algorithm {
             Ok(Algorithm::Ed25519)
         } else {
             let known = ALGORITHMS.into_iter().find(|(known, _)| known == algorithm);
-            known.map_or(Err(UnsupportedAlgorithm("an unsupported algorithm")), |(_, algorithm)| {
-                algorithm.map_err(UnsupportedAlgorithm)
-            })
+            let (_, known) = known.ok_or(UnsupportedAlgorithm("an unsupported algorithm"))?;
+            known.map_err(UnsupportedAlgorithm)
         }
     }
 
@@ -219,12 +219,14 @@ fn pss_hash(parameters: &Any<'_>) -> Option<Hash> {
     let parameters = RsaSsaPssParams::try_from(parameters).ok()?;
     let named = parameters.hash_algorithm_oid();
     let mask = parameters.mask_gen_algorithm().ok()?;
+    // Each hash has its OID and its size in bytes.
     let hashes = [
         (oid!(2.16.840.1.101.3.4.2.1), 32, Hash::Sha256),
         (oid!(2.16.840.1.101.3.4.2.2), 48, Hash::Sha384),
         (oid!(2.16.840.1.101.3.4.2.3), 64, Hash::Sha512),
     ];
     let (_, size, hash) = hashes.into_iter().find(|(known, ..)| known == named)?;
+    // The OID is id-mgf1.
     let has_usual_mask = mask.mgf == oid!(1.2.840.113549.1.1.8) && mask.hash == *named;
     (has_usual_mask && parameters.salt_length() == size && parameters.trailer_field() == 1)
         .then_some(hash)

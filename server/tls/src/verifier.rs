@@ -37,13 +37,23 @@ impl Trust {
     ///
     /// If a certificate is malformed or revoked, no valid path leads to a root, or the leaf's names
     /// are not the required ones.
+    ///
+    /// # Panics
+    ///
+    /// If the chain is empty.
     pub fn verify(&self, chain: &[&[u8]], host: Option<&str>, now: Wall) -> Result<(), Rejection> {
         let parsed: Result<Vec<_>, _> = chain.iter().map(|der| certificate::parse(der)).collect();
         let presented = parsed.map_err(|why| format!("{why}; issue it again"))?;
-        self.roots.verify(&presented, host.map_or(Usage::Client, |_| Usage::Server), now)?;
-        host.map_or(Ok(()), |host| check_host(&presented[0], host))?;
-        let revoked = presented.iter().try_for_each(|it| self.revoked.check(it));
-        revoked.map_err(|text| Rejection { alert: CertificateError::Revoked, text })?;
+        let usage = if host.is_some() { Usage::Server } else { Usage::Client };
+        self.roots.verify(&presented, usage, now)?;
+        if let Some(host) = host {
+            check_host(&presented[0], host)?;
+        }
+        for certificate in &presented {
+            self.revoked
+                .check(certificate)
+                .map_err(|text| Rejection { alert: CertificateError::Revoked, text })?;
+        }
         Ok(self.names.check(&presented[0])?)
     }
 }
@@ -66,8 +76,10 @@ impl Verifier {
     }
 
     fn reject(&self, Rejection { alert, text }: Rejection) -> Error {
-        let origin = self.trust.as_ref().map(|trust| trust.roots.origin());
-        let origin = origin.map(|it| format!(" (trusted certificates: {it})")).unwrap_or_default();
+        let origin = match &self.trust {
+            Some(trust) => format!(" (trusted certificates: {})", trust.roots.origin()),
+            None => String::new(),
+        };
         self.rejection.get_or_init(|| format!("tls: failed to verify certificate: {text}{origin}"));
         alert.into()
     }
@@ -97,14 +109,15 @@ impl Verifier {
                     || algorithm.suits_tls_13(leaf.public_key()))
                 && algorithm.verifies(leaf.public_key(), message, signed.signature())
         });
-        is_valid.then(HandshakeSignatureValid::assertion).ok_or_else(|| {
-            let text = format!(
-                "the handshake is not validly signed with the key of {}; present it with its own \
+        if is_valid {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        let text = format!(
+            "the handshake is not validly signed with the key of {}; present it with its own \
                  key, which in TLS 1.3 cannot be on P-224",
-                describe(&leaf)
-            );
-            self.reject(Rejection { alert: CertificateError::BadSignature, text })
-        })
+            describe(&leaf)
+        );
+        Err(self.reject(Rejection { alert: CertificateError::BadSignature, text }))
     }
 }
 
@@ -141,7 +154,7 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.hints.get_or_init(|| self.trust.iter().flat_map(|it| it.roots.hints()).collect())
+        self.hints.get_or_init(|| self.trust.iter().flat_map(|trust| trust.roots.hints()).collect())
     }
 
     fn verify_client_cert(

@@ -66,7 +66,7 @@ impl From<String> for Rejection {
 
 impl From<CredentialError> for Rejection {
     fn from(error: CredentialError) -> Rejection {
-        error.0.into()
+        error.to_string().into()
     }
 }
 
@@ -95,6 +95,7 @@ impl Roots {
     pub fn of_system(certificates: &[impl AsRef<[u8]>]) -> Roots {
         let mut roots = Roots { path: None, by_subject: BTreeMap::new() };
         for der in certificates {
+            // One bad certificate of the system must not make the others unusable.
             let _ = roots.add(der.as_ref());
         }
         roots
@@ -113,8 +114,10 @@ impl Roots {
 
     /// The CAs that a server names to its clients. As in Go, the system's CAs are not named.
     pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
-        let subjects = self.by_subject.keys().filter(|_| self.path.is_some());
-        subjects.map(|subject| subject.clone().into()).collect()
+        if self.path.is_none() {
+            return Vec::new();
+        }
+        self.by_subject.keys().map(|subject| subject.clone().into()).collect()
     }
 
     /// Verifies the leaf, which is first in `presented`. The other certificates are possible
@@ -133,11 +136,13 @@ impl Roots {
         check_alone(leaf, now).map_err(bad)?;
 
         // Parse only the trusted certificates that could end a path, and search for one.
-        let issuers: BTreeSet<_> = presented.iter().map(|it| it.issuer.as_raw()).collect();
+        let issuers: BTreeSet<_> = presented.iter().map(|link| link.issuer.as_raw()).collect();
         let mut subjects = issuers.clone();
         subjects.insert(leaf.subject.as_raw());
-        let candidates = subjects.into_iter().filter_map(|it| self.by_subject.get(it)).flatten();
-        let roots: Vec<_> = candidates.filter_map(|der| certificate::parse(der).ok()).collect();
+        let candidates =
+            subjects.into_iter().filter_map(|name| self.by_subject.get(name)).flatten();
+        let roots: Vec<_> =
+            candidates.map(|der| certificate::parse(der).expect("`add` has parsed it")).collect();
         let store = roots.iter().cloned().collect();
         let signatures = Signatures::default();
         let validator =
@@ -152,8 +157,10 @@ impl Roots {
         if let Some(failure) = failures.first() {
             return Err(bad(failure.policy_failure_reason.to_string()));
         }
-        let mut named =
-            roots.iter().chain(intermediates).filter(|it| issuers.contains(it.subject.as_raw()));
+        let mut named = roots
+            .iter()
+            .chain(intermediates)
+            .filter(|link| issuers.contains(link.subject.as_raw()));
         let why = named.find_map(|issuer| check_alone(issuer, now).err());
         let why = why.unwrap_or_else(|| self.explain_missing_path(presented));
         Err(reject(CertificateError::UnknownIssuer, why))
@@ -161,7 +168,7 @@ impl Roots {
 
     /// The likeliest reason why no signatures lead from the leaf to a trusted certificate.
     fn explain_missing_path(&self, presented: &[Certificate<'_>]) -> String {
-        let issued = || presented.iter().filter(|it| !is_self_issued(it));
+        let issued = || presented.iter().filter(|link| !is_self_issued(link));
         for certificate in issued() {
             if let Err(algorithm) = Algorithm::of(&certificate.signature_algorithm) {
                 return format!(
@@ -203,8 +210,8 @@ impl SignatureVerifier for Signatures {
         signature: &[u8],
     ) -> Result<(), CryptoError> {
         let is_valid = self.checked.fetch_add(1, Ordering::Relaxed) < SIGNATURES_MAX
-            && Algorithm::of(algorithm).is_ok_and(|it| it.verifies(key, message, signature));
-        is_valid.then_some(()).ok_or(CryptoError::VerificationFailed)
+            && Algorithm::of(algorithm).is_ok_and(|known| known.verifies(key, message, signature));
+        if is_valid { Ok(()) } else { Err(CryptoError::VerificationFailed) }
     }
 }
 
@@ -237,14 +244,15 @@ impl Rules {
             }
             check_usage(certificate, self.usage)?;
         }
-        name_constraints::check(chain).map_err(|error| error.0)?;
-        policies::are_met(chain).then_some(()).ok_or_else(|| {
-            format!(
-                "no certificate policy is valid for the whole chain of {}, as its policy \
+        name_constraints::check(chain).map_err(|error| error.to_string())?;
+        if policies::are_met(chain) {
+            return Ok(());
+        }
+        Err(format!(
+            "no certificate policy is valid for the whole chain of {}, as its policy \
                  constraints require; issue it with a policy of its CAs",
-                describe(chain[0])
-            )
-        })
+            describe(chain[0])
+        ))
     }
 }
 

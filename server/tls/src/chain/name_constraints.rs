@@ -121,7 +121,7 @@ fn is_under(name: &str, base: &str, list: List) -> bool {
     let is_boundary = |rest: &str| rest.is_empty() || rest.ends_with('.') || base.starts_with('.');
     let parent = |domain: &str| domain.split_once('.').map(|(_, parent)| parent.to_owned());
     let may_stand_for =
-        || name.starts_with('*') && parent(&name).is_some_and(|it| Some(it) == parent(&base));
+        || name.starts_with('*') && parent(&name).is_some_and(|own| Some(own) == parent(&base));
     base.is_empty()
         || name.strip_suffix(&base).is_some_and(is_boundary)
         || list == List::Excluded && may_stand_for()

@@ -37,15 +37,18 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let mut valid = BTreeSet::from([ANY]);
     let mut has_tree = true;
     for authority in intermediates.iter().rev() {
-        has_tree &= extension!(authority, CertificatePolicies).is_some_and(|it| !it.is_empty());
+        has_tree &= extension!(authority, CertificatePolicies).is_some_and(|list| !list.is_empty());
         // A self-issued certificate does not count, and may always assert anyPolicy.
         let step = u32::from(!is_self_issued(authority));
         valid = narrow(valid, authority, if step == 0 { &Countdown::NEVER } else { &any });
 
         // Replace each mapped policy, or drop it if mapping is inhibited (section 6.1.4).
-        let listed = extension!(authority, PolicyMappings).into_iter().flat_map(|it| &it.mappings);
+        let listed =
+            extension!(authority, PolicyMappings).into_iter().flat_map(|list| &list.mappings);
         let pairs: Vec<_> = listed
-            .map(|it| (it.issuer_domain_policy.as_bytes(), it.subject_domain_policy.as_bytes()))
+            .map(|pair| {
+                (pair.issuer_domain_policy.as_bytes(), pair.subject_domain_policy.as_bytes())
+            })
             .collect();
         let mut mapped = Vec::new();
         if !mapping.has_ended() {
@@ -58,11 +61,14 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
         valid.extend(mapped);
 
         let constraints = extension!(authority, PolicyConstraints);
-        explicit.pass(step, constraints.and_then(|it| it.require_explicit_policy));
-        mapping.pass(step, constraints.and_then(|it| it.inhibit_policy_mapping));
-        any.pass(step, extension!(authority, InhibitAnyPolicy).map(|it| it.skip_certs));
+        explicit.pass(step, constraints.and_then(|rules| rules.require_explicit_policy));
+        mapping.pass(step, constraints.and_then(|rules| rules.inhibit_policy_mapping));
+        any.pass(step, extension!(authority, InhibitAnyPolicy).map(|rules| rules.skip_certs));
     }
-    explicit.pass(1, extension!(leaf, PolicyConstraints).and_then(|it| it.require_explicit_policy));
+    explicit.pass(
+        1,
+        extension!(leaf, PolicyConstraints).and_then(|rules| rules.require_explicit_policy),
+    );
     !explicit.has_ended() || !narrow(valid, leaf, &any).is_empty()
 }
 
@@ -77,7 +83,7 @@ fn narrow<'a>(
     any: &Countdown,
 ) -> BTreeSet<&'a [u8]> {
     let listed = extension!(certificate, CertificatePolicies).into_iter().flatten();
-    let mut asserted: BTreeSet<_> = listed.map(|it| it.policy_id.as_bytes()).collect();
+    let mut asserted: BTreeSet<_> = listed.map(|policy| policy.policy_id.as_bytes()).collect();
     let keeps_all = asserted.remove(ANY) && !any.has_ended();
     asserted.retain(|policy| admits(&valid, policy));
     if keeps_all {

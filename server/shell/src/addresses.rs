@@ -19,7 +19,8 @@ pub fn resolve(host: &str, port: &str) -> io::Result<SocketAddr> {
 /// If the port is not a number, or the host has no address.
 pub fn resolve_all(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let host = &*if host.is_empty() { "0.0.0.0" } else { host }.replace("%25", "%");
+    // A URL escapes the percent sign before the zone of an IPv6 address.
+    let host = if host.is_empty() { "0.0.0.0" } else { &host.replace("%25", "%") };
     let port = port.parse().map_err(|_| io::Error::other(format!("invalid port {port}")))?;
     let mut all: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
     if all.is_empty() {

@@ -32,7 +32,7 @@ impl Clock {
     }
 }
 
-/// The wall-clock time.
+/// The wall-clock time. A clock that is set before 1970 reads as 1970.
 pub fn wall() -> Wall {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Wall::from_unix_nanos(since.as_nanos() as i64)

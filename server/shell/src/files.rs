@@ -24,7 +24,8 @@ pub fn raise_limit() -> usize {
     current.map_or(usize::MAX, |files| files as usize)
 }
 
-/// Makes a user-supplied path absolute, as it appears in errors.
+/// Makes a user-supplied path absolute, as it appears in errors. If that fails, because the path is
+/// empty or the working directory is gone, opening the unchanged path reports the error.
 pub fn locate(path: &str) -> String {
     let absolute = absolute(path).unwrap_or_else(|_| path.into());
     absolute.to_string_lossy().into_owned()

@@ -37,6 +37,7 @@ fn exit_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
+        // A Go program that panics exits with this code.
         std::process::exit(2);
     }));
 }
@@ -48,6 +49,7 @@ fn ignore_signals() {
         SIGALRM, SIGIO, SIGPROF, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
     };
     let named = [SIGALRM, SIGIO, SIGPROF, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ];
+    // Linux's real-time signals, without 32 to 34, which C libraries reserve for their threads.
     let real_time = 35..=64;
     for signal in
         named.into_iter().chain([rustix::process::Signal::POWER.as_raw()]).chain(real_time)
@@ -61,7 +63,7 @@ fn ignore_signals() {
 fn refuse(mut lines: Vec<LogLine>, error: String) -> ExitCode {
     lines.push(LogLine::warn("failed to verify flags").with("error", error));
     Log::new(LogFormat::Json).write_all(&lines);
-    ExitCode::from(1)
+    ExitCode::FAILURE
 }
 
 /// Runs `detcd` with these arguments and environment variables.
@@ -70,7 +72,7 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
     ignore_signals();
     if let Some(line) = arguments::proxy_refusal(arguments) {
         eprintln!("{line}");
-        return ExitCode::from(1);
+        return ExitCode::FAILURE;
     }
     let mut log_lines = Vec::new();
     let config = match parse_arguments(arguments, environment, socket::default_host, &mut log_lines)
@@ -107,7 +109,7 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
     log.write_all(&warnings(&config));
     if let Err(refusal) = arguments::refuse_missing(&config) {
         log.write(&refusal);
-        return ExitCode::from(1);
+        return ExitCode::FAILURE;
     }
     let mut log_lines = Vec::new();
     let signer = signatures::signer(&config.auth_token, &mut log_lines);
@@ -121,11 +123,11 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
                 LogLine::fatal("discovery failed"),
             ];
             log.write_all(&lines.map(|line| line.with("error", &error)));
-            return ExitCode::from(1);
+            return ExitCode::FAILURE;
         }
     };
     match Process::start(config, log) {
         Ok(process) => process.run(),
-        Err(code) => ExitCode::from(code),
+        Err(code) => code,
     }
 }

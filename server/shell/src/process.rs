@@ -40,6 +40,9 @@ const RESERVED_FILES: usize = 50;
 const TURN_ACCEPTS: usize = 32;
 const TURN_STEPS: usize = 8;
 
+/// The most readiness events that one poll returns. The rest stay queued for the next.
+const TURN_EVENTS: usize = 1024;
+
 /// No further step begins once a turn has taken this long. Each step may use all the time budgets
 /// of `Sockets`, so `TURN_STEPS` alone would allow long turns.
 const TURN_TIME: Duration = Duration::from_millis(10);
@@ -68,7 +71,8 @@ pub struct Process {
 }
 
 /// How many connection slots a port must leave free. As slots run out, clients are refused first,
-/// then metrics scrapes, then peers. The last slots are kept for outbound dials.
+/// then metrics scrapes, then peers. The last slots are kept for outbound dials. The numbers are
+/// chosen margins, of which only the order matters.
 fn reserved_slots(port: Port) -> usize {
     match port {
         Port::Peers => 50,
@@ -84,7 +88,7 @@ impl Process {
     ///
     /// The exit code, if the ports cannot be opened or the system gives no entropy; the cause is
     /// logged.
-    pub fn start(config: Config, mut log: Log) -> Result<Process, u8> {
+    pub fn start(config: Config, mut log: Log) -> Result<Process, ExitCode> {
         let opened = EventSources::open(&config, &mut log).and_then(|(poll, event_sources)| {
             let sockets = Sockets::new(poll.registry().try_clone()?);
             Ok((poll, event_sources, sockets, entropy()?))
@@ -95,7 +99,7 @@ impl Process {
                 // etcd logs this message for a failed start even if discovery is not the cause.
                 let line = LogLine::fatal("discovery failed");
                 log.write(&line.with("error", error));
-                return Err(1);
+                return Err(ExitCode::FAILURE);
             }
         };
         Ok(Process {
@@ -118,15 +122,15 @@ impl Process {
     /// Runs until the node stops.
     pub fn run(mut self) -> ExitCode {
         if let Err(error) = self.listen_for_signals() {
-            self.log_error(Level::Warn, "cannot listen for signals", &error.to_string());
+            self.log_error(Level::Warn, "cannot listen for signals", &error);
         }
-        let mut events = Events::with_capacity(1024);
+        let mut events = Events::with_capacity(TURN_EVENTS);
         loop {
             if let Err(error) = self.poll.poll(&mut events, Some(self.poll_timeout()))
                 && error.kind() != io::ErrorKind::Interrupted
             {
-                self.log_error(Level::Fatal, "cannot poll sockets", &error.to_string());
-                return ExitCode::from(1);
+                self.log_error(Level::Fatal, "cannot poll sockets", &error);
+                return ExitCode::FAILURE;
             }
             if self.accept_in.take().is_some() {
                 // There may be room now for connections left in the backlog.
@@ -136,7 +140,8 @@ impl Process {
             self.sockets.shake_hands(&mut self.node, self.clock);
             self.settle();
             if let Some(signal) = self.signal.filter(|_| !self.is_ready) {
-                // Before the member is ready, a signal terminates the process at once.
+                // Before the member is ready, a signal terminates the process at once. The code is
+                // the one that a shell reports for it.
                 return self.exit(128 + signal as u8);
             }
             if let Some(code) = self.node.core.exit().map(|stop| stop.exit_code) {
@@ -149,6 +154,7 @@ impl Process {
         // Re-raise the signal so that the exit status shows it. PID 1 in a container cannot be
         // killed this way and exits normally.
         if let Some(signal) = self.signal.filter(|_| std::process::id() != 1) {
+            // If this fails, the exit code remains.
             let _ = emulate_default_handler(signal);
         }
         ExitCode::from(code)
@@ -176,7 +182,7 @@ impl Process {
     }
 
     fn accept_from(&mut self, index: usize) {
-        let port = self.event_sources.listeners[index].0;
+        let (port, _) = self.event_sources.listeners[index];
         if !self.node.accepts(port) {
             return;
         }
@@ -185,7 +191,7 @@ impl Process {
                 self.accept_in.get_or_insert(ACCEPT_RETRY);
                 return;
             }
-            let listener = &mut self.event_sources.listeners[index].1;
+            let (_, listener) = &mut self.event_sources.listeners[index];
             let (stream, address) = match listener.accept() {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -204,7 +210,8 @@ impl Process {
             let undecided = (security == Security::Either).then(caller);
             match self.sockets.add(
                 number,
-                (stream, KEEP_ALIVE),
+                stream,
+                KEEP_ALIVE,
                 None,
                 undecided,
                 self.clock.monotonic(),
@@ -233,7 +240,7 @@ impl Process {
     fn give_up(&mut self, number: u32, error: &io::Error) {
         self.sockets.close(number);
         self.node.closed(number, "", self.clock.now());
-        self.log_error(Level::Warn, "cannot accept a connection", &error.to_string());
+        self.log_error(Level::Warn, "cannot accept a connection", error);
     }
 
     fn accept_all(&mut self) {
@@ -242,7 +249,7 @@ impl Process {
         }
     }
 
-    fn log_error(&mut self, level: Level, text: &str, error: &str) {
+    fn log_error(&mut self, level: Level, text: &str, error: &io::Error) {
         self.log.write(&LogLine::new(level, text).with("error", error));
     }
 
@@ -316,13 +323,15 @@ impl Process {
             if self.sockets.count() >= self.connections_max {
                 return Err(io::Error::other("too many open files"));
             }
-            let tls = call
-                .is_secure
-                .then(|| self.event_sources.tls(Side::Peer).connect(&call.host))
-                .transpose()?;
+            let tls = if call.is_secure {
+                Some(self.event_sources.tls(Side::Peer).connect(&call.host)?)
+            } else {
+                None
+            };
             self.sockets.add(
                 call.connection,
-                (stream, PEER_KEEP_ALIVE),
+                stream,
+                PEER_KEEP_ALIVE,
                 tls,
                 None,
                 self.clock.monotonic(),

@@ -117,13 +117,22 @@ fn lock(waiting: &Waiting) -> MutexGuard<'_, Turns<Box<Work>>> {
     waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Channels to the worker threads.
+/// One queue of slow work, as the event loop sees it.
+#[derive(Debug)]
+struct Helpers {
+    queue: WorkQueue,
+    waiting: Waiting,
+    /// Has one message for each item of `waiting`.
+    arrivals: Sender<()>,
+}
+
+/// Channels to the worker threads. A send fails only if its thread has ended, because the data
+/// directory could not be opened or is closed. The event loop has then been told, so the job is dropped.
 #[derive(Debug)]
 pub struct Workers {
     log: Sender<LogTask>,
     database: Sender<DatabaseJob>,
-    /// Each queue, with a channel that has one message for each of its items.
-    tasks: Vec<(WorkQueue, Waiting, Sender<()>)>,
+    helpers: Vec<Helpers>,
     traces: Sender<Bytes>,
 }
 
@@ -141,7 +150,7 @@ impl Workers {
         spawn("database", move || {
             run_database(&config, &own, log_tasks, &database_jobs);
         })?;
-        let mut tasks = Vec::new();
+        let mut helpers = Vec::new();
         for (queue, name, threads) in HELPERS {
             let waiting = Waiting::default();
             let (sender, arrivals) = unbounded();
@@ -151,9 +160,9 @@ impl Workers {
                 let own = mailbox.clone();
                 spawn(name, move || run_helper(&waiting, &arrivals, &own))?;
             }
-            tasks.push((queue, waiting, sender));
+            helpers.push(Helpers { queue, waiting, arrivals: sender });
         }
-        Ok(Workers { log, database, tasks, traces })
+        Ok(Workers { log, database, helpers, traces })
     }
 
     /// Sends a job to the log worker.
@@ -173,9 +182,10 @@ impl Workers {
 
     /// Queues slow work for a helper thread. Client connections take turns within each queue.
     pub fn work(&self, work: Box<Work>) {
-        let found = self.tasks.iter().find(|(queue, ..)| *queue == work.queue);
-        let (_, waiting, arrivals) = found.expect("every queue has threads");
-        lock(waiting).push(work.call.map(|call| ids::split(call).0), work.weight, work);
+        let found = self.helpers.iter().find(|helpers| helpers.queue == work.queue);
+        let Helpers { waiting, arrivals, .. } = found.expect("every queue has threads");
+        let connection = work.call.map(ids::split).map(|(connection, _)| connection);
+        lock(waiting).push(connection, work.weight, work);
         let _ = arrivals.send(());
     }
 
@@ -233,8 +243,9 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
 /// A warning if this server is newer than its cluster: that starts an upgrade, which swapping the
 /// old binary back in cannot undo.
 fn upgrade_warning(config: &Config, image: &DiskImage) -> Option<LogLine> {
+    // The member itself reports a version that cannot be read, when it loads the database.
     let cluster = image.database.cluster_version().ok()??;
-    let own = Version::parse(config.compat.cluster_version()).ok()?;
+    let own = Version::parse(config.compat.cluster_version()).expect("it is a constant");
     let text = "the cluster will be upgraded to this server's version once all members run it, and \
                 the older etcd then refuses the data directory; set `--compat-version` to keep \
                 the old version, or return to it with `etcdctl downgrade enable`";

@@ -4,7 +4,7 @@ mod yaml;
 
 use std::path::Path;
 
-use detcd::config::flags::{ConfigError, TABLE, parse_file};
+use detcd::config::flags::{ConfigError, TABLE, find, parse_file};
 use detcd::config::{CompatVersion, Config};
 use detcd::report::LogLine;
 use detcd::storage::disk::go_error_text;
@@ -40,7 +40,8 @@ fn description(flag: &str) -> &'static str {
 pub fn help() -> String {
     let compat = CompatVersion::NEWEST;
     let mut text = format!("{USAGE}\nOptions, with their defaults:\n\n");
-    // Go's `test.*` flags are accepted, as in etcd, but are not worth listing.
+    // Go's `test.*` flags are accepted, as in etcd, but are not worth listing. The one flag that
+    // etcd lacks comes last.
     let is_listed = |name: &str| name != "compat-version" && !name.starts_with("test.");
     for flag in TABLE.iter().filter(|flag| flag.is_in(compat) && is_listed(flag.name)) {
         text += &format!("  --{} '{}'\n    {}\n", flag.name, flag.default, description(flag.name));
@@ -51,16 +52,16 @@ pub fn help() -> String {
 
 /// For an unknown flag, a hint that names the etcd version that has it, if any.
 pub fn hint(error: &str) -> String {
-    let name = error.strip_prefix("flag provided but not defined: -").unwrap_or_default();
-    let has_flag =
-        |compat: &CompatVersion| TABLE.iter().any(|flag| flag.name == name && flag.is_in(*compat));
-    let others = [CompatVersion::V3_7, CompatVersion::V3_6, CompatVersion::V3_5];
-    others.iter().find(|compat| has_flag(compat)).map_or_else(String::new, |compat| {
-        format!(
+    if let Some(name) = error.strip_prefix("flag provided but not defined: -")
+        && let Some(compat) =
+            CompatVersion::ALL.into_iter().find(|compat| find(name, *compat).is_some())
+    {
+        return format!(
             "\netcd {0} has this flag, and so has `detcd --compat-version {0}`.\n",
             compat.name()
-        )
-    })
+        );
+    }
+    String::new()
 }
 
 /// The error message for `grpc-proxy` and `gateway`, etcd's proxy subcommands, which detcd lacks.

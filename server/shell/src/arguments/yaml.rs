@@ -31,6 +31,7 @@ pub fn to_json(bytes: &[u8]) -> Result<Value, YamlError> {
     let is_open = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
     let open_end = is_open.then(|| text.chars().count());
     let mut reader = Reader { events, open_end, anchors: BTreeMap::new(), aliased_bytes: 0 };
+    // An empty file is null.
     Ok(reader.node().map_err(YamlError)?.unwrap_or_default())
 }
 
@@ -111,7 +112,10 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
                             ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }
                         );
                         let is_open = is_block && self.open_end == Some(span.end.index());
-                        value.strip_suffix('\n').filter(|_| is_open).unwrap_or(value).into()
+                        match value.strip_suffix('\n') {
+                            Some(line) if is_open => line.into(),
+                            _ => (&**value).into(),
+                        }
                     }
                 }
             }
@@ -179,7 +183,8 @@ fn tagged(name: &str, text: &str) -> Result<Value, String> {
         }
         _ => return Ok(text.into()),
     };
-    Some(plain(text)?).filter(fits).ok_or_else(wrong)
+    let value = plain(text)?;
+    if fits(&value) { Ok(value) } else { Err(wrong()) }
 }
 
 /// A scalar without quotes or tag.

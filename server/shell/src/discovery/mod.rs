@@ -92,7 +92,10 @@ struct Registry<'a> {
 }
 
 /// A registry key and its value.
-type Entry = (String, String);
+struct Entry {
+    key: String,
+    value: String,
+}
 
 impl<'a> Registry<'a> {
     fn new(config: &'a Config, log: &'a dyn Fn(LogLine)) -> Registry<'a> {
@@ -132,13 +135,12 @@ impl<'a> Registry<'a> {
         let size = self.size()?;
         let mut seen = 0;
         loop {
-            let mut founders =
-                if self.is_v2 { self.read_v2("") } else { self.range(&members, true) };
+            let mut founders = if self.is_v2 { self.read_v2("") } else { self.range(&members)? };
             founders.truncate(size);
-            let is_founder = founders.iter().any(|(key, _)| *key == own);
+            let is_founder = founders.iter().any(|entry| entry.key == own);
             match (is_founder, founders.len() == size) {
                 (true, true) => {
-                    let founders = founders.into_iter().map(|(_, urls)| urls);
+                    let founders = founders.into_iter().map(|entry| entry.value);
                     return Ok(founders.collect::<Vec<_>>().join(","));
                 }
                 (false, true) => return Err("cluster is full".to_owned()),
@@ -161,10 +163,12 @@ impl<'a> Registry<'a> {
         let found = if self.is_v2 {
             self.read_v2("/_config/size")
         } else {
-            self.range(&format!("{}/_config/size", self.prefix), false)
+            self.range(&format!("{}/_config/size", self.prefix))?
         };
-        let (_, size) = found.first().ok_or("size key not found")?;
-        size.parse().ok().filter(|size| *size > 0).ok_or_else(|| "size key is bad".to_owned())
+        match found.first().ok_or("size key not found")?.value.parse() {
+            Ok(size @ 1..) => Ok(size),
+            _ => Err("size key is bad".to_owned()),
+        }
     }
 
     fn register(&mut self, key: &str, urls: &str) {
@@ -178,23 +182,25 @@ impl<'a> Registry<'a> {
         (self.log)(self.with_registry(line).with("memberKey", key).with("memberInfo", urls));
     }
 
-    /// Reads a key, or all keys with a prefix in order of creation.
-    fn range(&mut self, key: &str, is_prefix: bool) -> Vec<Entry> {
+    /// Reads a key. If it ends with a slash, reads all keys below it, in order of creation.
+    fn range(&mut self, key: &str) -> Result<Vec<Entry>, String> {
         let mut range = json!({ "key": BASE64.encode(key) });
-        if is_prefix {
+        if let Some(directory) = key.strip_suffix('/') {
             // `0` follows `/` in ASCII, so the range covers exactly the keys under the prefix.
-            let end = key.strip_suffix('/').expect("a directory").to_owned() + "0";
-            range["range_end"] = BASE64.encode(end).into();
+            range["range_end"] = BASE64.encode(format!("{directory}0")).into();
             range["sort_order"] = "ASCEND".into();
             range["sort_target"] = "CREATE".into();
         }
         let answer = self.ask("/v3/kv/range", &range);
-        let text = |entry: &Value, field: &str| {
-            let bytes = BASE64.decode(entry[field].as_str().unwrap_or_default());
-            String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+        // The gateway leaves out empty lists and values.
+        let text = |field: &Value| match BASE64.decode(field.as_str().unwrap_or_default()) {
+            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            Err(error) => Err(format!("the registry's response is malformed: {error}")),
         };
         let found = answer["kvs"].as_array().into_iter().flatten();
-        found.map(|entry| (text(entry, "key"), text(entry, "value"))).collect()
+        found
+            .map(|entry| Ok(Entry { key: text(&entry["key"])?, value: text(&entry["value"])? }))
+            .collect()
     }
 
     /// Sends a request to the registry's JSON gateway, and retries until it succeeds.
@@ -257,15 +263,11 @@ impl<'a> Registry<'a> {
         h1::request(&mut bytes, "POST", path, &url.host, &fields, request.to_string().as_bytes());
         let answer = self.exchange(&url, &bytes)?;
         let reply: Value = serde_json::from_slice(&answer.body)?;
-        match answer.head.start {
-            h1::Start::Response { status: 200 } => Ok(reply),
-            _ => Err(io::Error::other(
-                reply["message"]
-                    .as_str()
-                    .unwrap_or("the discovery service refused the request")
-                    .to_owned(),
-            )),
+        if answer.head.status() == 200 {
+            return Ok(reply);
         }
+        let message = reply["message"].as_str();
+        Err(io::Error::other(message.unwrap_or("the discovery service refused the request")))
     }
 
     /// Sends one request on a connection of its own.
@@ -280,6 +282,7 @@ impl<'a> Registry<'a> {
             if self.is_v2 {
                 V2_TIMEOUT
             } else {
+                // A socket refuses a timeout of zero.
                 Duration::from_nanos(self.config.flags.nanos(flag).max(1).unsigned_abs())
             }
         };

@@ -21,18 +21,21 @@ unsafe extern "C" {
 /// The hosts and ports in a name's SRV records, in order of priority. May block for a long time.
 pub fn look_up(name: &str) -> io::Result<Vec<(String, u16)>> {
     let name = CString::new(name)?;
+    // No DNS message is longer, because TCP frames it with a 16-bit length.
     let mut answer = vec![0; u16::MAX.into()];
     let kind = u16::from(TYPE::SRV).into();
     // SAFETY: the name ends with a zero, and the buffer has the length that is passed.
     let len = unsafe {
         res_search(name.as_ptr(), CLASS::IN as c_int, kind, answer.as_mut_ptr(), u16::MAX.into())
     };
-    // SAFETY: the C library has this variable for each thread.
-    let error = unsafe { *__h_errno_location() };
-    answer.truncate(usize::try_from(len).map_err(|_| match error {
-        HOST_NOT_FOUND | NO_DATA => io::Error::other("no such host"),
-        _ => io::Error::other("the name server has failed or does not answer"),
-    })?);
+    let Ok(len) = usize::try_from(len) else {
+        // SAFETY: the C library has this variable for each thread.
+        return Err(io::Error::other(match unsafe { *__h_errno_location() } {
+            HOST_NOT_FOUND | NO_DATA => "no such host",
+            _ => "the name server has failed or does not answer",
+        }));
+    };
+    answer.truncate(len);
     let mut records = Vec::new();
     for answer in Packet::parse(&answer).map_err(io::Error::other)?.answers {
         if let RData::SRV(record) = answer.rdata {

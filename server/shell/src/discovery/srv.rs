@@ -28,6 +28,7 @@ pub fn members(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, Discove
     members_by(config, records::look_up, log).map_err(DiscoveryError)
 }
 
+/// Like `members`, with a resolver that tests can replace.
 fn members_by(
     config: &Config,
     look_up: impl Fn(&str) -> io::Result<Vec<(String, u16)>>,
@@ -44,7 +45,7 @@ fn members_by(
         };
         let name = format!("_{service}._tcp.{}", config.discovery_srv);
         let hosts = look_up(&name).map_err(|error| format!("lookup {name}: {error}"));
-        let found = hosts.and_then(|hosts| name_hosts(config, &own, (scheme, &service), hosts));
+        let found = hosts.and_then(|hosts| name_hosts(config, &own, scheme, &service, hosts));
         match found {
             Ok(found) => members.extend(found),
             Err(error) => {
@@ -82,11 +83,12 @@ fn own_addresses(config: &Config) -> Result<Vec<(String, SocketAddr)>, String> {
     Ok(own)
 }
 
-/// Names the hosts of a service: this member keeps its name, and the others are numbered.
+/// Names the hosts of a service: this member keeps its name, and the others are numbered from 0.
 fn name_hosts(
     config: &Config,
     own: &[(String, SocketAddr)],
-    (scheme, service): (&str, &str),
+    scheme: &str,
+    service: &str,
     hosts: Vec<(String, u16)>,
 ) -> Result<Vec<String>, String> {
     let mut members = Vec::new();
@@ -104,8 +106,9 @@ fn name_hosts(
             }
             Some(_) => config.name.clone(),
             None => {
+                let name = others.to_string();
                 others += 1;
-                (others - 1).to_string()
+                name
             }
         };
         members.push(format!("{name}={url}"));

@@ -20,9 +20,10 @@ impl Registry<'_> {
             None => vec![node],
         };
         nodes.sort_by_key(|node| node["modifiedIndex"].as_u64());
+        // A subdirectory, such as `_config`, has no value and is skipped.
         let entry = |node: &Value| {
             let name = node["key"].as_str()?.rsplit('/').next()?;
-            Some((format!("/{name}"), node["value"].as_str()?.to_owned()))
+            Some(Entry { key: format!("/{name}"), value: node["value"].as_str()?.to_owned() })
         };
         nodes.into_iter().filter_map(entry).collect()
     }
@@ -38,19 +39,20 @@ impl Registry<'_> {
     /// Sends one request. "Key not found" (404) and "key exists" (412) are not errors: they return
     /// JSON without a `node`.
     fn call_v2(&self, url: &str, method: &str, path: &str, form: &str) -> io::Result<Value> {
-        let url = Url::parse(url).map_err(io::Error::other)?;
+        let mut url = Url::parse(url).map_err(io::Error::other)?;
         let target = format!("{}{path}", url.path.trim_end_matches('/'));
         let fields =
             [("Content-Type", "application/x-www-form-urlencoded"), ("Connection", "close")];
         let mut bytes = Vec::new();
         h1::request(&mut bytes, method, &target, &url.host, &fields, form.as_bytes());
-        let port = if url.scheme == "https" { 443 } else { 80 };
-        let with_port = url.with_host(format!("{}:{port}", url.host));
-        let answer = self.exchange(url.host_port().map_or(&with_port, |_| &url), &bytes)?;
-        match answer.head.start {
-            h1::Start::Response { status: ..300 | 404 | 412 } => {
-                Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
-            }
+        if url.host_port().is_none() {
+            url.host += if url.scheme == "https" { ":443" } else { ":80" };
+        }
+        let answer = self.exchange(&url, &bytes)?;
+        match answer.head.status() {
+            // A server without the v2 API answers in plain text. That reads as a missing key, so
+            // discovery fails at the size instead of retrying forever.
+            ..300 | 404 | 412 => Ok(serde_json::from_slice(&answer.body).unwrap_or_default()),
             _ => Err(io::Error::other(String::from_utf8_lossy(&answer.body))),
         }
     }

@@ -43,7 +43,7 @@ pub fn served_client_urls(config: &Config) -> Vec<String> {
     let is_dropped = |url: &str| {
         is_grpc_only
             && Security::of(url) == Security::Plain
-            && urls.iter().any(|it| is_twin(it, url))
+            && urls.iter().any(|other| is_twin(other, url))
     };
     urls.iter().filter(|url| !is_dropped(url)).cloned().collect()
 }
@@ -63,10 +63,10 @@ fn bind(config: &Config, port: Port, urls: &[String], tls: &Tls) -> io::Result<V
         if Security::of(url) == Security::Tls {
             tls.check_for_port(strip_scheme(url))?;
         }
-        if may_mix && urls[..at].iter().any(|it| strip_scheme(it) == strip_scheme(url)) {
+        if may_mix && urls[..at].iter().any(|other| strip_scheme(other) == strip_scheme(url)) {
             continue;
         }
-        let has_twin = urls.iter().any(|it| is_twin(it, url));
+        let has_twin = urls.iter().any(|other| is_twin(other, url));
         let hint =
             if has_twin && !may_mix { "; only client ports can serve both schemes" } else { "" };
         let fail = |error: io::Error| io::Error::other(format!("listen {url}: {error}{hint}"));

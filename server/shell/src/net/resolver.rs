@@ -63,6 +63,7 @@ pub struct Call {
 /// The dials that wait for name resolution.
 pub struct Resolver {
     look_up: LookUp,
+    /// The dials of each lookup in flight, by host and port.
     waiting: BTreeMap<(String, String), Vec<Call>>,
 }
 
@@ -94,7 +95,7 @@ impl Resolver {
 
     /// Takes the dials that waited for this host and port.
     pub fn take_waiting(&mut self, name: &(String, String)) -> Vec<Call> {
-        self.waiting.remove(name).unwrap_or_default()
+        self.waiting.remove(name).expect("each lookup has one result")
     }
 }
 
@@ -114,7 +115,7 @@ impl Dials {
     /// The first address that has not failed, or else the one that failed longest ago.
     pub fn choose(&mut self, connection: u32, all: &[SocketAddr]) -> SocketAddr {
         // `None`, the rank of an address that has not failed, is less than any position.
-        let rank = |address: &&SocketAddr| self.failed.iter().position(|it| it == *address);
+        let rank = |address: &&SocketAddr| self.failed.iter().position(|failed| failed == *address);
         let address = *all.iter().min_by_key(rank).expect("a lookup without an address fails");
         self.pending.insert(connection, address);
         address
@@ -128,7 +129,7 @@ impl Dials {
     /// Handles a closed connection. If it was still pending, its address counts as failed.
     pub fn ended(&mut self, connection: u32) {
         let Some(address) = self.pending.remove(&connection) else { return };
-        self.failed.retain(|it| *it != address);
+        self.failed.retain(|failed| *failed != address);
         self.failed.push(address);
         if self.failed.len() > Self::FAILED_MAX {
             self.failed.remove(0);

@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use detcd::config::url::Url;
+use detcd::config::url::{Url, is_secure};
 use detcd_tls::{FIRST_BYTE, Lookup, Session};
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -51,8 +51,7 @@ pub enum Security {
 impl Security {
     /// The security that the scheme of a URL requires.
     pub fn of(url: &str) -> Security {
-        let is_secure = url.starts_with("https:") || url.starts_with("unixs:");
-        if is_secure { Security::Tls } else { Security::Plain }
+        if is_secure(url) { Security::Tls } else { Security::Plain }
     }
 }
 
@@ -70,12 +69,12 @@ impl Listener {
     /// If the URL is malformed, its host does not resolve, or the address is in use or not
     /// permitted.
     pub fn bind(url: &str, shares_port: bool) -> io::Result<Listener> {
-        let parsed = Url::parse(url).map_err(|error| io::Error::other(error.to_string()))?;
+        let parsed = Url::parse(url).map_err(io::Error::other)?;
         let security = Security::of(url);
         let Some((host, port)) = parsed.host_port().filter(|_| !parsed.is_unix()) else {
             let path = url.split_once(':').map_or(url, |(_, path)| path);
             let path = path.strip_prefix("//").unwrap_or(path);
-            // Remove a stale socket file left by a previous process.
+            // Remove a stale socket file left by a previous process. If it stays, `bind` fails.
             let _ = std::fs::remove_file(path);
             let socket = UnixListener::bind(path).map(Listening::Unix)?;
             return Ok(Listener { socket, security });
@@ -104,12 +103,13 @@ impl Listener {
             Listening::Tcp(listener) => {
                 let (stream, address) = listener.accept()?;
                 stream.set_nodelay(true)?;
-                Ok((
-                    Stream::Tcp(stream),
-                    Some((address.ip().to_canonical(), address.port()).into()),
-                ))
+                let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+                Ok((Stream::Tcp(stream), Some(address)))
             }
-            Listening::Unix(listener) => Ok((Stream::Unix(listener.accept()?.0), None)),
+            Listening::Unix(listener) => {
+                let (stream, _) = listener.accept()?;
+                Ok((Stream::Unix(stream), None))
+            }
         }
     }
 
@@ -209,6 +209,23 @@ impl Stream {
             Stream::Unix(stream) => stream.write(buffer),
         }
     }
+
+    /// Writes until the socket would block. Returns the number of bytes written.
+    fn fill(&mut self, output: &mut Outbox, may_write: &mut bool) -> io::Result<usize> {
+        let mut written = 0;
+        while *may_write && !output.is_empty() {
+            match self.write(output.rest()) {
+                Ok(size) => {
+                    output.advance(size);
+                    written += size;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => *may_write = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(written)
+    }
 }
 
 /// An output buffer. Partial writes advance an offset instead of moving bytes.
@@ -244,25 +261,6 @@ impl Outbox {
             self.written = 0;
             std::mem::swap(&mut self.bytes, bytes);
         }
-    }
-}
-
-impl Stream {
-    /// Writes until the socket would block. Returns the number of bytes written.
-    fn fill(&mut self, output: &mut Outbox, may_write: &mut bool) -> io::Result<usize> {
-        let mut written = 0;
-        while *may_write && !output.is_empty() {
-            match self.write(output.rest()) {
-                Ok(size) => {
-                    output.advance(size);
-                    written += size;
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => *may_write = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(written)
     }
 }
 
@@ -351,7 +349,8 @@ impl Socket {
 
     /// Begins TLS on an inbound connection from which nothing has been read.
     pub fn secure(&mut self, tls: Session, caller: Caller) {
-        (self.tls, self.caller) = (Some(Box::new(tls)), Some(Box::new(caller)));
+        self.tls = Some(Box::new(tls));
+        self.caller = Some(Box::new(caller));
     }
 
     /// The common name of the remote certificate, if one was presented; empty if it has no name.

@@ -138,7 +138,8 @@ impl Sockets {
     pub fn add(
         &mut self,
         number: u32,
-        (stream, keep_alive): (Stream, Duration),
+        stream: Stream,
+        keep_alive: Duration,
         tls: Option<Session>,
         undecided: Option<Caller>,
         now: Monotonic,
@@ -230,6 +231,7 @@ impl Sockets {
 
     /// Continues as many handshakes as a turn has time for, and at least one.
     pub fn shake_hands(&mut self, node: &mut Node, clock: Clock) {
+        // The clock is read only if there is a handshake, because most turns have none.
         let mut began = None;
         while let Some(number) = self.handshakes.pop_first() {
             let now = clock.now();

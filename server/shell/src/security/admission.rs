@@ -8,18 +8,26 @@ use std::time::Duration;
 use detcd::config::flags::Settings;
 use detcd::report::{Level, LogLine};
 use detcd_tls::{CredentialError, Lookup, Session, checks_address};
-use detcd_wire::node::Port;
+use detcd_wire::node::{EOF, Port};
 use dns_lookup::{lookup_addr, lookup_host};
 
 use crate::clock::Clock;
 use crate::security::self_signed::Side;
 
-/// The DNS checks that succeeded, each with a clock started at its end, and its duration.
+/// A DNS check that succeeded.
+struct Admitted {
+    lookup: Lookup,
+    /// Started when the check ended.
+    age: Clock,
+    took: Duration,
+}
+
+/// The recent DNS checks that succeeded.
 ///
 /// A peer abandons a connection after a few seconds, so with a slow name server it would never be
 /// admitted. A success is therefore cached for as long as the check took, which admits the peer's
 /// next attempt at once.
-static ADMITTED: Mutex<Vec<(Lookup, Clock, Duration)>> = Mutex::new(Vec::new());
+static ADMITTED: Mutex<Vec<Admitted>> = Mutex::new(Vec::new());
 
 /// An inbound connection that is not admitted yet.
 #[derive(Debug)]
@@ -46,14 +54,16 @@ impl Caller {
     ///
     /// If the certificate is malformed, or lists only addresses and not the caller's.
     pub fn verify(&self, session: &Session) -> Result<Option<Lookup>, CredentialError> {
-        let address = self.address.filter(|_| self.checks_address);
-        address.map_or(Ok(None), |address| session.check_address(address.ip()))
+        match self.address {
+            Some(address) if self.checks_address => session.check_address(address.ip()),
+            _ => Ok(None),
+        }
     }
 
     /// The log line for a rejected connection.
     pub fn rejection(&self, why: &str) -> LogLine {
         // Load balancers constantly probe whether the port is open.
-        let level = if why == "EOF" { Level::Debug } else { Level::Warn };
+        let level = if why == EOF { Level::Debug } else { Level::Warn };
         let address = self.address.map(|address| address.to_string()).unwrap_or_default();
         let side = Side::of(self.port).name();
         LogLine::new(level, format!("rejected connection on {side} endpoint"))
@@ -70,8 +80,8 @@ impl Caller {
 #[allow(clippy::disallowed_methods, reason = "the resolver blocks its thread")]
 pub fn look_up(lookup: &Lookup) -> Result<(), CredentialError> {
     let admitted = || ADMITTED.lock().unwrap_or_else(PoisonError::into_inner);
-    admitted().retain(|(_, since, took)| since.elapsed() < *took);
-    if admitted().iter().any(|(known, ..)| known == lookup) {
+    admitted().retain(|check| check.age.elapsed() < check.took);
+    if admitted().iter().any(|check| check.lookup == *lookup) {
         return Ok(());
     }
     let began = Clock::start();
@@ -80,15 +90,14 @@ pub fn look_up(lookup: &Lookup) -> Result<(), CredentialError> {
     for (is_reverse, sender) in [(false, sender.clone()), (true, sender)] {
         let lookup = lookup.clone();
         let ask = move || {
-            let reverse = |address| is_reverse.then(|| lookup_addr(&address).ok())?;
-            let forward = |name: &str| {
-                if is_reverse {
-                    Vec::new()
-                } else {
-                    lookup_host(name).into_iter().flatten().collect()
-                }
+            // A lookup that fails has no results.
+            let verdict = if is_reverse {
+                lookup.decide(|address| lookup_addr(&address).ok(), |_| Vec::new())
+            } else {
+                lookup.decide(|_| None, |name| lookup_host(name).into_iter().flatten().collect())
             };
-            drop(sender.send(lookup.decide(reverse, forward)));
+            // Nobody listens once the other direction has succeeded.
+            let _ = sender.send(verdict);
         };
         // If its thread cannot start, this direction counts as failed.
         let _ = std::thread::Builder::new().name("caller".to_owned()).spawn(ask);
@@ -96,6 +105,10 @@ pub fn look_up(lookup: &Lookup) -> Result<(), CredentialError> {
     // A check without any DNS results always fails, with the error message to report.
     let refusal = || lookup.decide(|_| None, |_| Vec::new());
     verdicts.iter().find(Result::is_ok).unwrap_or_else(refusal)?;
-    admitted().push((lookup.clone(), Clock::start(), began.elapsed()));
+    admitted().push(Admitted {
+        lookup: lookup.clone(),
+        age: Clock::start(),
+        took: began.elapsed(),
+    });
     Ok(())
 }

@@ -7,15 +7,17 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use detcd::config::Config;
-use detcd::config::url::Url;
+use detcd::config::url::{Url, is_secure};
 use detcd::report::LogLine;
 use detcd_wire::node::Port;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use time::{Duration, OffsetDateTime};
 
 use crate::clock;
-
 use crate::telemetry::log::Log;
+
+/// etcd counts the validity in years of 365 days.
+const YEAR_SECONDS: u64 = 365 * 86_400;
 
 /// Which set of TLS flags applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +63,7 @@ impl Side {
         let metrics =
             config.flags.list("listen-metrics-urls").iter().filter(|_| self == Side::Client);
         let mut urls = self.urls(config).into_iter().chain(metrics);
-        urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
+        urls.any(|url| is_secure(url))
     }
 
     fn urls(self, config: &Config) -> Vec<&String> {
@@ -75,15 +77,31 @@ impl Side {
     }
 }
 
+/// The paths of a certificate and of its key; empty if there is none.
+#[derive(Clone)]
+pub struct KeyPaths {
+    pub certificate: String,
+    pub key: String,
+}
+
+impl KeyPaths {
+    /// Reads the flags `cert-file` and `key-file` with this prefix.
+    pub fn of(config: &Config, prefix: &str) -> KeyPaths {
+        let path = |name: &str| config.flags.text(&format!("{prefix}{name}")).to_owned();
+        KeyPaths { certificate: path("cert-file"), key: path("key-file") }
+    }
+}
+
 /// The paths of the generated certificate and key, if auto TLS applies. Explicitly configured files
 /// take precedence.
-pub fn files(config: &Config, side: Side) -> Option<(String, String)> {
-    let flag = |name: &str| format!("{}{name}", side.prefix());
-    let is_named =
-        ["cert-file", "key-file"].iter().any(|name| !config.flags.text(&flag(name)).is_empty());
+pub fn files(config: &Config, side: Side) -> Option<KeyPaths> {
+    let named = KeyPaths::of(config, side.prefix());
+    let is_named = !named.certificate.is_empty() || !named.key.is_empty();
+    if is_named || !config.flags.is_on(&format!("{}auto-tls", side.prefix())) {
+        return None;
+    }
     let path = |file: &str| format!("{}/fixtures/{}/{file}", config.data_dir, side.name());
-    (config.flags.is_on(&flag("auto-tls")) && !is_named)
-        .then(|| (path("cert.pem"), path("key.pem")))
+    Some(KeyPaths { certificate: path("cert.pem"), key: path("key.pem") })
 }
 
 /// Generates missing certificates. Runs before the listeners are bound.
@@ -107,8 +125,8 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
             )));
         }
         match made {
-            Some((certificate, key))
-                if ![&certificate, &key].iter().all(|it| Path::new(it).exists()) =>
+            Some(KeyPaths { certificate, key })
+                if !Path::new(&certificate).exists() || !Path::new(&key).exists() =>
             {
                 make(config, side, &certificate, &key, log)?;
             }
@@ -129,10 +147,11 @@ fn make(
     key: &str,
     log: &mut Log,
 ) -> io::Result<()> {
+    // The path of a Unix socket names no host.
     let hosts = side.urls(config).into_iter().filter_map(|url| {
         let url = Url::parse(url).ok()?;
         let (host, _) = url.host_port()?;
-        Some(host.trim_start_matches('[').trim_end_matches(']').to_owned())
+        Some(host.to_owned())
     });
     let mut params = CertificateParams::new(hosts.collect::<Vec<_>>()).map_err(io::Error::other)?;
     let now = i128::from(clock::wall().unix_nanos());
@@ -142,8 +161,8 @@ fn make(
         let text = "selfSignedCertValidity is invalid,it should be greater than 0";
         return Err(io::Error::other(text));
     }
-    let days = i64::try_from(years.saturating_mul(365)).unwrap_or(i64::MAX);
-    let end = params.not_before.checked_add(Duration::seconds(days.saturating_mul(86_400)));
+    let seconds = i64::try_from(years.saturating_mul(YEAR_SECONDS)).unwrap_or(i64::MAX);
+    let end = params.not_before.checked_add(Duration::seconds(seconds));
     params.not_after =
         end.ok_or_else(|| io::Error::other("--self-signed-cert-validity is too long"))?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

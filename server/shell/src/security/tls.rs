@@ -15,7 +15,7 @@ use detcd_tls::{
 use detcd_wire::node::Port;
 
 use crate::clock;
-use crate::security::self_signed::{self, Side};
+use crate::security::self_signed::{self, KeyPaths, Side};
 
 /// The system's root certificates. There are many, so they are loaded only if they are needed.
 static SYSTEM_ROOTS: LazyLock<Arc<Roots>> =
@@ -44,26 +44,25 @@ impl<T: Clone, const N: usize> Parsed<T, N> {
     }
 }
 
-/// The paths of a certificate and of its key; empty if there is none.
+/// The files of a certificate and its key, and what they last contained.
 struct IdentityFiles {
-    certificate: String,
-    key: String,
+    paths: KeyPaths,
     last: Parsed<Identity, 2>,
 }
 
 impl IdentityFiles {
-    fn new((certificate, key): (String, String)) -> IdentityFiles {
-        IdentityFiles { certificate, key, last: Parsed::new() }
+    fn new(paths: KeyPaths) -> IdentityFiles {
+        IdentityFiles { paths, last: Parsed::new() }
     }
 
     /// Loads the identity from the current contents of the files.
     fn load(&self) -> io::Result<Identity> {
-        let files = [read(&self.certificate)?, read(&self.key)?];
+        let files = [read(&self.paths.certificate)?, read(&self.paths.key)?];
         self.last.get(files, |[chain, key]| Identity::parse(chain, key))
     }
 
     fn load_if_named(&self) -> io::Result<Option<Identity>> {
-        (!self.certificate.is_empty()).then(|| self.load()).transpose()
+        if self.paths.certificate.is_empty() { Ok(None) } else { self.load().map(Some) }
     }
 }
 
@@ -97,12 +96,11 @@ impl Tls {
         let text = |name: &str| flags.text(name).to_owned();
         let generated = self_signed::files(config, side);
         let skips_verification = generated.is_some();
-        let named = || (text(&format!("{prefix}cert-file")), text(&format!("{prefix}key-file")));
-        let served = generated.unwrap_or_else(named);
-        let own = (text(&format!("{callers}cert-file")), text(&format!("{callers}key-file")));
+        let served = generated.unwrap_or_else(|| KeyPaths::of(config, prefix));
+        let own = KeyPaths::of(config, callers);
         let trusted = text(&format!("{prefix}trusted-ca-file"));
         let asks = flags.is_on(&format!("{callers}cert-auth"));
-        let own = if own.0.is_empty() { served.clone() } else { own };
+        let own = if own.certificate.is_empty() { served.clone() } else { own };
         // A trusted CA file alone makes client certificates mandatory.
         let requires_client_cert = asks || !trusted.is_empty();
         let restrictions_prefix = if side == Side::Client { "client-" } else { prefix };
@@ -126,7 +124,10 @@ impl Tls {
     pub fn of_registry(config: &Config) -> Tls {
         let text = |name: &str| config.flags.text(name).to_owned();
         Tls {
-            own: IdentityFiles::new((text("discovery-cert"), text("discovery-key"))),
+            own: IdentityFiles::new(KeyPaths {
+                certificate: text("discovery-cert"),
+                key: text("discovery-key"),
+            }),
             trusted: text("discovery-cacert"),
             skips_verification: config.flags.is_on("discovery-insecure-skip-tls-verify"),
             names: Names::default(),
@@ -154,7 +155,7 @@ impl Tls {
     /// If no certificate or key is configured, a file is unreadable or invalid, or both kinds of
     /// allowed names are given.
     pub fn check_for_port(&self, address: &str) -> io::Result<()> {
-        if self.served.certificate.is_empty() || self.served.key.is_empty() {
+        if self.served.paths.certificate.is_empty() || self.served.paths.key.is_empty() {
             return Err(io::Error::other(format!(
                 "cannot listen on TLS for {address}: KeyFile and CertFile are not presented"
             )));
@@ -185,7 +186,8 @@ impl Tls {
     ///
     /// If the certificate, its key, the CAs or the revocation list cannot be loaded.
     pub fn accept(&self, port: Port) -> io::Result<Session> {
-        let trust = self.requires_client_cert.then(|| self.trust(self.revoked()?)).transpose()?;
+        let trust =
+            if self.requires_client_cert { Some(self.trust(self.revoked()?)?) } else { None };
         Session::accept(port, self.served.load()?, trust, &self.policy, clock::wall())
     }
 
@@ -196,7 +198,7 @@ impl Tls {
     /// If the certificate, its key or the CAs cannot be loaded, or `host` is no valid server name.
     pub fn connect(&self, host: &str) -> io::Result<Session> {
         let trust =
-            (!self.skips_verification).then(|| self.trust(Revoked::default())).transpose()?;
+            if self.skips_verification { None } else { Some(self.trust(Revoked::default())?) };
         Session::connect(host, self.own.load_if_named()?, trust, &self.policy, clock::wall())
     }
 

@@ -53,17 +53,16 @@ impl Collector {
         channel.send(call, spans, true);
         loop {
             for event in exchange(stream, channel)? {
-                match event {
-                    ChannelEvent::Ended { stream, ending } if stream == call => {
-                        return match ending {
-                            Ending::Done => Ok(()),
-                            Ending::Unprocessed => Err(io::Error::other(
-                                "the trace collector did not process the call",
-                            )),
-                            Ending::Failed(_, text) => Err(io::Error::other(text)),
-                        };
-                    }
-                    _ => {}
+                if let ChannelEvent::Ended { stream, ending } = event
+                    && stream == call
+                {
+                    return match ending {
+                        Ending::Done => Ok(()),
+                        Ending::Unprocessed => {
+                            Err(io::Error::other("the trace collector did not process the call"))
+                        }
+                        Ending::Failed(_, text) => Err(io::Error::other(text)),
+                    };
                 }
             }
         }

@@ -99,6 +99,7 @@ impl Log {
         };
         let is_console = flags.text("log-format") == "console";
         let format = if is_console { LogFormat::Console } else { LogFormat::Json };
+        // A configuration file may list an output twice.
         let sinks: BTreeSet<&String> = flags.list("log-outputs").iter().collect();
         let outputs = sinks.into_iter().map(open).collect::<Result<_, _>>()?;
         Ok(Log { format, outputs, min_level })
@@ -166,7 +167,9 @@ fn fields(line: &LogLine) -> String {
     line.fields.iter().map(field).collect::<Vec<_>>().join(",")
 }
 
-/// Infers JSON numbers, booleans and lists. Identifiers stay strings even if they look numeric.
+/// Infers JSON numbers, booleans and lists, because a `LogLine` has only text and etcd's log has
+/// typed fields. Identifiers stay strings even if they look numeric, and so do digits with a
+/// leading zero.
 fn typed(name: &str, value: &str) -> Value {
     let is_identity = ["id", "from", "to", "leader", "member", "name", "key", "version"]
         .iter()

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use detcd::storage::disk::{Disk, File, Mapped, Path};
@@ -13,6 +13,7 @@ use detcd_wire::node::{Histogram, Page};
 
 use crate::clock::Clock;
 
+/// The bytes written to the log.
 static LOG_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// How long writes to the log took, without their syncs.
@@ -23,6 +24,11 @@ static INCOMING: LazyLock<Mutex<[Histogram; 2]>> = LazyLock::new(|| {
     Mutex::new([Histogram::default(), Histogram::new(Duration::from_millis(100), 10)])
 });
 
+/// A histogram stays usable after a panic, which ends the process anyway.
+fn lock<T>(histograms: &Mutex<T>) -> MutexGuard<'_, T> {
+    histograms.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Wraps a disk to record its metrics.
 pub fn disk(inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
     Arc::new(MeteredDisk(inner))
@@ -31,10 +37,11 @@ pub fn disk(inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
 /// Adds the measurements to a page.
 pub fn write(page: &mut Page) {
     let bytes = LOG_BYTES.load(Ordering::Relaxed);
+    // Despite its name, this metric is a gauge in etcd too.
     page.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", bytes);
-    let writes = LOG_WRITES.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let writes = lock(&LOG_WRITES).clone();
     page.timed("etcd_disk_wal_write_duration_seconds", "Time to write to the log.", &writes);
-    let [sync, save] = &*INCOMING.lock().unwrap_or_else(PoisonError::into_inner);
+    let [sync, save] = &*lock(&INCOMING);
     page.timed("etcd_snap_db_fsync_duration_seconds", "Time to sync a peer's database.", sync);
     page.timed("etcd_snap_db_save_total_duration_seconds", "Time to save a peer's database.", save);
 }
@@ -58,11 +65,11 @@ struct MeteredFile {
 /// Wraps a file if it is a WAL segment or an incoming database. New segments are created as
 /// `<n>.tmp`, and incoming databases as `tmp<n>`, counting from 1.
 fn wrap(file: Box<dyn File>, path: &Path) -> Box<dyn File> {
-    let name = path.rsplit('/').next().unwrap_or_default();
+    let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
     let number = |digits: Option<&str>| digits?.parse::<u64>().ok();
     let kind = if name.ends_with(".wal") || number(name.strip_suffix(".tmp")).is_some() {
         FileKind::Segment
-    } else if number(name.strip_prefix("tmp")).is_some_and(|it| it > 0) {
+    } else if number(name.strip_prefix("tmp")).is_some_and(|number| number > 0) {
         FileKind::Incoming(Clock::start())
     } else {
         return file;
@@ -117,7 +124,7 @@ impl File for MeteredFile {
         let began = Clock::start();
         self.file.write_at(offset, data)?;
         if let FileKind::Segment = self.kind {
-            LOG_WRITES.lock().unwrap_or_else(PoisonError::into_inner).add(began.elapsed());
+            lock(&LOG_WRITES).add(began.elapsed());
             LOG_BYTES.fetch_add(data.len() as u64, Ordering::Relaxed);
         }
         Ok(())
@@ -127,7 +134,7 @@ impl File for MeteredFile {
         let FileKind::Incoming(age) = self.kind else { return self.file.sync_data() };
         let began = Clock::start();
         self.file.sync_data()?;
-        let [sync, save] = &mut *INCOMING.lock().unwrap_or_else(PoisonError::into_inner);
+        let [sync, save] = &mut *lock(&INCOMING);
         sync.add(began.elapsed());
         save.add(age.elapsed());
         Ok(())

@@ -21,13 +21,18 @@ pub fn process_metrics(request: MetricsRequest) -> String {
     }
 }
 
+/// The limit in effect. As in Go, the largest number stands for none.
+fn soft_limit(resource: Resource) -> u64 {
+    getrlimit(resource).current.unwrap_or(u64::MAX)
+}
+
 fn arguments() -> Vec<String> {
     std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect()
 }
 
 /// The process's expvar lines. Go's allocator statistics have no equivalent here.
 fn variables() -> String {
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let files = soft_limit(Resource::Nofile);
     let arguments = serde_json::Value::from(arguments());
     format!("\"cmdline\": {arguments},\n\"file_descriptor_limit\": {files},\n")
 }
@@ -42,19 +47,16 @@ fn metrics() -> String {
     if let Some(bytes) = virtual_bytes("self") {
         page.gauge("process_virtual_memory_bytes", "Mapped address space.", bytes);
     }
-    let limit = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
+    let limit = soft_limit(Resource::As);
     page.gauge("process_virtual_memory_max_bytes", "The limit on address space.", limit);
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         let count = open.count();
         page.gauge("process_open_fds", "Open file descriptors.", count);
         page.gauge("os_fd_used", "Open file descriptors.", count);
     }
-    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
-    if let Some(limit) = limit.and_then(|line| line.split_whitespace().next()) {
-        page.gauge("process_max_fds", "The limit on file descriptors.", limit);
-        page.gauge("os_fd_limit", "The limit on file descriptors.", limit);
-    }
+    let limit = soft_limit(Resource::Nofile);
+    page.gauge("process_max_fds", "The limit on file descriptors.", limit);
+    page.gauge("os_fd_limit", "The limit on file descriptors.", limit);
     if let Some(time) = cpu_time("self") {
         page.counter("process_cpu_seconds_total", "User and system time.", time.as_secs_f64());
     }

@@ -58,6 +58,7 @@ impl RotatedFile {
                 let _ = old.prune_backups(&rotation, now(rotation));
             }
         })?;
+        // Backups of earlier processes are cleaned up too. The channel is still empty.
         let _ = cleanup.try_send(());
         Ok(RotatedFile { file, size, rotation, names, cleanup })
     }
@@ -142,13 +143,18 @@ impl Names {
     fn prune_backups(&self, rotation: &Rotation, now: DateTime) -> io::Result<()> {
         let mut files = Vec::new();
         for file in fs::read_dir(&self.directory)? {
-            let path = file?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            files.extend(self.date(&name).map(|date| (date, name.ends_with(COMPRESSED), path)));
+            let file = file?;
+            let name = file.file_name().to_string_lossy().into_owned();
+            if let Some(date) = self.date(&name) {
+                files.push((date, name.ends_with(COMPRESSED), file.path()));
+            }
         }
         files.sort();
-        let days = i64::try_from(rotation.days_max).ok().filter(|days| *days > 0);
-        let oldest = days.and_then(|days| now.checked_sub(Span::new().try_days(days).ok()?).ok());
+        // An age that reaches back beyond the calendar is no limit, just like 0.
+        let oldest = match i64::try_from(rotation.days_max) {
+            Ok(days @ 1..) => Span::new().try_days(days).and_then(|age| now.checked_sub(age)).ok(),
+            _ => None,
+        };
         // A backup and its compressed copy count as one.
         let mut kept = BTreeSet::new();
         for (date, is_compressed, path) in files.into_iter().rev() {

@@ -16,13 +16,16 @@ use detcd::config::value::parse_duration;
 use detcd::planted::Planted;
 use detcd::report::LogLine;
 
-use self::usage::Failure;
+use self::usage::{EXIT_BAD_FEATURE, Failure};
 use crate::files::{disk, named_path};
 use crate::net::resolver;
 use crate::telemetry::log::{Log, LogFormat};
 
 /// etcd's default for the initial size of the database's memory map.
 const MAP_BYTES: u64 = 10 << 30;
+
+/// How often a locked database is tried again, as in bbolt.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -42,15 +45,11 @@ struct Arguments {
     command: Command,
 }
 
-fn version(text: &str) -> Result<CompatVersion, String> {
-    match text {
-        "3.5" => Ok(CompatVersion::V3_5),
-        "3.6" => Ok(CompatVersion::V3_6),
-        "3.7" => Ok(CompatVersion::V3_7),
-        _ => Err("expected 3.5, 3.6 or 3.7".to_owned()),
-    }
+fn version(text: &str) -> Result<CompatVersion, &'static str> {
+    CompatVersion::from_name(text).ok_or("expected 3.5, 3.6 or 3.7")
 }
 
+/// The value of `--write-out`. It is parsed only after the command has run, as in etcdutl.
 #[derive(Clone, Copy, Debug)]
 enum WriteOut {
     Simple,
@@ -66,9 +65,10 @@ impl WriteOut {
             "json" => Ok(WriteOut::Json),
             "fields" => Ok(WriteOut::Fields),
             "table" => Ok(WriteOut::Table),
-            // 4 is etcdutl's exit code for an unsupported feature.
-            "protobuf" => Err(Failure::new(4, "protobuf not supported as output format")),
-            _ => Err(Failure::new(4, "unsupported output format")),
+            "protobuf" => {
+                Err(Failure::new(EXIT_BAD_FEATURE, "protobuf not supported as output format"))
+            }
+            _ => Err(Failure::new(EXIT_BAD_FEATURE, "unsupported output format")),
         }
     }
 }
@@ -271,7 +271,7 @@ fn wait_for_lock(path: &str, lock: fn(&File) -> Result<(), TryLockError>, timeou
     let timeout = Duration::from_nanos(timeout_nanos.max(0) as u64);
     while File::open(path).is_ok_and(is_locked) && (timeout_nanos == 0 || began.elapsed() < timeout)
     {
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(LOCK_RETRY_INTERVAL);
     }
 }
 

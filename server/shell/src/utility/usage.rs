@@ -6,6 +6,11 @@ use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use detcd::backup::BackupError;
 use detcd::config::value::{self, NumberError};
 
+/// The exit codes of `etcdutl`.
+const EXIT_ERROR: u8 = 1;
+pub const EXIT_BAD_FEATURE: u8 = 4;
+const EXIT_BAD_ARGUMENTS: u8 = 128;
+
 /// An error message and its exit code.
 pub struct Failure {
     pub code: u8,
@@ -26,6 +31,7 @@ impl From<BackupError> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
+        // Each kind of error has only some of the context, and its message uses no other.
         let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
         let argument = context(ContextKind::InvalidArg);
         let value = context(ContextKind::InvalidValue);
@@ -55,7 +61,7 @@ impl From<Error> for Failure {
                 format!("invalid argument {value:?} for {flag:?} flag: {cause}")
             }
         };
-        Failure::new(1, message)
+        Failure::new(EXIT_ERROR, message)
     }
 }
 
@@ -72,7 +78,9 @@ fn flag_name(usage: &str) -> &str {
 pub fn only<T>(arguments: &[T]) -> Result<&T, Failure> {
     match arguments {
         [argument] => Ok(argument),
-        _ => Err(Failure::new(1, format!("accepts 1 arg(s), received {}", arguments.len()))),
+        _ => {
+            Err(Failure::new(EXIT_ERROR, format!("accepts 1 arg(s), received {}", arguments.len())))
+        }
     }
 }
 
@@ -82,8 +90,12 @@ pub fn only<T>(arguments: &[T]) -> Result<&T, Failure> {
 ///
 /// If there is no argument, or more than one.
 pub fn snapshot_file<'a>(command: &str, files: &'a [String]) -> Result<&'a String, Failure> {
-    only(files)
-        .map_err(|_| Failure::new(128, format!("snapshot {command} requires exactly one argument")))
+    only(files).map_err(|_| {
+        Failure::new(
+            EXIT_BAD_ARGUMENTS,
+            format!("snapshot {command} requires exactly one argument"),
+        )
+    })
 }
 
 /// A signed number, as Go reads it.
@@ -123,9 +135,5 @@ pub struct Unparsable {
 }
 
 fn unparsable(function: &'static str, text: &str, error: NumberError) -> Unparsable {
-    let cause = match error {
-        NumberError::Syntax => "invalid syntax",
-        NumberError::Range => "value out of range",
-    };
-    Unparsable { function, text: text.to_owned(), cause }
+    Unparsable { function, text: text.to_owned(), cause: error.long() }
 }

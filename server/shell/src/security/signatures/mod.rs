@@ -110,6 +110,7 @@ pub fn signer(flag: &str, lines: &mut Vec<LogLine>) -> Result<Option<Signer>, Si
         TokenKind::Disabled => return Ok(Some(Signer::disabled())),
         TokenKind::Signed(options) => options,
     };
+    // The path is only for errors. Without the option, the content is empty and causes none.
     let file = |option: &str, content: &[u8]| {
         let path = flag.split(',').find_map(|part| part.strip_prefix(option)).unwrap_or_default();
         File { path: path.to_owned(), content: content.to_vec() }
@@ -158,8 +159,8 @@ fn pair(
     private: &File,
     public: &File,
 ) -> Result<SignatureScheme, String> {
-    let signing = (!private.content.is_empty()).then(|| family.private(private)).transpose()?;
-    let given = (!public.content.is_empty()).then(|| family.public(public)).transpose()?;
+    let signing = if private.content.is_empty() { None } else { Some(family.private(private)?) };
+    let given = if public.content.is_empty() { None } else { Some(family.public(public)?) };
     let own = signing.as_ref().map(Private::public);
     if own.is_some() && given.is_some() && own != given {
         return Err(format!("{MISMATCH}: {} and {}; omit pub-key", public.path, private.path));

@@ -47,7 +47,7 @@ pub use self::http::gateway_request;
 use self::kept::KeptResponses;
 pub use self::pool::{ConnectionId, Protocol, Sockets, Speech};
 use self::pool::{Pool, Route};
-use self::watches::{WatchState, WatchStream};
+use self::watches::{SharedStream, WatchState, WatchStream};
 use crate::convert::Shape;
 
 /// How clients use their connections.
@@ -99,8 +99,8 @@ enum Awaited {
     /// The end of a streamed range. The field holds the merged chunks so far.
     Range(Option<Box<pb::RangeResponse>>),
     Watch(Box<WatchState>),
-    /// The leaders of an election, until the operation times out. The fields are the last header and
-    /// all responses so far.
+    /// The leaders of an election, until the operation times out. The fields are the last header
+    /// and all responses so far.
     Observations(Header, Vec<Observation>),
 }
 
@@ -159,8 +159,8 @@ pub struct Clients {
     pool: Pool,
     pending: BTreeMap<OpId, Pending>,
     calls: BTreeMap<OpId, OpenCall>,
-    /// The watch streams that more watches may join, by endpoint, number and `require_leader`.
-    joinable: BTreeMap<(usize, u32, bool), OpId>,
+    /// The watch streams that more watches may join.
+    joinable: BTreeMap<SharedStream, OpId>,
     timers: BinaryHeap<Reverse<(Time, OpId, Timer)>>,
     kept: KeptResponses,
 }
@@ -351,7 +351,10 @@ impl Clients {
             (Shape::Stream(_, message), true) => ClientFrame::Message(pending.call, message),
             (shape, _) => {
                 // As in etcd's client, a login carries no earlier token.
-                let is_login = matches!(&shape, Shape::Unary(request) if matches!(**request, Request::Authenticate(_)));
+                let is_login = match &shape {
+                    Shape::Unary(request) => matches!(**request, Request::Authenticate(_)),
+                    _ => false,
+                };
                 let credentials = match &pending.credentials {
                     Credentials::Token(_) if is_login => Credentials::None,
                     credentials => credentials.clone(),

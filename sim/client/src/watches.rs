@@ -30,6 +30,14 @@ pub(super) struct WatchState {
     last_header: Header,
 }
 
+/// What watches must have in common to share a stream.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SharedStream {
+    endpoint: usize,
+    number: u32,
+    requires_leader: bool,
+}
+
 /// A stream that carries one or more watches.
 #[derive(Debug, Default)]
 pub(super) struct WatchStream {
@@ -146,7 +154,11 @@ impl Clients {
         // With dialects, every other stream leaves the choice of IDs to the member.
         let server_assigns_ids = self.pool.dialects.is_some() && watch.stream % 2 == 1;
         if is_shared {
-            let known = self.joinable.entry((route.endpoint, watch.stream, watch.require_leader));
+            let known = self.joinable.entry(SharedStream {
+                endpoint: route.endpoint,
+                number: watch.stream,
+                requires_leader: watch.require_leader,
+            });
             let known = known.or_insert(op);
             if self.calls.get(known).is_none_or(|call| self.pool.is_retired(call.connection)) {
                 *known = op;

@@ -72,7 +72,7 @@ fn field<T: DeserializeOwned>(members: &Members<'_>, name: &str) -> Result<T, St
 }
 
 fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
-    // A message that is not valid JSON, for example because of a lone surrogate, is kept as written.
+    // A message that is not valid JSON, such as one with a lone surrogate, is kept as written.
     let as_written = || members.get("message")?.strip_prefix('"')?.strip_suffix('"');
     let message: String =
         field(members, "message").or_else(|why| as_written().map(str::to_owned).ok_or(why))?;

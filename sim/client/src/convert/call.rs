@@ -103,7 +103,7 @@ fn owner_of(key: bytes::Bytes) -> Result<Contender, Inexpressible> {
     owner.ok_or(Inexpressible("names a lock or election key that is not of the form NAME/LEASE"))
 }
 
-/// The owner and the create revision of an election key. A missing key is refused like an empty one.
+/// The owner and the create revision of an election key. A missing key reads as an empty one.
 fn leader(key: Option<v3electionpb::LeaderKey>) -> Result<(Contender, i64), Inexpressible> {
     let key = key.unwrap_or_default();
     Ok((owner_of(key.key)?, key.rev))

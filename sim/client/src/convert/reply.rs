@@ -10,84 +10,73 @@ use detsim_record::{
 /// Converts a unary response. Returns `None` if the response to `Leader` lacks its key.
 pub fn reply(response: Response) -> Option<Reply> {
     let (header, body) = match response {
-        Response::Range(mut response) => {
-            (response.header.take(), Body::Range(range_reply(response)))
+        Response::Range(mut resp) => (resp.header.take(), Body::Range(range_reply(resp))),
+        Response::Put(resp) => (resp.header, Body::Put { prev_kv: resp.prev_kv.map(key_value) }),
+        Response::DeleteRange(resp) => {
+            let prev_kvs = resp.prev_kvs.into_iter().map(key_value).collect();
+            (resp.header, Body::DeleteRange { deleted: resp.deleted, prev_kvs })
         }
-        Response::Put(response) => {
-            (response.header, Body::Put { prev_kv: response.prev_kv.map(key_value) })
+        Response::Txn(mut resp) => (resp.header.take(), Body::Txn(txn_reply(resp))),
+        Response::Compact(resp) => (resp.header, Body::Compact),
+        Response::LeaseGrant(resp) => {
+            (resp.header, Body::LeaseGrant { id: resp.id, ttl_s: resp.ttl })
         }
-        Response::DeleteRange(response) => {
-            let prev_kvs = response.prev_kvs.into_iter().map(key_value).collect();
-            (response.header, Body::DeleteRange { deleted: response.deleted, prev_kvs })
-        }
-        Response::Txn(mut response) => (response.header.take(), Body::Txn(txn_reply(response))),
-        Response::Compact(response) => (response.header, Body::Compact),
-        Response::LeaseGrant(response) => {
-            (response.header, Body::LeaseGrant { id: response.id, ttl_s: response.ttl })
-        }
-        Response::LeaseRevoke(response) => (response.header, Body::LeaseRevoke),
-        Response::LeaseTimeToLive(response) => {
+        Response::LeaseRevoke(resp) => (resp.header, Body::LeaseRevoke),
+        Response::LeaseTimeToLive(resp) => {
             let body = Body::LeaseTimeToLive {
-                id: response.id,
-                ttl_s: response.ttl,
-                granted_ttl_s: response.granted_ttl,
-                keys: response.keys.into_iter().map(Blob::from).collect(),
+                id: resp.id,
+                ttl_s: resp.ttl,
+                granted_ttl_s: resp.granted_ttl,
+                keys: resp.keys.into_iter().map(Blob::from).collect(),
             };
-            (response.header, body)
+            (resp.header, body)
         }
-        Response::LeaseLeases(response) => (
-            response.header,
-            Body::LeaseLeases { ids: response.leases.iter().map(|lease| lease.id).collect() },
+        Response::LeaseLeases(resp) => (
+            resp.header,
+            Body::LeaseLeases { ids: resp.leases.iter().map(|lease| lease.id).collect() },
         ),
-        Response::MemberAdd(response) => {
-            let added = response.member.map(|member| member.id);
-            (response.header, Body::Members { added, members: members(response.members) })
-        }
-        Response::MemberRemove(response) => (response.header, member_list(response.members)),
-        Response::MemberUpdate(response) => (response.header, member_list(response.members)),
-        Response::MemberPromote(response) => (response.header, member_list(response.members)),
-        Response::MemberList(response) => (response.header, member_list(response.members)),
-        Response::MoveLeader(response) => (response.header, Body::MoveLeader),
-        Response::Status(response) => {
+        Response::MemberAdd(resp) => (resp.header, member_list(resp.member, resp.members)),
+        Response::MemberRemove(resp) => (resp.header, member_list(None, resp.members)),
+        Response::MemberUpdate(resp) => (resp.header, member_list(None, resp.members)),
+        Response::MemberPromote(resp) => (resp.header, member_list(None, resp.members)),
+        Response::MemberList(resp) => (resp.header, member_list(None, resp.members)),
+        Response::MoveLeader(resp) => (resp.header, Body::MoveLeader),
+        Response::Status(resp) => {
             let body = Body::Status {
-                leader: response.leader,
-                raft_index: response.raft_index,
-                raft_applied_index: response.raft_applied_index,
-                is_learner: response.is_learner,
+                leader: resp.leader,
+                raft_index: resp.raft_index,
+                raft_applied_index: resp.raft_applied_index,
+                is_learner: resp.is_learner,
             };
-            (response.header, body)
+            (resp.header, body)
         }
-        Response::HashKv(response) => {
+        Response::HashKv(resp) => {
             let body = Body::HashKv {
-                hash: response.hash,
-                compact_revision: response.compact_revision,
-                hash_revision: response.hash_revision,
+                hash: resp.hash,
+                compact_revision: resp.compact_revision,
+                hash_revision: resp.hash_revision,
             };
-            (response.header, body)
+            (resp.header, body)
         }
-        Response::Alarm(response) => (response.header, Body::Alarms(alarms(&response.alarms))),
-        Response::Defragment(response) => (response.header, Body::Defragment),
-        Response::Downgrade(response) => {
-            (response.header, Body::Downgrade { version: response.version })
+        Response::Alarm(resp) => (resp.header, Body::Alarms(alarms(&resp.alarms))),
+        Response::Defragment(resp) => (resp.header, Body::Defragment),
+        Response::Downgrade(resp) => (resp.header, Body::Downgrade { version: resp.version }),
+        Response::Auth(mut resp) => (resp.header_mut().take(), auth(resp)),
+        Response::Lock(resp) => {
+            (resp.header, Body::Acquired { key: resp.key.into(), create_revision: None })
         }
-        Response::Auth(mut response) => (response.header_mut().take(), auth(response)),
-        Response::Lock(response) => {
-            (response.header, Body::Acquired { key: response.key.into(), create_revision: None })
-        }
-        Response::Campaign(response) => {
-            let leader = response.leader.unwrap_or_default();
+        Response::Campaign(resp) => {
+            let leader = resp.leader.unwrap_or_default();
             (
-                response.header,
+                resp.header,
                 Body::Acquired { key: leader.key.into(), create_revision: Some(leader.rev) },
             )
         }
-        Response::Leader(response) => {
-            (response.header, Body::Leader(Box::new(key_value(response.kv?))))
-        }
-        Response::Unlock(response) => (response.header, Body::Concurrency),
-        Response::Proclaim(response) => (response.header, Body::Concurrency),
-        Response::Resign(response) => (response.header, Body::Concurrency),
-        Response::Hash(response) => (response.header, Body::Hash(response.hash)),
+        Response::Leader(resp) => (resp.header, Body::Leader(Box::new(key_value(resp.kv?)))),
+        Response::Unlock(resp) => (resp.header, Body::Concurrency),
+        Response::Proclaim(resp) => (resp.header, Body::Concurrency),
+        Response::Resign(resp) => (resp.header, Body::Concurrency),
+        Response::Hash(resp) => (resp.header, Body::Hash(resp.hash)),
     };
     Some(Reply { header: self::header(header), body })
 }
@@ -226,20 +215,16 @@ fn op_reply(op: pb::ResponseOp) -> Option<TxnOpReply> {
     })
 }
 
-fn member_list(list: Vec<pb::Member>) -> Body {
-    Body::Members { added: None, members: members(list) }
-}
-
-fn members(list: Vec<pb::Member>) -> Vec<MemberEntry> {
-    list.into_iter()
-        .map(|member| MemberEntry {
-            id: member.id,
-            name: member.name,
-            peer_urls: member.peer_ur_ls,
-            client_urls: member.client_ur_ls,
-            is_learner: member.is_learner,
-        })
-        .collect()
+/// The body of a response that lists the members, and names the `added` one if there is one.
+fn member_list(added: Option<pb::Member>, all: Vec<pb::Member>) -> Body {
+    let members = all.into_iter().map(|member| MemberEntry {
+        id: member.id,
+        name: member.name,
+        peer_urls: member.peer_ur_ls,
+        client_urls: member.client_ur_ls,
+        is_learner: member.is_learner,
+    });
+    Body::Members { added: added.map(|member| member.id), members: members.collect() }
 }
 
 /// Converts the response to an HTTP GET. A body that begins with a comment is parsed as Prometheus

@@ -301,8 +301,8 @@ impl Config {
         Duration::from_secs(5) + Duration::from_millis(2 * self.election_timeout_ms)
     }
 
-    /// The timeout for connecting to a peer. As in etcd, it is a second for queueing, and an election
-    /// timeout for the round trip.
+    /// The timeout for connecting to a peer. As in etcd, it is a second for queueing, and an
+    /// election timeout for the round trip.
     pub fn dial_timeout(&self) -> Duration {
         Duration::from_secs(1) + Duration::from_millis(self.election_timeout_ms)
     }

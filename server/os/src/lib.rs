@@ -16,8 +16,8 @@ pub mod usage;
 pub fn read(path: &std::path::Path) -> std::io::Result<bytes::Bytes> {
     #[cfg(target_os = "linux")]
     {
-        /// A smaller file is simply copied. The size is a chosen trade-off: a copy takes memory that
-        /// the kernel cannot reclaim, but stays valid if the file changes.
+        /// A smaller file is simply copied. The size is a chosen trade-off: a copy takes memory
+        /// that the kernel cannot reclaim, but stays valid if the file changes.
         const MAPPED_BYTES_MIN: u64 = 64 << 20;
         let file = path.metadata()?;
         if file.is_file()

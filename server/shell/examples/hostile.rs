@@ -15,8 +15,6 @@
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -26,6 +24,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// The duration of each attack.
 const SPAN: Duration = Duration::from_secs(5);
 
+/// The numbers of idle connections, and of slow readers or writers.
 const IDLE: usize = 10_000;
 const SLOW: usize = 200;
 
@@ -38,6 +37,7 @@ const MEMORY_MIB_MAX: u64 = 1536;
 
 const FRAME_BYTES: usize = 16_384;
 
+/// Frame types and flags (RFC 9113, section 6).
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RESET: u8 = 3;
@@ -107,7 +107,8 @@ impl Server {
         put(&mut self.connect()?, key, value)
     }
 
-    /// The server's resident memory, in MiB.
+    /// The server's resident memory, in MiB. It is 0 if the server has died, which its next put
+    /// reports.
     fn resident_mib(&self) -> u64 {
         resident_bytes(self.child.id()).unwrap_or_default() >> 20
     }
@@ -126,7 +127,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// Puts through the JSON gateway. The key and value are already base64.
+/// Puts through the JSON gateway. The value is already base64, and `AAA` completes the key to it.
 fn put(stream: &mut TcpStream, key: &str, value: &str) -> io::Result<()> {
     let body = format!(r#"{{"key":"{key}AAA","value":"{value}"}}"#);
     let length = body.len();
@@ -134,10 +135,10 @@ fn put(stream: &mut TcpStream, key: &str, value: &str) -> io::Result<()> {
     stream.write_all((head + &body).as_bytes())?;
     let mut answer = [0; 4096];
     let size = stream.read(&mut answer)?;
-    match answer[..size].starts_with(b"HTTP/1.1 200") {
-        true => Ok(()),
-        false => Err(io::Error::other(String::from_utf8_lossy(&answer[..size]).into_owned())),
+    if answer[..size].starts_with(b"HTTP/1.1 200") {
+        return Ok(());
     }
+    Err(io::Error::other(String::from_utf8_lossy(&answer[..size])))
 }
 
 /// Put latencies, failures and peak memory during one attack.
@@ -148,40 +149,41 @@ struct Seen {
     most_mib: u64,
 }
 
+/// Acts as the well-behaved client, and samples the server's memory, until the attack is over.
+fn witness(server: &Server, is_over: impl Fn() -> bool) -> Seen {
+    let mut seen = Seen::default();
+    let mut stream = server.connect();
+    while !is_over() {
+        let began = Instant::now();
+        if stream.as_mut().is_ok_and(|stream| put(stream, "b", "YQ==").is_ok()) {
+            seen.waits.push(began.elapsed());
+        } else {
+            seen.failures += 1;
+            stream = server.connect();
+        }
+        seen.most_mib = seen.most_mib.max(server.resident_mib());
+        thread::sleep(Duration::from_millis(5));
+    }
+    seen
+}
+
 /// Runs an attack and prints the measurements. The result of `act` is kept alive until the end.
-fn observe<T>(name: &str, server: &Arc<Server>, act: impl FnOnce(Instant) -> T) -> io::Result<()> {
-    let seen = Arc::new(Mutex::new(Seen::default()));
-    let is_over = Arc::new(AtomicBool::new(false));
-    let witness = {
-        let server = Arc::clone(server);
-        let seen = Arc::clone(&seen);
-        let is_over = Arc::clone(&is_over);
-        thread::spawn(move || {
-            let mut stream = server.connect();
-            while !is_over.load(Ordering::Relaxed) {
-                let began = Instant::now();
-                let result = stream.as_mut().map(|stream| put(stream, "b", "YQ=="));
-                let is_done = matches!(result, Ok(Ok(())));
-                let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-                seen.most_mib = seen.most_mib.max(server.resident_mib());
-                if is_done {
-                    seen.waits.push(began.elapsed());
-                } else {
-                    seen.failures += 1;
-                    stream = server.connect();
-                }
-                drop(seen);
-                thread::sleep(Duration::from_millis(5));
-            }
-        })
-    };
-    let end = Instant::now() + SPAN;
-    let held = act(end);
-    thread::sleep(end.saturating_duration_since(Instant::now()));
-    is_over.store(true, Ordering::Relaxed);
-    let _ = witness.join();
-    drop(held);
-    let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+fn observe<T: Send>(
+    name: &str,
+    server: &Server,
+    act: impl FnOnce(Instant) -> T + Send,
+) -> io::Result<()> {
+    let mut seen = thread::scope(|scope| {
+        let attack = scope.spawn(|| {
+            let end = Instant::now() + SPAN;
+            let held = act(end);
+            thread::sleep(end.saturating_duration_since(Instant::now()));
+            held
+        });
+        let seen = witness(server, || attack.is_finished());
+        attack.join().expect("the attack can be made");
+        seen
+    });
     seen.waits.sort();
     let count = seen.waits.len();
     let failures = seen.failures;
@@ -254,6 +256,7 @@ fn endless(end: Instant, connect: impl Fn() -> io::Result<TcpStream>, start: &[u
         let Ok(mut stream) = connect() else { continue };
         connections += 1;
         let _ = stream.set_write_timeout(Some(Duration::from_secs(1)));
+        // The server may close the connection at any time, which the next write then reports.
         let _ = stream.write_all(start);
         while Instant::now() < end && stream.write_all(filler).is_ok() {}
     }
@@ -261,7 +264,7 @@ fn endless(end: Instant, connect: impl Fn() -> io::Result<TcpStream>, start: &[u
 }
 
 /// Headers and messages that exceed every limit.
-fn oversized(server: &Arc<Server>) -> io::Result<()> {
+fn oversized(server: &Server) -> io::Result<()> {
     let http1 = || server.connect();
     let http2 = || server.connect_http2();
     let filler = [b'a'; FRAME_BYTES];
@@ -329,7 +332,7 @@ fn main() -> io::Result<()> {
     let program = std::env::args().nth(1).ok_or(io::Error::other("usage: hostile SERVER"))?;
     let limit = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: limit, maximum: limit })?;
-    let server = Arc::new(Server::start(&program)?);
+    let server = Server::start(&program)?;
     observe("nobody else", &server, |_| ())?;
     observe("idle connections", &server, |_| idle(&server))?;
     let value = "YWFh".repeat(VALUE_BYTES / 4);

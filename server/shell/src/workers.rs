@@ -127,7 +127,8 @@ struct Helpers {
 }
 
 /// Channels to the worker threads. A send fails only if its thread has ended, because the data
-/// directory could not be opened or is closed. The event loop has then been told, so the job is dropped.
+/// directory could not be opened or is closed. The event loop has then been told, so the job is
+/// dropped.
 #[derive(Debug)]
 pub struct Workers {
     log: Sender<LogTask>,
@@ -243,7 +244,7 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
 /// A warning if this server is newer than its cluster: that starts an upgrade, which swapping the
 /// old binary back in cannot undo.
 fn upgrade_warning(config: &Config, image: &DiskImage) -> Option<LogLine> {
-    // The member itself reports a version that cannot be read, when it loads the database.
+    // This is only advice, so there is none if the version is missing or cannot be read.
     let cluster = image.database.cluster_version().ok()??;
     let own = Version::parse(config.compat.cluster_version()).expect("it is a constant");
     let text = "the cluster will be upgraded to this server's version once all members run it, and \

@@ -141,7 +141,8 @@ impl Features {
                 continue;
             }
             let on = settings.is_on(forerunner);
-            // etcd searches the text too, so `LeaseCheckpoint` also matches `LeaseCheckpointPersist`.
+            // As in etcd, this searches text, so `LeaseCheckpoint` also matches
+            // `LeaseCheckpointPersist`.
             if gates.contains(name) {
                 let gate = format!("--feature-gates={name}={}", self.is_on(name));
                 return Err(format!(

@@ -49,7 +49,7 @@ fn version(text: &str) -> Result<CompatVersion, &'static str> {
     CompatVersion::from_name(text).ok_or("expected 3.5, 3.6 or 3.7")
 }
 
-/// The value of `--write-out`. It is parsed only after the command has run, as in etcdutl.
+/// The value of `--write-out`.
 #[derive(Clone, Copy, Debug)]
 enum WriteOut {
     Simple,

@@ -16,6 +16,7 @@ const HUGE: &[&[u8]] = &[
     b"-1",
 ];
 
+/// A random number below `end`, or 0 if `end` is 0.
 fn below(draws: &mut ChaCha8Rng, end: usize) -> usize {
     draws.next_u32() as usize % end.max(1)
 }
@@ -32,6 +33,7 @@ pub fn damaged(messages: &[Vec<u8>], draws: &mut ChaCha8Rng) -> Vec<u8> {
     let mut bytes = messages[below(draws, messages.len())].clone();
     for _ in 0..=below(draws, 4) {
         let range = part(&bytes, draws);
+        // Cut off, delete, repeat, splice, insert a boundary value, or flip a bit.
         match below(draws, 8) {
             0 => bytes.truncate(range.end),
             1 => drop(bytes.drain(range)),

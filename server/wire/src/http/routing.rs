@@ -34,7 +34,7 @@ impl HttpConnection {
             has_gateway && (path.starts_with("/v3/") || path.starts_with("/v3beta/"));
         self.origin = None;
         if is_client_port && (&**method, &**target) != ("OPTIONS", "*") {
-            // A request without a host passes only if all hosts do. TLS makes the check unnecessary.
+            // A request without a host passes only if all hosts do. TLS needs no such check.
             let host = head.field("Host").unwrap_or_default();
             if !self.is_secure
                 && let Some(text) = self.settings.access.refusal(host)

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use detcd::api::ApiError;
 use detcd::config::CompatVersion;
-use detcd::id::RequestId;
 use detcd::member::io::Input;
 use detcd::proto::etcdserverpb as pb;
 use detcd::time::Monotonic;
@@ -20,7 +19,11 @@ use prost::Message;
 
 use super::{chunk_sizes, finished, frames};
 
+/// Limits so low that short inputs reach them.
 const LIMITS: Limits = Limits { streams: 3, header_bytes: 1000 };
+
+/// The size of a body that takes several frames, and of which two exceed the initial window.
+const BODY_BYTES: usize = 40_000;
 
 /// A connection's events, output and final state after receiving `bytes` in chunks.
 fn events_of(bytes: &[u8], chunk_bytes: usize) -> (Vec<Event>, Vec<u8>, bool) {
@@ -39,7 +42,9 @@ fn events_of(bytes: &[u8], chunk_bytes: usize) -> (Vec<Event>, Vec<u8>, bool) {
 pub fn http2(bytes: &[u8]) {
     let [all, others @ ..] = chunk_sizes(bytes);
     let expected = events_of(bytes, all);
-    others.into_iter().for_each(|chunk_bytes| assert_eq!(events_of(bytes, chunk_bytes), expected));
+    for chunk_bytes in others {
+        assert_eq!(events_of(bytes, chunk_bytes), expected);
+    }
     answer(bytes);
 }
 
@@ -54,7 +59,7 @@ fn answer(bytes: &[u8]) {
         for event in std::mem::take(&mut events) {
             if let Event::Request { stream, .. } = event {
                 connection.respond(stream, &vec![(":status", "200".into())]);
-                connection.send(stream, [Bytes::from(vec![7; 40_000])], &mut events);
+                connection.send(stream, [Bytes::from(vec![7; BODY_BYTES])], &mut events);
                 connection.end(stream, Vec::new(), &mut events);
             }
         }
@@ -62,7 +67,7 @@ fn answer(bytes: &[u8]) {
         connection.resume(&mut events);
     }
     let open = connection.open_streams();
-    assert!(connection.unsent_bytes() <= open * 40_000);
+    assert!(connection.unsent_bytes() <= open * BODY_BYTES);
 }
 
 /// gRPC calls, and HTTP and JSON gateway requests.
@@ -75,26 +80,22 @@ pub fn client(bytes: &[u8]) {
     let [all, others @ ..] = chunk_sizes(bytes);
     for is_secure in [false, true] {
         let expected = served(bytes, all, is_secure);
-        others
-            .into_iter()
-            .for_each(|chunk_bytes| assert_eq!(served(bytes, chunk_bytes, is_secure), expected));
+        for chunk_bytes in others {
+            assert_eq!(served(bytes, chunk_bytes, is_secure), expected);
+        }
     }
 }
 
 /// The member's inputs, the output to the client, and whether the connection ended.
 fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>, bool) {
-    let compat = CompatVersion::V3_6;
-    let message_bytes = 1000;
-    let streams = 3;
-    let has_traces = true;
     let grpc = GrpcSettings {
-        compat,
-        message_bytes,
+        compat: CompatVersion::V3_6,
+        message_bytes: 1000,
         txn_ops: 128,
-        streams,
+        streams: LIMITS.streams,
         pings_apart: Duration::ZERO,
         keep_alive: None,
-        has_traces,
+        has_traces: true,
         slow_after: Duration::ZERO,
     };
     let settings = ClientSettings {
@@ -114,8 +115,8 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
     // On HTTP/1.1 the next request is read only after a response.
     let mut requests = 0;
     while requests < inputs.len() {
-        if let Input::Request { id: RequestId(id), .. } = inputs[requests] {
-            connection.reply(RequestId(id), Err(ApiError::NoLeader.into()), &mut inputs);
+        if let Input::Request { id, .. } = inputs[requests] {
+            connection.reply(id, Err(ApiError::NoLeader.into()), &mut inputs);
             connection.receive(&mut input, Monotonic::ZERO, &mut inputs);
         }
         requests += 1;
@@ -132,13 +133,15 @@ pub fn channel(bytes: &[u8]) {
         let mut events = Vec::new();
         for _ in 0..2 {
             let stream = channel.call("/a/b", Vec::new());
-            channel.send(stream, &[0; 40_000], true);
+            channel.send(stream, &[0; BODY_BYTES], true);
         }
         let read =
             bytes.chunks(chunk_bytes).try_for_each(|part| channel.receive(part, &mut events));
         (events, read.is_ok())
     });
-    others.iter().for_each(|other| assert_eq!(*other, all));
+    for other in others {
+        assert_eq!(other, all);
+    }
 }
 
 /// Encodes a length-prefixed gRPC message.

@@ -2,15 +2,21 @@
 
 use detcd_wire::h2::PREFACE;
 
+/// Frame types and flags (RFC 9113, section 6).
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
+const PRIORITY: u8 = 2;
+const RESET: u8 = 3;
 const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GO_AWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED: u8 = 8;
-const PRIORITY: u8 = 0x20;
+const HAS_PRIORITY: u8 = 0x20;
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = (payload.len() as u32).to_be_bytes();
@@ -20,14 +26,14 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// Fields without compression.
 fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     let field = |(name, value): &(&str, &str)| {
-        let lengths = (name.len() as u8, value.len() as u8);
-        [&[0, lengths.0], name.as_bytes(), &[lengths.1], value.as_bytes()].concat()
+        [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
     };
     fields.iter().flat_map(field).collect()
 }
 
 /// The client preface and SETTINGS.
 fn begin() -> Vec<u8> {
+    // An HPACK table of 256 bytes, and stream windows of 16 KiB.
     let settings = [0, 1, 0, 0, 1, 0, 0, 4, 0, 0, 0x40, 0];
     [PREFACE, &frame(SETTINGS, 0, 0, &settings)].concat()
 }
@@ -73,15 +79,15 @@ pub fn connections() -> Vec<Vec<u8>> {
             frame(HEADERS, 0, 1, &first[..9]),
             frame(CONTINUATION, 0, 1, &first[9..12]),
             frame(CONTINUATION, END_HEADERS, 1, &first[12..]),
-            frame(2, 0, 1, &[0, 0, 0, 3, 1]),
-            frame(6, 0, 0, b"01234567"),
-            frame(3, 0, 1, &[0, 0, 0, 8]),
-            frame(7, 0, 0, &[0; 8]),
+            frame(PRIORITY, 0, 1, &[0, 0, 0, 3, 1]),
+            frame(PING, 0, 0, b"01234567"),
+            frame(RESET, 0, 1, &[0, 0, 0, 8]),
+            frame(GO_AWAY, 0, 0, &[0; 8]),
         ],
         vec![
-            frame(HEADERS, END_HEADERS | PADDED | PRIORITY, 1, &padded),
-            frame(8, 0, 1, &[0, 1, 0, 0]),
-            frame(8, 0, 0, &[0, 1, 0, 0]),
+            frame(HEADERS, END_HEADERS | PADDED | HAS_PRIORITY, 1, &padded),
+            frame(WINDOW_UPDATE, 0, 1, &[0, 1, 0, 0]),
+            frame(WINDOW_UPDATE, 0, 0, &[0, 1, 0, 0]),
             frame(HEADERS, END_HEADERS, 3, &length),
             frame(DATA, END_STREAM, 3, b"abc"),
             frame(SETTINGS, 1, 0, &[]),
@@ -98,16 +104,16 @@ pub fn responses() -> Vec<Vec<u8>> {
     let failure = block(&[("grpc-status", "14"), ("grpc-message", "a%20b")]);
     let frames = [
         frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 9, 0, 5, 0, 0, 0x40, 0]),
-        frame(8, 0, 1, &[0, 1, 0, 0]),
-        frame(8, 0, 0, &[0, 1, 0, 0]),
+        frame(WINDOW_UPDATE, 0, 1, &[0, 1, 0, 0]),
+        frame(WINDOW_UPDATE, 0, 0, &[0, 1, 0, 0]),
         frame(HEADERS, END_HEADERS, 1, &head),
         frame(DATA, 0, 1, &[0, 0, 0, 0, 2, 8]),
         frame(DATA, 0, 1, &[1]),
-        frame(6, 0, 0, b"01234567"),
+        frame(PING, 0, 0, b"01234567"),
         frame(HEADERS, END_HEADERS | END_STREAM, 1, &failure),
     ]
     .concat();
-    [frame(3, 0, 3, &[0, 0, 0, 7]), frame(7, 0, 0, &[0; 8])]
+    [frame(RESET, 0, 3, &[0, 0, 0, 7]), frame(GO_AWAY, 0, 0, &[0; 8])]
         .map(|last| [&frames[..], &last].concat())
         .into()
 }

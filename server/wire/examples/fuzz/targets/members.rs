@@ -39,22 +39,30 @@ fn messages(
     (messages, None)
 }
 
+/// Parses all messages from one chunk, and ignores an error after them.
+fn whole(reader: Reader, bytes: &[u8]) -> Vec<Message> {
+    let (messages, _) = messages(reader, bytes, usize::MAX);
+    messages
+}
+
 /// HTTP/1.1 in both directions.
 pub fn http1(bytes: &[u8]) {
     let bytes = &finished(bytes);
     let [all, others @ ..] = chunk_sizes(bytes);
     for reader in [Reader::of_requests, Reader::of_responses] {
         let expected = messages(reader(), bytes, all);
-        others
-            .iter()
-            .for_each(|chunk_bytes| assert_eq!(messages(reader(), bytes, *chunk_bytes), expected));
-        expected.0.iter().for_each(write_again);
+        for chunk_bytes in others {
+            assert_eq!(messages(reader(), bytes, chunk_bytes), expected);
+        }
+        let (parsed, _) = expected;
+        parsed.iter().for_each(write_again);
     }
 }
 
 /// Headers that the writer generates itself.
 const OWN_FIELDS: &[&str] = &["host", "content-length", "transfer-encoding"];
 
+/// Checks that a request is read back unchanged after it is written.
 fn write_again(message: &Message) {
     let Start::Request { method, target } = &message.head.start else { return };
     let is_own = |name: &str| OWN_FIELDS.iter().any(|own| own.eq_ignore_ascii_case(name));
@@ -76,27 +84,27 @@ fn write_again(message: &Message) {
 
 /// Peer requests and responses.
 pub fn peer(bytes: &[u8]) {
-    for Message { head, body } in messages(Reader::of_requests(), bytes, bytes.len().max(1)).0 {
+    for Message { head, body } in whole(Reader::of_requests(), bytes) {
         if let Some((request, header)) = peer::read(&head) {
             let Start::Request { method, target } = &head.start else { unreachable!() };
             let mut out = Vec::new();
             h1::request_head(&mut out, method, target, "a", &peer::fields(&header), 0);
-            let (again, _) = messages(Reader::of_requests(), &out, out.len());
+            let again = whole(Reader::of_requests(), &out);
             assert_eq!(peer::read(&again[0].head), Some((request, header)));
         }
         if let Ok(call) = peer::read_call(&head, &body) {
             let mut out = Vec::new();
             peer::request(&mut out, "a", &call);
-            let (again, _) = messages(Reader::of_requests(), &out, out.len());
+            let again = whole(Reader::of_requests(), &out);
             assert_eq!(peer::read_call(&again[0].head, &again[0].body), Ok(call));
         }
     }
-    for message in messages(Reader::of_responses(), bytes, bytes.len().max(1)).0 {
+    for message in whole(Reader::of_responses(), bytes) {
         for call in calls() {
             if let Ok(answer) = peer::read_answer(&call, &message) {
                 let mut out = Vec::new();
                 peer::answer(&mut out, &Ok(answer.clone()), CompatVersion::V3_6);
-                let (again, _) = messages(Reader::of_responses(), &out, out.len());
+                let again = whole(Reader::of_responses(), &out);
                 assert_eq!(peer::read_answer(&call, &again[0]), Ok(answer));
             }
         }
@@ -126,7 +134,9 @@ pub fn stream(bytes: &[u8]) {
     let [all, others @ ..] = chunk_sizes(bytes);
     for kind in Stream::ALL {
         let expected = read(kind, bytes, all);
-        others.iter().for_each(|chunk_bytes| assert_eq!(read(kind, bytes, *chunk_bytes), expected));
+        for chunk_bytes in others {
+            assert_eq!(read(kind, bytes, chunk_bytes), expected);
+        }
         // The append stream carries only plain appends, since it omits all other fields.
         let is_plain = |message: &RaftMessage| {
             let plain = (MemberId(1), MemberId(2), MessageType::MsgApp);
@@ -136,9 +146,8 @@ pub fn stream(bytes: &[u8]) {
                 && message.context().is_empty()
                 && message.snapshot_index() == 0
         };
-        let messages = expected.0.into_iter();
-        let messages = messages.filter(|message| kind == Stream::Message || is_plain(message));
-        let messages: Vec<RaftMessage> = messages.collect();
+        let (mut messages, _) = expected;
+        messages.retain(|message| kind == Stream::Message || is_plain(message));
         let mut writer = StreamWriter::new(kind);
         let mut out = Vec::new();
         messages.iter().for_each(|message| writer.write(message, &mut out));

@@ -84,6 +84,7 @@ pub fn records(bytes: &[u8]) {
             for mut end in ends {
                 let was_handshaking = end.is_handshaking();
                 let mut received = BytesMut::new();
+                // Whether the session fails does not matter, only what it lets through.
                 drop(bytes.chunks(chunk).try_for_each(|part| end.decrypt(part, &mut received)));
                 let taken = end.encrypt(b"secret", &mut Vec::new()).unwrap_or_default();
                 assert!(received.is_empty());
@@ -96,7 +97,7 @@ pub fn records(bytes: &[u8]) {
 /// Certificates with all kinds of alternative names.
 pub fn certificates() -> Vec<Vec<u8>> {
     let others = [signed(&[]), signed(&["::1", "10.0.0.2"]), signed(&["*.b.test"])];
-    others.iter().chain([&*OWN]).map(|it| it.der().to_vec()).collect()
+    others.iter().chain([&*OWN]).map(|certificate| certificate.der().to_vec()).collect()
 }
 
 /// Certificate parsing and verification. `OWN` is no CA, so nothing else is accepted, and no check

@@ -353,7 +353,7 @@ mod tests {
     #[test]
     fn several_defects_are_named_by_a_list_and_each_is_switched_on() {
         let planted: Planted = "watch.leak,read.local".parse().unwrap();
-        let on: Vec<_> = Defect::ALL.iter().copied().filter(|it| planted.is(*it)).collect();
+        let on: Vec<_> = Defect::ALL.iter().copied().filter(|defect| planted.is(*defect)).collect();
         let named = [Defect::WatchLeak, Defect::ReadLocal];
         assert_eq!(on, if IS_BUILT_IN { &named[..] } else { &[] });
         let unknown = "read.local,reed".parse::<Planted>().unwrap_err();

@@ -297,7 +297,8 @@ mod tests {
         first.try_lock().unwrap();
         first.try_lock().unwrap();
         assert_eq!(second.try_lock().unwrap_err().kind(), ErrorKind::WouldBlock);
-        let read = || disk.open_read_only("d/f").and_then(|mut it| it.try_lock().map(|()| it));
+        let read =
+            || disk.open_read_only("d/f").and_then(|mut file| file.try_lock().map(|()| file));
         assert_eq!(read().unwrap_err().kind(), ErrorKind::WouldBlock);
         drop(first);
         let readers = [read().unwrap(), read().unwrap()];

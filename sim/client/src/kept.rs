@@ -163,8 +163,10 @@ mod tests {
         let mut names = BTreeSet::new();
         while let Some(message) = unseen.pop() {
             if seen.insert(message.full_name().to_owned()) {
-                names.extend(message.fields().map(|it| kebab_case(it.name())));
-                unseen.extend(message.fields().filter_map(|it| it.kind().as_message().cloned()));
+                names.extend(message.fields().map(|field| kebab_case(field.name())));
+                unseen.extend(
+                    message.fields().filter_map(|field| field.kind().as_message().cloned()),
+                );
             }
         }
         assert_eq!(Vec::from_iter(names).join(" "), FIELDS);

@@ -312,7 +312,7 @@ mod tests {
             let mut messages = Messages::default();
             let mut received = Vec::new();
             for part in std::iter::once(sent.first).chain(sent.later.into_iter().flatten()) {
-                messages.feed(part, |it, _| received.push(it)).unwrap();
+                messages.feed(part, |message, _| received.push(message)).unwrap();
             }
             assert!(received == [message.encode_to_vec()]);
         }

@@ -73,9 +73,9 @@ impl Method {
         match self {
             Method::Unary(method) => method.path,
             Method::Streaming(method) => method.path,
-            Method::HealthCheck => HEALTH_CHECK,
-            Method::HealthList => HEALTH_LIST,
-            Method::HealthWatch => HEALTH_WATCH,
+            Method::HealthCheck => "/grpc.health.v1.Health/Check",
+            Method::HealthList => "/grpc.health.v1.Health/List",
+            Method::HealthWatch => "/grpc.health.v1.Health/Watch",
         }
     }
 }
@@ -103,10 +103,6 @@ fn authenticated(answer: pb::AuthenticateResponse) -> Response {
 fn done(answer: pb::AuthEnableResponse) -> AuthResponse {
     AuthResponse::Done(answer.header)
 }
-
-const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
-const HEALTH_LIST: &str = "/grpc.health.v1.Health/List";
-const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 /// A response's decoder. Its variant has the request's name unless a constructor is given.
 macro_rules! reader {
@@ -266,10 +262,17 @@ pub fn read_item(kind: StreamKind, message: Bytes) -> Result<StreamItem, DecodeE
 
 /// The paths of all methods that an etcd of this version has.
 pub fn method_paths(compat: CompatVersion) -> impl Iterator<Item = &'static str> {
-    let unary = UNARY.iter().chain(AUTH).map(|method| method.path);
-    let own = unary.chain(STREAMING.iter().map(|method| method.path));
-    own.chain([HEALTH_CHECK, HEALTH_LIST, HEALTH_WATCH])
-        .filter(move |path| find(path, compat).is_ok())
+    methods(compat).map(Method::path)
+}
+
+/// All methods that an etcd of this version has, the most frequently called first.
+fn methods(compat: CompatVersion) -> impl Iterator<Item = Method> {
+    let is_there = move |method: &&Streaming| {
+        method.kind != StreamKind::Range || compat >= CompatVersion::V3_7
+    };
+    let unary = UNARY.iter().chain(AUTH).map(Method::Unary);
+    let streaming = STREAMING.iter().filter(is_there).map(Method::Streaming);
+    unary.chain(streaming).chain([Method::HealthCheck, Method::HealthList, Method::HealthWatch])
 }
 
 /// Looks up a path among the methods of this etcd version.
@@ -278,28 +281,15 @@ pub fn method_paths(compat: CompatVersion) -> impl Iterator<Item = &'static str>
 ///
 /// If the path is malformed, or this version lacks the service or the method.
 pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> {
-    if let Some(unary) = UNARY.iter().chain(AUTH).find(|method| method.path == path) {
-        return Ok(Method::Unary(unary));
-    }
-    let is_there = |method: &&Streaming| {
-        method.path == path && (method.kind != StreamKind::Range || compat >= CompatVersion::V3_7)
-    };
-    if let Some(streaming) = STREAMING.iter().find(is_there) {
-        return Ok(Method::Streaming(streaming));
-    }
-    match path {
-        HEALTH_CHECK => return Ok(Method::HealthCheck),
-        HEALTH_LIST => return Ok(Method::HealthList),
-        HEALTH_WATCH => return Ok(Method::HealthWatch),
-        _ => {}
+    if let Some(method) = methods(compat).find(|method| method.path() == path) {
+        return Ok(method);
     }
     let named = path.strip_prefix('/').and_then(|path| path.rsplit_once('/'));
     let Some((service, method)) = named else {
         return Err(UnknownMethod::Malformed(path.to_owned()));
     };
     let prefix = &path[..path.len() - method.len()];
-    let mut paths = UNARY.iter().chain(AUTH).map(|method| method.path).chain([HEALTH_CHECK]);
-    Err(if paths.any(|path| path.starts_with(prefix)) {
+    Err(if method_paths(compat).any(|path| path.starts_with(prefix)) {
         UnknownMethod::Method(method.to_owned(), service.to_owned())
     } else {
         UnknownMethod::Service(service.to_owned())

@@ -26,6 +26,15 @@ pub(super) struct Transcoder {
     suffix: String,
 }
 
+/// The start of an encoded field: its key and a varint.
+struct FieldHead {
+    number: u32,
+    /// The size of the key and the varint.
+    head_bytes: usize,
+    /// The size of what follows them, which is 0 if the varint is the value.
+    length: usize,
+}
+
 /// A message that is converted field by field.
 struct Object {
     kind: MessageDescriptor,
@@ -92,22 +101,22 @@ impl Transcoder {
         if let Some(mut object) = self.open.pop_if(|object| object.bytes_left == 0) {
             return object.punctuate(None, &mut self.text);
         }
-        let (number, head, length) = self.peek_field();
+        let FieldHead { number, head_bytes, length } = self.peek_field();
         let object = self.open.last_mut().expect("it is not done");
-        object.bytes_left -= head + length;
+        object.bytes_left -= head_bytes + length;
         let field = object.kind.get_field(number).expect("it was encoded from these definitions");
         assert!(!field.is_map(), "no response has a map");
         object.punctuate(Some(&field), &mut self.text);
         let Kind::Message(kind) = field.kind() else {
             // The value is extracted from the text of a message that has only this field:
             // `{"name":value}`, or `{"name":[value]}` for an element of a list.
-            let whole = json(field.parent_message(), self.take(head + length));
+            let whole = json(field.parent_message(), self.take(head_bytes + length));
             let brackets = usize::from(field.is_list());
             let start = r#"{"":"#.len() + field.name().len() + brackets;
             self.text += &whole[start..whole.len() - "}".len() - brackets];
             return;
         };
-        self.buffered.advance(head);
+        self.buffered.advance(head_bytes);
         if length > PART_BYTES {
             self.text.push('{');
             self.open.push(Object { kind, bytes_left: length, last_field: None });
@@ -117,8 +126,8 @@ impl Transcoder {
         }
     }
 
-    /// The next field's number, the size of its key and varint, and the size of what follows them.
-    fn peek_field(&mut self) -> (u32, usize, usize) {
+    /// Reads the start of the next field without consuming it.
+    fn peek_field(&mut self) -> FieldHead {
         self.fill(FIELD_HEAD_BYTES_MAX);
         let mut rest = &self.buffered[..];
         let (number, wire_type) = decode_key(&mut rest).expect("it was encoded here");
@@ -128,7 +137,7 @@ impl Transcoder {
             WireType::Varint => 0,
             other => unreachable!("no response has a field of type {other:?}"),
         };
-        (number, self.buffered.len() - rest.len(), length)
+        FieldHead { number, head_bytes: self.buffered.len() - rest.len(), length }
     }
 
     fn take(&mut self, bytes: usize) -> Bytes {

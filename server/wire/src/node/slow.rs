@@ -124,6 +124,7 @@ impl SlowLog {
 /// The count and size of the request and of the response, and the request as text. Requests other
 /// than range, put, delete and txn report -1 and no text.
 fn statistics(request: &Request, call: &UnaryCall) -> ([i64; 4], String) {
+    // A call that failed reports an empty response.
     let AnswerSize { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
     let (operations, size, content) = match request {
         Request::Range(request) => (0, call.request.len(), range(request)),

@@ -330,7 +330,7 @@ mod tests {
         assert_eq!((&span.trace[..], &span.parent[..]), (&[1; 16][..], &[2; 8][..]));
         assert_eq!(span.began_unix_ns, 101 * SECOND_NS);
         assert_eq!(span.ended_unix_ns, 102 * SECOND_NS);
-        let names = span.attributes.iter().map(|it| &*it.key).collect::<Vec<_>>();
+        let names = span.attributes.iter().map(|attribute| &*attribute.key).collect::<Vec<_>>();
         assert_eq!(names[4..], ["net.sock.peer.addr", "net.sock.peer.port"]);
         assert_eq!(traces.due(), Monotonic::NEVER);
     }

@@ -228,7 +228,7 @@ mod tests {
     fn written(text: &str) -> Vec<AppEvent> {
         let mut output = Output::default();
         let parts = text.as_bytes().chunks(7);
-        let events: Vec<_> = parts.flat_map(|it| output.write(Stream::Out, it, NOW)).collect();
+        let events: Vec<_> = parts.flat_map(|part| output.write(Stream::Out, part, NOW)).collect();
         [events, output.end_process(NOW, false)].concat()
     }
 
@@ -249,7 +249,7 @@ mod tests {
         let holding = Holding { name: "x".to_owned(), holder: String::new() };
         let claims = [Claim::Acquire(holding.clone()), Claim::Release(holding)];
         let text = "hello\n{\"detsim_acquire\": {\"name\": \"x\"}}\n{\"detsim_acquire\": {\"na";
-        assert_eq!(written(text), claims.map(|it| AppEvent::Claimed(Time(1), it)));
+        assert_eq!(written(text), claims.map(|claim| AppEvent::Claimed(Time(1), claim)));
     }
 
     #[test]
@@ -270,7 +270,7 @@ mod tests {
     /// Whether each assertion in a text is violated.
     fn violations(text: &str) -> Vec<bool> {
         let is_violated = |event| match event {
-            AppEvent::Claimed(_, Claim::Assertion(it)) => it.is_violated(),
+            AppEvent::Claimed(_, Claim::Assertion(assertion)) => assertion.is_violated(),
             other => panic!("{text}: {other:?}"),
         };
         written(text).into_iter().map(is_violated).collect()
@@ -335,7 +335,7 @@ mod tests {
         ] {
             let events = written(text);
             assert!(
-                matches!(&events[..], [AppEvent::Misbehaved(it)] if it.contains(error)),
+                matches!(&events[..], [AppEvent::Misbehaved(why)] if why.contains(error)),
                 "{events:?}"
             );
         }

@@ -41,15 +41,7 @@ pub fn reply(response: Response) -> Option<Reply> {
         Response::MemberPromote(resp) => (resp.header, member_list(None, resp.members)),
         Response::MemberList(resp) => (resp.header, member_list(None, resp.members)),
         Response::MoveLeader(resp) => (resp.header, Body::MoveLeader),
-        Response::Status(resp) => {
-            let body = Body::Status {
-                leader: resp.leader,
-                raft_index: resp.raft_index,
-                raft_applied_index: resp.raft_applied_index,
-                is_learner: resp.is_learner,
-            };
-            (resp.header, body)
-        }
+        Response::Status(resp) => (resp.header, status(&resp)),
         Response::HashKv(resp) => {
             let body = Body::HashKv {
                 hash: resp.hash,
@@ -79,6 +71,11 @@ pub fn reply(response: Response) -> Option<Reply> {
         Response::Hash(resp) => (resp.header, Body::Hash(resp.hash)),
     };
     Some(Reply { header: self::header(header), body })
+}
+
+fn status(response: &pb::StatusResponse) -> Body {
+    let pb::StatusResponse { leader, raft_index, raft_applied_index, is_learner, .. } = *response;
+    Body::Status { leader, raft_index, raft_applied_index, is_learner }
 }
 
 fn auth(response: AuthResponse) -> Body {

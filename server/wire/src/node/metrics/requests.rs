@@ -194,12 +194,13 @@ mod tests {
     fn clients_cannot_grow_or_break_the_page() {
         let mut requests = Requests::default();
         let invalid = ["\u{7f}".to_owned(), "1".repeat(1_000)];
-        for version in invalid.into_iter().chain((0..100).map(|it| it.to_string())) {
+        for version in invalid.into_iter().chain((0..100).map(|number| number.to_string())) {
             let mut tally = Tally::default();
             tally.call(false, || Some(version.as_bytes()));
             requests.collect(&tally);
         }
         assert_eq!(requests.by_version.len(), VERSIONS_MAX);
-        assert_eq!(requests.by_version[UNKNOWN_VERSION], [71, 0]);
+        let Started { unary, stream } = requests.by_version[UNKNOWN_VERSION];
+        assert_eq!((unary, stream), (71, 0));
     }
 }

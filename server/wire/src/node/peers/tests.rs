@@ -130,7 +130,7 @@ fn snapshots_that_time_out_or_are_given_up_count_as_failures() {
     let shows = |side: &Side, name: &str, value: u64| {
         let mut page = crate::node::Page::default();
         side.connections.counts.sent_snapshots.write(&mut page, "send", "To");
-        page.0.contains(&format!("send_{name}{{To=\"2\"}} {value}\n"))
+        page.text.contains(&format!("send_{name}{{To=\"2\"}} {value}\n"))
     };
     let mut side = Side::new();
     side.send_snapshot();

@@ -565,21 +565,7 @@ impl PeerConnections {
                     input.clear();
                     return Ok(());
                 }
-                Role::Reader { from, reader, frames, body, last_read, .. } => {
-                    let before = body.len();
-                    let is_over = reader.body(input, body)?;
-                    if body.len() > before {
-                        *last_read = context.now.monotonic;
-                        self.counts.received(*from, body.len() - before);
-                    }
-                    while let Some(message) = frames.next(body)? {
-                        context.inputs.push(Input::Raft { from: *from, message });
-                    }
-                    if is_over {
-                        self.lost(context, number, EOF);
-                    }
-                    return Ok(());
-                }
+                Role::Reader { .. } => return self.read_stream(context, number, input),
                 Role::Client { purpose, reader, head, body, .. } => {
                     if head.is_none() {
                         *head = reader.head(input)?;
@@ -596,18 +582,42 @@ impl PeerConnections {
                     if body.len() > peer::BODY_MAX {
                         return Err(h1::Malformed::TooLarge.into());
                     }
-                    if !is_whole {
-                        return Ok(());
-                    }
-                    let role = self.release(context, number);
-                    if let Some(Role::Client { purpose, head: Some(head), body, .. }) = role {
-                        let message = Message { head, body: body.freeze() };
-                        self.answered(context, purpose, &message);
+                    if is_whole
+                        && let Some(Role::Client { purpose, head: Some(head), body, .. }) =
+                            self.release(context, number)
+                    {
+                        self.answered(context, purpose, &Message { head, body: body.freeze() });
                     }
                     return Ok(());
                 }
             }
         }
+    }
+
+    /// Passes the complete messages of a peer's raft stream to the member.
+    fn read_stream(
+        &mut self,
+        context: &mut PeerContext<'_>,
+        number: u32,
+        input: &mut BytesMut,
+    ) -> Result<(), Box<dyn Error>> {
+        let role = self.connections.get_mut(&number).map(|connection| &mut connection.role);
+        let Some(Role::Reader { from, reader, frames, body, last_read, .. }) = role else {
+            unreachable!("only a stream is read as one")
+        };
+        let before = body.len();
+        let is_over = reader.body(input, body)?;
+        if body.len() > before {
+            *last_read = context.now.monotonic;
+            self.counts.received(*from, body.len() - before);
+        }
+        while let Some(message) = frames.next(body)? {
+            context.inputs.push(Input::Raft { from: *from, message });
+        }
+        if is_over {
+            self.lost(context, number, EOF);
+        }
+        Ok(())
     }
 
     /// Turns a successful dial into a stream reader.

@@ -45,14 +45,21 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
     h1::request(out, method, &target, host, &fields, &body);
 }
 
+/// Why a request is no call. The text is the body of the response.
+#[derive(Debug, PartialEq, Eq)]
+pub struct NoCall {
+    pub status: u16,
+    pub text: String,
+}
+
 /// Parses a call.
 ///
 /// # Errors
 ///
-/// The HTTP status and message to respond with, if the path is unknown or the body unreadable.
-pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
+/// If the path is unknown or the body unreadable.
+pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, NoCall> {
     let path = head.path();
-    let unreadable = || (400, "error unmarshalling request".to_owned());
+    let unreadable = || NoCall { status: 400, text: "error unmarshalling request".to_owned() };
     Ok(match path {
         "/members" => PeerCall::Members,
         "/version" => PeerCall::Version,
@@ -75,9 +82,12 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
         }
         _ => {
             let Some(id) = path.strip_prefix("/members/promote/") else {
-                return Err((404, "404 page not found".to_owned()));
+                return Err(NoCall { status: 404, text: "404 page not found".to_owned() });
             };
-            let id = id.parse().map_err(|_| (404, format!("member {id} not found in cluster")))?;
+            let id = id.parse().map_err(|_| NoCall {
+                status: 404,
+                text: format!("member {id} not found in cluster"),
+            })?;
             PeerCall::Promote(MemberId(id), token(head))
         }
     })
@@ -300,7 +310,10 @@ mod tests {
             let target = target.to_owned();
             let start = h1::Start::Request { method, target };
             let head = Head { start, is_http_1_0: false, fields: Vec::new() };
-            assert_eq!(read_call(&head, &Bytes::new()), Err((status, text.to_owned())));
+            assert_eq!(
+                read_call(&head, &Bytes::new()),
+                Err(NoCall { status, text: text.to_owned() })
+            );
         }
     }
 }

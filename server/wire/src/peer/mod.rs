@@ -6,7 +6,7 @@ mod dial;
 mod envelope;
 mod stream;
 
-pub use call::{answer, is_foreign_hash, read_answer, read_call, request, version};
+pub use call::{NoCall, answer, is_foreign_hash, read_answer, read_call, request, version};
 pub use dial::{
     BODY_MAX, LENGTH_BYTES, MIME_PROTOBUF, MIME_STREAM, RaftRequest, SnapshotStartError, detour,
     error, fields, is_snapshot, read, read_refusal, read_snapshot, refuse, snapshot_start,

@@ -79,7 +79,7 @@ impl PeerConnections {
                     let refusal = DialRefusal::ClusterIdMismatch;
                     return self.answer(connection, |out| peer::refuse(out, refusal));
                 }
-                Err((status, text)) => {
+                Err(peer::NoCall { status, text }) => {
                     return self.answer(connection, |out| peer::error(out, status, &text));
                 }
             },

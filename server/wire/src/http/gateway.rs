@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use detcd::api::Code;
 use detcd::config::CompatVersion;
+use detcd::member::io::{CallOptions, Credentials};
 use detcd::proto::DESCRIPTORS;
 use prost::Message;
 use prost_reflect::{
@@ -15,8 +16,8 @@ use serde_json::Value;
 
 use super::outbox::Text;
 use super::transcode::Transcoder;
-use crate::grpc::{Framed, PATHS, Status, method_for_path};
-use crate::h1;
+use crate::grpc::{Framed, PATHS, Status, bearer, method_for_path};
+use crate::h1::{self, Head};
 
 pub(super) static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("they were made with the program"));
@@ -116,6 +117,19 @@ pub fn gateway_request(method: &str, message: Bytes) -> Option<(String, String)>
     let path = format!("/v3{route}");
     let body = json(&Gateway::find(&path)?.input, message);
     Some((path, body))
+}
+
+/// Reads the call options from request headers (contract-api.md, sections 8.2 and 9.3).
+pub(super) fn options(head: &Head) -> CallOptions {
+    let field = |name: &str| head.field(&format!("Grpc-Metadata-{name}"));
+    // This is the only header that a web page can set on a WebSocket.
+    let of_page = || head.field("Sec-WebSocket-Protocol")?.strip_prefix("Bearer,").map(str::trim);
+    let token = head.field("Authorization").or_else(|| field("token")).or_else(of_page);
+    CallOptions {
+        require_leader: field("hasleader") == Some("true"),
+        credentials: token
+            .map_or(Credentials::None, |token| bearer(&Bytes::copy_from_slice(token.as_bytes()))),
+    }
 }
 
 fn protobuf(kind: &MessageDescriptor, value: Value) -> serde_json::Result<Bytes> {

@@ -34,7 +34,7 @@ pub use self::bridge::Bridge;
 use self::counts::CallCounts;
 pub(crate) use self::gateway::Gateway;
 pub use self::gateway::gateway_request;
-use self::gateway::{failure, http_status, stream_failure};
+use self::gateway::{failure, http_status, options, stream_failure};
 use self::health::Health;
 pub use self::metrics::{Awaited, MetricsRequest};
 use self::outbox::{Outbox, Text, Wrapping};
@@ -43,7 +43,7 @@ use self::socket::WebSocket;
 use self::timers::HEAD_TIMEOUT;
 use self::transcode::PART_BYTES;
 use crate::grpc::{
-    Answer, Framed, Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, framed_item,
+    Answer, Framed, Method, STREAM_WINDOW, Status, Streaming, find_method, framed_item,
     parse_timeout,
 };
 use crate::h1::{self, Framing, Head, Reader, Start};
@@ -587,17 +587,4 @@ fn with_common_headers<'a>(
     all.extend(cors(origin));
     all.extend(framing.connection());
     all
-}
-
-/// Reads the call options from request headers (contract-api.md, sections 8.2 and 9.3).
-fn options(head: &Head) -> CallOptions {
-    let field = |name: &str| head.field(&format!("Grpc-Metadata-{name}"));
-    // This is the only header that a web page can set on a WebSocket.
-    let of_page = || head.field("Sec-WebSocket-Protocol")?.strip_prefix("Bearer,").map(str::trim);
-    let token = head.field("Authorization").or_else(|| field("token")).or_else(of_page);
-    CallOptions {
-        require_leader: field("hasleader") == Some("true"),
-        credentials: token
-            .map_or(Credentials::None, |token| bearer(&Bytes::copy_from_slice(token.as_bytes()))),
-    }
 }

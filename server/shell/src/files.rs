@@ -27,8 +27,7 @@ pub fn raise_limit() -> usize {
 /// Makes a user-supplied path absolute, as it appears in errors. If that fails, because the path is
 /// empty or the working directory is gone, opening the unchanged path reports the error.
 pub fn locate(path: &str) -> String {
-    let absolute = absolute(path).unwrap_or_else(|_| path.into());
-    absolute.to_string_lossy().into_owned()
+    absolute(path).unwrap_or_else(|_| path.into()).to_string_lossy().into_owned()
 }
 
 /// Like `locate`, but also keeps the original path for messages.

@@ -124,8 +124,7 @@ impl EventSources {
         log.write(&config.startup_line());
         let (mailbox, messages) = Mailbox::new(Waker::new(poll.registry(), WAKER)?);
         let workers = Workers::start(config.clone(), &mailbox)?;
-        let event_sources = EventSources { listeners, mailbox, messages, workers, tls };
-        Ok((poll, event_sources))
+        Ok((poll, EventSources { listeners, mailbox, messages, workers, tls }))
     }
 
     /// The TLS configuration of one side.

@@ -39,7 +39,7 @@ pub fn write(page: &mut Page) {
     let bytes = LOG_BYTES.load(Ordering::Relaxed);
     // Despite its name, this metric is a gauge in etcd too.
     page.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", bytes);
-    let writes = lock(&LOG_WRITES).clone();
+    let writes = lock(&LOG_WRITES);
     page.timed("etcd_disk_wal_write_duration_seconds", "Time to write to the log.", &writes);
     let [sync, save] = &*lock(&INCOMING);
     page.timed("etcd_snap_db_fsync_duration_seconds", "Time to sync a peer's database.", sync);

@@ -26,16 +26,13 @@ impl Parent {
     /// Parses the header. A malformed value is treated as absent.
     pub(super) fn read(field: &[u8]) -> Option<Parent> {
         let mut parts = std::str::from_utf8(field).ok()?.trim().split('-');
-        let version = parts.next()?;
-        let trace = parts.next()?;
-        let span = parts.next()?;
-        let flags = parts.next()?;
-        let [version] = bytes(version)?;
-        let [flags] = bytes(flags)?;
+        let [version] = bytes(parts.next()?)?;
+        let trace = bytes(parts.next()?)?;
+        let span = bytes(parts.next()?)?;
+        let [flags] = bytes(parts.next()?)?;
         // Version ff is invalid, and only versions after 00 may have further fields.
         let is_known = version < 0xff && (version > 0 || parts.next().is_none());
-        let parent =
-            Parent { trace: bytes(trace)?, span: bytes(span)?, is_sampled: flags & 1 == 1 };
+        let parent = Parent { trace, span, is_sampled: flags & 1 == 1 };
         (is_known && parent.trace != [0; 16] && parent.span != [0; 8]).then_some(parent)
     }
 }

@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use detsim_measure::benchmark::{COMPARED, Change, Figure, SATURATION, Subject, Unit, compare};
-use detsim_measure::statistics::{Difference, Estimate};
-use detsim_record::words::{and, counted};
-use detsim_record::{PerformanceResult, Verdict};
+use detsim_measure::benchmark::{COMPARED, Figure, Subject, Unit};
+use detsim_record::PerformanceResult;
+use detsim_record::words::counted;
 use detsim_results::tally::Tally;
 use maud::html;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+pub use super::comparison::Comparison;
 use super::layout::{Layout, Part};
-use super::{answer, causes, interval, plots, show};
+use super::{answer, causes, largest, plots, show};
 use crate::cells;
 use crate::render::html::address;
 use crate::render::table::{Cell, Table};
@@ -35,221 +35,33 @@ pub struct Report {
     pub tally: Tally,
 }
 
-/// A comparison of the figures of subject B with those of subject A.
-#[derive(Clone, Debug, Default)]
-pub struct Comparison {
-    /// The titles of A and B.
-    titles: [String; 2],
-    changes: Vec<Change>,
-    /// If A is a stored baseline, the fraction by which B's medians may be worse without counting
-    /// as a regression.
-    tolerance: Option<f64>,
-    /// The names of the figures that the baseline has and B lacks.
-    missing: Vec<String>,
-    /// If A is a baseline, the changes for each zone in which the leader was placed. The overall
-    /// medians could hide a regression that affects only one zone.
-    in_zones: Vec<(String, Change)>,
-}
-
-impl Comparison {
-    /// Compares two subjects of one command.
-    pub fn of(a: &Subject, b: &Subject) -> Comparison {
-        Comparison {
-            titles: [a.title(), b.title()],
-            changes: compare(a, b),
-            ..Comparison::default()
-        }
-    }
-
-    /// Compares a subject with a stored baseline. `tolerance` is the fraction by which a median may
-    /// get worse.
-    pub fn with_baseline(then: &Subject, now: &Subject, tolerance: f64) -> Comparison {
-        let titles = [format!("{} (baseline)", then.title()), now.title()];
-        let is_missing = |figure: &&Figure| {
-            now.estimate(figure.key).is_none() && then.estimate(figure.key).is_some()
-        };
-        let missing =
-            COMPARED.iter().filter(is_missing).map(|figure| figure.name.to_owned()).collect();
-        let zones_now = now.by_zone();
-        let mut in_zones = Vec::new();
-        for (zone, then) in then.by_zone() {
-            let Some(now) = zones_now.get(zone).filter(|_| zones_now.len() > 1) else { continue };
-            let named = |change: Change| {
-                (format!("{} with the leader in {zone}", change.figure.name), change)
-            };
-            in_zones.extend(compare(&then, now).into_iter().map(named));
-        }
-        Comparison {
-            titles,
-            changes: compare(then, now),
-            tolerance: Some(tolerance),
-            missing,
-            in_zones,
-        }
-    }
-
-    fn names(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
-        self.changes
-            .iter()
-            .filter(|change| is_selected(change))
-            .map(|change| change.figure.name.to_owned())
-            .collect()
-    }
-
-    fn names_in_zones(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
-        self.in_zones
-            .iter()
-            .filter(|(_, change)| is_selected(change))
-            .map(|(name, _)| name.clone())
-            .collect()
-    }
-
-    fn regressions(&self) -> Vec<String> {
-        let is_selected = |change: &Change| {
-            self.tolerance.is_some_and(|tolerance| change.is_regression(tolerance))
-        };
-        let overall = self.names(is_selected);
-        if overall.is_empty() { self.names_in_zones(is_selected) } else { overall }
-    }
-
-    /// The figures that look like a regression in one zone, but have too few runs there to prove
-    /// it.
-    fn possible_regressions(&self) -> Vec<String> {
-        let Some(tolerance) = self.tolerance.filter(|_| self.regressions().is_empty()) else {
-            return Vec::new();
-        };
-        self.names_in_zones(|change| {
-            change.difference == Difference::TooFewSamples && change.is_worse_throughout(tolerance)
-        })
-    }
-
-    fn has_too_few_runs(&self) -> bool {
-        self.changes.iter().all(|change| change.difference == Difference::TooFewSamples)
-    }
-
-    /// The verdict of a comparison with a baseline, or `None` if there is no objection. If the runs
-    /// are too few to reveal any regression, the verdict is undecided, so that the benchmark does
-    /// not pass by default.
-    pub fn verdict(&self) -> Option<Verdict> {
-        let undecided = (self.tolerance.is_some() && self.has_too_few_runs()
-            || !self.missing.is_empty()
-            || !self.possible_regressions().is_empty())
-        .then_some(Verdict::Undecided);
-        (!self.regressions().is_empty()).then_some(Verdict::Unmet).or(undecided)
-    }
-
-    /// Says in which figures B is better or worse than A.
-    pub fn conclusion(&self) -> String {
-        let sentence = |begins: &str, names: Vec<String>| {
-            (!names.is_empty()).then(|| format!("{begins} {}.", and(names)))
-        };
-        let tolerance = show(Unit::Share, 100.0 * self.tolerance.unwrap_or(0.0));
-        let sentences = [
-            sentence("B lacks the baseline's figures for", self.missing.clone()),
-            sentence(
-                "More seeds are needed to decide whether B is worse in",
-                self.possible_regressions(),
-            ),
-            sentence("B is better in", self.names(|change| change.is_worse() == Some(false))),
-            sentence("B is worse in", self.names(|change| change.is_worse() == Some(true))),
-            sentence(
-                &format!("This is a regression of more than {tolerance} in"),
-                self.regressions(),
-            ),
-        ];
-        match Vec::from_iter(sentences.into_iter().flatten()).join(" ") {
-            _ if self.has_too_few_runs() => {
-                "There are too few runs to show any difference: use 10 seeds on each side."
-                    .to_owned()
-            }
-            text if text.is_empty() => "A and B show no significant difference.".to_owned(),
-            text => text,
-        }
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(["median"])
-            .numbers(["A", "95% interval", "B", "95% interval", "B/A"])
-            .texts([""]);
-        for change in &self.changes {
-            let [[a, a_reach], [b, b_reach]] =
-                change.estimates.map(|estimate| estimate_cells(&change.figure, &estimate));
-            let is_worse = change.is_worse();
-            let ratio = change.ratio();
-            let ratio = if ratio.is_normal() && is_worse.is_some() {
-                format!("{ratio:.2}")
-            } else {
-                String::new()
-            };
-            let class = match is_worse {
-                Some(true) => "unmet",
-                Some(false) => "passed",
-                None => "skipped",
-            };
-            table.row(cells![
-                change.figure.name,
-                a,
-                a_reach,
-                b,
-                b_reach,
-                ratio,
-                Cell::from(result(change)).class(class)
-            ]);
-        }
-        table
-    }
-}
-
-fn result(change: &Change) -> &'static str {
-    match change.is_worse() {
-        Some(true) => "worse",
-        Some(false) => "better",
-        None if change.difference == Difference::TooFewSamples => "too few runs",
-        None => "no difference shown",
-    }
-}
-
-/// Formats a median and its confidence interval. If there are too few runs for an interval, the
-/// range of the samples is shown in parentheses instead.
-fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
-    let show = |value: f64| match value {
-        0.0 if figure.unit == Unit::Time => "none".to_owned(),
-        0.0 if figure.key == SATURATION => "below the ramp".to_owned(),
-        _ => show(figure.unit, value),
-    };
-    if estimate.interval.0 == estimate.interval.1 && !estimate.is_confident {
-        return [show(estimate.median), String::new()];
-    }
-    let reach = interval(estimate, &show);
-    [show(estimate.median), if estimate.is_confident { reach } else { format!("({reach})") }]
-}
-
 /// In how many runs each performance expectation held, and what was measured in the worst run that
 /// broke it.
 fn expectations(subject: &Subject) -> Table {
     let mut table = Table::new(["expectation", "result", ""]);
-    let mut groups: Vec<Vec<(u64, &PerformanceResult)>> = Vec::new();
+    // The results of each expectation with their seeds, in the scenario's order.
+    let mut groups: Vec<(&str, Vec<(u64, &PerformanceResult)>)> = Vec::new();
     for run in &subject.runs {
         for result in &run.performance {
-            match groups.iter_mut().find(|group| group[0].1.expectation == result.expectation) {
-                Some(group) => group.push((run.seed, result)),
-                None => groups.push(vec![(run.seed, result)]),
+            match groups.iter_mut().find(|(name, _)| *name == result.expectation) {
+                Some((_, results)) => results.push((run.seed, result)),
+                None => groups.push((&result.expectation, vec![(run.seed, result)])),
             }
         }
     }
-    for own in groups {
-        let worst = own.iter().min_by_key(|(_, result)| (result.holds, -result.badness));
-        let (seed, shown) = worst.expect("no group is empty");
-        let result = match own.iter().filter(|(_, result)| !result.holds).count() {
-            0 => Cell::from("held").class("verdict passed"),
-            broken => {
-                Cell::from(format!("broken {broken} of {} times", own.len())).class("verdict unmet")
-            }
-        };
-        let measured = (!shown.holds).then(|| format!("seed {seed}: {}", shown.measured));
+    for (name, results) in groups {
         // A scenario forbids all errors with `< 0%`, which would read as impossible.
-        let name = shown.expectation.replace(" < 0%", " = 0");
-        table.row(cells![name, result, measured.unwrap_or_default()]);
+        let name = name.replace(" < 0%", " = 0");
+        let broken = results.iter().filter(|(_, result)| !result.holds);
+        table.row(match broken.clone().min_by_key(|(_, result)| -result.badness) {
+            None => cells![name, Cell::from("held").class("verdict passed"), ""],
+            Some((seed, worst)) => cells![
+                name,
+                Cell::from(format!("broken {} of {} times", broken.count(), results.len()))
+                    .class("verdict unmet"),
+                format!("seed {seed}: {}", worst.measured)
+            ],
+        });
     }
     table
 }
@@ -295,7 +107,7 @@ pub(super) fn requests(subject: &Subject) -> Table {
 /// outage never ended.
 fn longest_outage(runs: &[f64]) -> String {
     let open = runs.iter().filter(|nanos| nanos.is_infinite()).count();
-    match runs.iter().copied().fold(0.0, f64::max) {
+    match largest(runs) {
         0.0 => "none".to_owned(),
         f64::INFINITY => format!("never ended in {open} of {}", counted(runs.len(), "runs")),
         nanos => show(Unit::Time, nanos),
@@ -312,11 +124,12 @@ fn alerts(subject: &Subject) -> Vec<String> {
     }
     let mut sentences = Vec::new();
     for (name, times) in fired {
-        let minutes = times.iter().min().map_or(0, |seconds| seconds / 60);
+        let minutes = times.iter().min().expect("the alert fired") / 60;
         sentences.push(format!(
-    "The alert {name} would fire after {minutes} min if the run's final state persisted ({}).",
-    of_all(times.len())
-    ));
+            "The alert {name} would fire after {minutes} min if the run's final state persisted \
+             ({}).",
+            of_all(times.len())
+        ));
     }
     let silent = Vec::from_iter(subject.runs.iter().filter(|run| run.has_silent_outage()));
     if let Some(longest) = silent.iter().filter_map(|run| Some(run.outage?.lasts)).max() {
@@ -379,14 +192,7 @@ impl Report {
     fn layout(&self) -> Layout<'_> {
         let heading = "The processor".to_owned();
         let mut parts = vec![Part { heading, answer: self.fit.clone(), tables: Vec::new() }];
-        parts.extend(self.comparisons.iter().map(|comparison| {
-            let [a, b] = &comparison.titles;
-            Part {
-                heading: "B against A".to_owned(),
-                answer: vec![comparison.conclusion(), format!("A is {a}"), format!("B is {b}")],
-                tables: vec![comparison.table()],
-            }
-        }));
+        parts.extend(self.comparisons.iter().map(Comparison::part));
         parts.extend(self.subjects.iter().map(|subject| {
             Part {
                 heading: subject.title(),
@@ -438,20 +244,8 @@ impl Report {
             value["medians"] = Map::from_iter(COMPARED.iter().filter_map(median)).into();
             value
         };
-        let of_change = |change: &Change| {
-            let [a, b] = change.estimates;
-            json!({
-                "figure": change.figure.key, "a": a, "b": b,
-                "ratio": change.ratio(), "result": result(change),
-            })
-        };
-        let of_comparison = |comparison: &Comparison| {
-            let figures = Value::from_iter(comparison.changes.iter().map(of_change));
-            let [a, b] = &comparison.titles;
-            json!({"a": a, "b": b, "figures": figures, "conclusion": comparison.conclusion()})
-        };
         let subjects = Value::from_iter(self.subjects.iter().map(of_subject));
-        let comparisons = Value::from_iter(self.comparisons.iter().map(of_comparison));
+        let comparisons = Value::from_iter(self.comparisons.iter().map(Comparison::json));
         format!(
             "{:#}\n",
             json!({"format": FORMAT, "subjects": subjects, "comparisons": comparisons})
@@ -462,6 +256,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use detsim_measure::benchmark::Run;
+    use detsim_record::Verdict;
 
     use super::*;
 

@@ -10,10 +10,17 @@ use detsim_measure::saturation::Saturation;
 use super::show;
 use crate::render::table::Table;
 
-/// Two zones count as equally good if their mean latencies differ by less than this factor.
+// The thresholds in this file are chosen margins. They select the advice, and affect no verdict.
+
+/// Two zones count as equally good if their mean latencies differ by less than this factor. The
+/// sentence in `advice` calls it 10%.
 const ALIKE: f64 = 1.1;
 /// A resource is saturated if it is busy for this share of the time.
 const SATURATED: f64 = 0.85;
+/// Reads count as limited by the network if the CPU is busy for less than this share of the time.
+const IDLE: f64 = 0.5;
+/// The disk or the CPU alone is the bottleneck if it is this many times as busy as the other.
+const DOMINANT: f64 = 2.0;
 /// The advice for a saturated CPU.
 const CORES: &str = "more or faster cores";
 
@@ -33,7 +40,10 @@ pub(super) fn zones(subject: &Subject) -> Table {
         .numbers(["runs"])
         .numbers(figures.iter().map(|(_, name, _)| *name));
     let zones = subject.by_zone();
-    for (zone, own) in zones.iter().filter(|_| zones.len() > 1) {
+    if zones.len() < 2 {
+        return table;
+    }
+    for (zone, own) in zones {
         let medians = figures.iter().map(|&(key, _, unit)| {
             own.median(key).map_or_else(String::new, |median| show(unit, median))
         });
@@ -69,17 +79,22 @@ pub(super) fn parts(subject: &Subject) -> Table {
     table
 }
 
-/// Names the bottleneck under a constant load, and the change that would help most.
+/// Names the bottleneck under a constant load, and the change that would help most. Returns `None`
+/// if the hardware was not simulated, or if the measurements show no bottleneck.
 pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     const NETWORK: &str =
         "The most useful change is shorter round trips to the leader and its quorum.";
-    let mut loads = subject.runs.iter().filter_map(|run| run.utilizations.as_deref()).peekable();
-    loads.peek()?;
-    let saturated = loads.find_map(saturated);
+    let loads = Vec::from_iter(subject.runs.iter().filter_map(|run| run.utilizations.as_deref()));
+    if loads.is_empty() {
+        return None;
+    }
+    let saturated = loads.into_iter().find_map(saturated);
     let Some([network, disk, computing, waiting]) = shares(subject) else {
-        let only_reads = subject.requests_of("write").is_none() && subject.busy("CPU") < 0.5;
-        return saturated
-            .or(only_reads.then(|| format!("The bottleneck is the network. {NETWORK}")));
+        let only_reads = subject.requests_of("write").is_none();
+        if saturated.is_none() && only_reads && subject.busy("CPU") < IDLE {
+            return Some(format!("The bottleneck is the network. {NETWORK}"));
+        }
+        return saturated;
     };
     // Check the network first: a disk at its IOPS limit may still add little to a long round trip.
     if network >= disk.max(computing) + waiting {
@@ -88,28 +103,28 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
              {NETWORK}"
         ));
     }
-    saturated.or_else(|| {
-        // Writes queue at the disk or at the CPU, so attribute the waiting time to the busier of
-        // the two.
-        let syncing = subject.median("write.disk_ns")? * subject.median(WRITTEN[1])? / 1e9;
-        let disk_change = match subject.busy("disk bandwidth") > syncing / 2.0 {
-            true => "more disk bandwidth",
-            false => "a disk that syncs faster",
-        };
-        let (resource, share, change) = match subject.busy("CPU") / syncing {
-            ..0.5 => ("the disk", disk, disk_change.to_owned()),
-            2.0.. => ("the processor", computing, CORES.to_owned()),
-            _ => (
-                "the disk with the processor",
-                disk + computing,
-                format!("{disk_change}, or {CORES}"),
-            ),
-        };
-        Some(format!(
-            "The bottleneck is {resource}: the median write spends {share}% of its time there, and \
-             {waiting}% queued behind other requests. The most useful change is {change}."
-        ))
-    })
+    if saturated.is_some() {
+        return saturated;
+    }
+    // Writes queue at the disk or at the CPU, so attribute the waiting time to the busier of the
+    // two. `syncing` is the share of the time that the disk spends in syncs.
+    let [_, syncs_per_second] = WRITTEN;
+    let syncing = subject.median("write.disk_ns")? * subject.median(syncs_per_second)? / 1e9;
+    let is_mostly_transfer = subject.busy("disk bandwidth") > syncing / 2.0;
+    let disk_change =
+        if is_mostly_transfer { "more disk bandwidth" } else { "a disk that syncs faster" };
+    let cpu_to_disk = subject.busy("CPU") / syncing;
+    let (resource, share, change) = if cpu_to_disk < 1.0 / DOMINANT {
+        ("the disk", disk, disk_change.to_owned())
+    } else if cpu_to_disk >= DOMINANT {
+        ("the processor", computing, CORES.to_owned())
+    } else {
+        ("the disk with the processor", disk + computing, format!("{disk_change}, or {CORES}"))
+    };
+    Some(format!(
+        "The bottleneck is {resource}: the median write spends {share}% of its time there, and \
+         {waiting}% queued behind other requests. The most useful change is {change}."
+    ))
 }
 
 /// Names the saturated resources, and says how to relieve the busiest. `all` must be sorted with
@@ -173,24 +188,27 @@ fn limit(run: &Run) -> String {
     let Some(all) = &run.utilizations else {
         return "Only a simulated run can show which resource saturates.".to_owned();
     };
-    saturated(all).unwrap_or_else(|| {
-        let busiest =
-            all.get(..1).map(|first| format!(" The busiest resource is {}.", listed(first)));
-        let limit = match &run.usual_error {
-            Some(error) => format!("Requests fail with `{error}`."),
-            None => {
-                "No resource is saturated: the server is limited by its stages waiting for each \
+    if let Some(sentence) = saturated(all) {
+        return sentence;
+    }
+    let mut text = match &run.usual_error {
+        Some(error) => format!("Requests fail with `{error}`."),
+        None => "No resource is saturated: the server is limited by its stages waiting for each \
                  other."
-                    .to_owned()
-            }
-        };
-        limit + &busiest.unwrap_or_default()
-    })
+            .to_owned(),
+    };
+    if let Some(busiest) = all.get(..1) {
+        text += &format!(" The busiest resource is {}.", listed(busiest));
+    }
+    text
 }
 
 /// Recommends a zone for the leader, if the runs have tried several zones.
 pub(super) fn placement(subject: &Subject) -> Option<String> {
-    let zones = Some(subject.by_zone()).filter(|zones| zones.len() > 1)?;
+    let zones = subject.by_zone();
+    if zones.len() < 2 {
+        return None;
+    }
     advice(&zones, "write").or_else(|| advice(&zones, "get"))
 }
 
@@ -202,9 +220,10 @@ fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
         zones.iter().map(|(zone, own)| Some((own.median(&format!("{kind}.mean_ns"))?, *zone)));
     let means: Vec<(f64, &str)> = means.collect::<Option<_>>()?;
     let best = means.iter().map(|(mean, _)| *mean).reduce(f64::min)?;
-    let &(worst, avoided) = means.iter().max_by(|one, other| one.0.total_cmp(&other.0))?;
-    let good =
-        Vec::from_iter(means.iter().filter(|(mean, _)| *mean <= ALIKE * best).map(|zone| zone.1));
+    let &(worst, avoided) = means.iter().max_by(|(one, _), (other, _)| one.total_cmp(other))?;
+    let good = Vec::from_iter(
+        means.iter().filter(|(mean, _)| *mean <= ALIKE * best).map(|(_, zone)| *zone),
+    );
     if good.len() == means.len() {
         return Some(format!(
             "The leader's zone changes the mean {kind} latency by less than 10%."

@@ -9,6 +9,7 @@ use super::STYLE;
 use crate::render::html::{COPY, command, document, prose, script, titled_list};
 use crate::render::table::Table;
 
+/// The heading of the caveats.
 const TRUST: &str = "How far to trust this";
 
 /// What a report says about one subject or one comparison.
@@ -30,10 +31,16 @@ impl<'a> Layout<'a> {
     /// Builds the layout. It drops parts without conclusions, empty tables, and duplicate notes.
     pub fn new(mut parts: Vec<Part>, subjects: &[Subject], tally: &'a Tally) -> Layout<'a> {
         parts.retain(|part| !part.answer.is_empty());
-        parts.iter_mut().for_each(|part| part.tables.retain(|table| !table.is_empty()));
-        let mut all = Subject::default();
-        subjects.iter().flat_map(|subject| &subject.notes).for_each(|note| all.note(note.clone()));
-        Layout { parts, notes: all.notes, tally }
+        for part in &mut parts {
+            part.tables.retain(|table| !table.is_empty());
+        }
+        let mut notes = Vec::new();
+        for note in subjects.iter().flat_map(|subject| &subject.notes) {
+            if !notes.contains(note) {
+                notes.push(note.clone());
+            }
+        }
+        Layout { parts, notes, tally }
     }
 
     fn with_tables(&self) -> impl Iterator<Item = &Part> {
@@ -46,9 +53,13 @@ impl<'a> Layout<'a> {
             |heading: &str, lines: &[String]| format!("{heading}\n  {}\n", lines.join("\n  "));
         let mut blocks =
             Vec::from_iter(self.parts.iter().map(|part| list(&part.heading, &part.answer)));
-        blocks.extend((!self.notes.is_empty()).then(|| list(TRUST, &self.notes)));
+        if !self.notes.is_empty() {
+            blocks.push(list(TRUST, &self.notes));
+        }
         for Part { heading, tables, .. } in self.with_tables() {
-            blocks.extend((self.with_tables().count() > 1).then(|| format!("{heading}\n")));
+            if self.with_tables().count() > 1 {
+                blocks.push(format!("{heading}\n"));
+            }
             blocks.extend(tables.iter().map(Table::text));
         }
         blocks.push(self.tally.lines().into_iter().map(|line| line + "\n").collect());

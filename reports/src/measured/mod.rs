@@ -3,6 +3,7 @@
 mod answer;
 pub mod bench;
 mod causes;
+mod comparison;
 mod layout;
 mod plots;
 mod recovery;
@@ -21,10 +22,16 @@ const STYLE: &str = concat!(
 
 /// Rounds to two significant digits, because the simulation's predictions are no more accurate.
 fn rounded(value: f64) -> f64 {
-    format!("{value:.1e}").parse().unwrap_or(value)
+    format!("{value:.1e}").parse().expect("every formatted float parses, even `inf`")
 }
 
-/// Formats a figure with its unit, rounded to two significant digits.
+/// The largest of some samples, none of which is negative. It is 0 if there are no samples.
+fn largest(samples: &[f64]) -> f64 {
+    samples.iter().copied().fold(0.0, f64::max)
+}
+
+/// Formats a figure with its unit, rounded to two significant digits. An infinite time is a request
+/// without an answer, and an infinite rate is a saturation point that the ramp did not reach.
 pub(crate) fn show(unit: Unit, value: f64) -> String {
     let value = rounded(value);
     match unit {
@@ -37,5 +44,6 @@ pub(crate) fn show(unit: Unit, value: f64) -> String {
 
 /// Formats a confidence interval, as in `1ms to 2ms`.
 fn interval(estimate: &Estimate, show: &dyn Fn(f64) -> String) -> String {
-    format!("{} to {}", show(estimate.interval.0), show(estimate.interval.1))
+    let (low, high) = estimate.interval;
+    format!("{} to {}", show(low), show(high))
 }

@@ -7,28 +7,40 @@ use detsim_record::words::measured;
 use maud::{Markup, html};
 
 use super::show;
-use crate::render::plot::{Line, Plot, Point, Scale};
+use crate::render::plot::{COLOURS, Line, Plot, Point, Scale};
 
 /// The number of points on a percentile curve.
 const POINTS: u32 = 160;
-/// The legend names only this many seeds, because the line colours repeat after that.
-const NAMED_SEEDS: usize = 6;
 
-/// A line's name and its points. Each point has a position on the x axis (from 0 to 1), a latency
-/// in nanoseconds, and a tooltip.
-type Curve = (String, Vec<(f64, u64, String)>);
+/// The percentile axis ends at p99.99, or earlier if there are too few requests for that.
+const NINES_MAX: f64 = 4.0;
+/// The label of a fault is cut to this many characters, to leave room for its neighbours.
+const LABEL_CHARS_MAX: usize = 40;
+
+/// A point of a curve, before the latency axis is known.
+struct Sample {
+    /// The position on the x axis, from 0 to 1.
+    x: f64,
+    /// The latency in nanoseconds, or [`NEVER`].
+    latency: u64,
+    tooltip: String,
+}
+
+/// A line's name and its points.
+type Curve = (String, Vec<Sample>);
 
 /// Draws curves over a logarithmic latency axis. Requests that were never answered are drawn at the
 /// top. Returns empty markup if no request was answered.
 fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
-    let all = || curves.iter().flat_map(|(_, points)| points).map(|(_, latency, _)| *latency);
+    let all = || curves.iter().flat_map(|(_, points)| points).map(|point| point.latency);
     let answered = || all().filter(|latency| (1..NEVER).contains(latency));
     let Some((least, most)) = answered().min().zip(answered().max()) else {
         return Markup::default();
     };
     let scale = Scale::up_to_mark(least, most);
     let never = all().any(|latency| latency == NEVER).then_some(NEVER);
-    // The labels of faults need the space at the top.
+    // Heights are fractions of the axis. The labels of faults need a line of text at the top, and a
+    // gap sets `never` apart from the real latencies.
     let top = if plot.events.is_empty() { 1.0 } else { 0.92 };
     let answered_top = if never.is_some() { top - 0.1 } else { top };
     let height =
@@ -41,16 +53,18 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
         })
         .collect();
     let line = |(name, points): &Curve| {
-        let point = |(x, y, tooltip): &(f64, u64, String)| Point {
-            at: (*x, height(*y)),
-            tooltip: tooltip.clone(),
+        let point = |sample: &Sample| Point {
+            x: sample.x,
+            y: height(sample.latency),
+            tooltip: sample.tooltip.clone(),
         };
         Line { name: name.clone(), points: points.iter().map(point).collect() }
     };
     Plot { y_labels, lines: curves.iter().map(line).collect(), ..plot }.svg()
 }
 
-/// Chooses round tick values from 0 to `most`. Returns each label with its position, from 0 to 1.
+/// Chooses round tick values from 0 to `most`, with at most ten steps. Returns each label with its
+/// position, from 0 to 1.
 fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> {
     let decade = 10_f64.powf((most / 4.0).log10().floor());
     let step = [1.0, 2.0, 5.0]
@@ -68,18 +82,23 @@ fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> 
 /// Plots latency by percentile. As in HdrHistogram's plots, p90, p99 and p99.9 are evenly spaced.
 pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
     let most = all.iter().map(|(_, latencies)| latencies.len()).max().unwrap_or(0);
-    let nines = (most.max(10) as f64).log10().ceil().min(4.0);
+    let nines = (most.max(10) as f64).log10().ceil().min(NINES_MAX);
     let curve = |(name, latencies): &(String, &Latencies)| {
         let point = |step: u32| {
             let x = f64::from(step) / f64::from(POINTS);
             let percentile = f64::from(WHOLE) * (1.0 - 10_f64.powf(-x * nines));
-            Some((x, latencies.at(percentile.round() as u32)?, String::new()))
+            Some(Sample {
+                x,
+                latency: latencies.at(percentile.round() as u32)?,
+                tooltip: String::new(),
+            })
         };
         (name.clone(), (0..=POINTS).filter_map(point).collect())
     };
     let labels = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99].map(|percentile: f64| {
         ((2.0 - (100.0 - percentile).log10()) / nines, format!("p{percentile}"))
     });
+    // Rounding can put the last label slightly beyond the end of the axis.
     let x_labels = labels.into_iter().filter(|(position, _)| *position < 1.001).collect();
     draw(
         Plot { label: "latency by percentile", x_labels, ..Plot::default() },
@@ -114,10 +133,14 @@ pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup
 /// single step.
 fn steps(subject: &Subject) -> Vec<Interval> {
     let count = subject.runs.iter().map(|run| run.ramp.len()).min().unwrap_or(0);
+    if count == 0 {
+        return Vec::from_iter(subject.requests_of("all").and_then(|all| Interval::of(0, all)));
+    }
     let step = |index: usize| {
         let median = |of: fn(&Interval) -> f64| {
             Estimate::of(&Vec::from_iter(subject.runs.iter().map(|run| of(&run.ramp[index]))))
-                .map_or(0.0, |estimate| estimate.median)
+                .expect("a subject with a ramp has a run")
+                .median
         };
         Interval {
             at: 0,
@@ -127,17 +150,15 @@ fn steps(subject: &Subject) -> Vec<Interval> {
             p99: median(|step| step.p99 as f64) as u64,
         }
     };
-    let whole = subject
-        .requests_of("all")
-        .and_then(|requests| Interval::of(0, requests))
-        .filter(|_| count == 0);
-    (0..count).map(step).chain(whole).collect()
+    (0..count).map(step).collect()
 }
 
 /// Plots the p50 and p99 latency of all requests against the offered rate. Returns empty markup if
 /// all steps have nearly the same rate.
 pub fn against_throughput(subjects: &[Subject]) -> Markup {
     let all = Vec::from_iter(subjects.iter().map(steps));
+    // The axis extends 5% beyond the highest rate. Rates that all lie in its last sixth would only
+    // make a cluster of dots.
     let most = 1.05 * all.iter().flatten().map(|step| step.offered).fold(1.0, f64::max);
     if all.iter().flatten().all(|step| 1.2 * step.offered > most) {
         return Markup::default();
@@ -146,11 +167,9 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
         let point = |step: &Interval| {
             let [offered, achieved] =
                 [step.offered, step.achieved].map(|rate| show(Unit::Rate, rate));
-            (
-                step.offered / most,
-                latency(step),
-                format!("{achieved} of {offered}: {}", measured(latency(step))),
-            )
+            let latency = latency(step);
+            let tooltip = format!("{achieved} of {offered}: {}", measured(latency));
+            Sample { x: step.offered / most, latency, tooltip }
         };
         let curves = subjects
             .iter()
@@ -177,20 +196,23 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
 /// the warm-up.
 pub fn over_time(subject: &Subject) -> Markup {
     let ends = subject.runs.iter().filter_map(|run| Some(run.timeline.last()?.at - run.begins));
+    // The axis extends 1% beyond the last point.
     let most = 1.01 * ends.max().unwrap_or(1) as f64;
     let x = |run: &Run, at: u64| at.saturating_sub(run.begins) as f64 / most;
     let curve = |(index, run): (usize, &Run)| {
-        let name = if index < NAMED_SEEDS { format!("seed {}", run.seed) } else { String::new() };
-        (
-            name,
-            run.timeline
-                .iter()
-                .map(|interval| (x(run, interval.at), interval.p99, String::new()))
-                .collect(),
-        )
+        // The legend cannot tell more seeds apart than there are colours.
+        let name = if index < COLOURS { format!("seed {}", run.seed) } else { String::new() };
+        let points = run.timeline.iter().map(|interval| Sample {
+            x: x(run, interval.at),
+            latency: interval.p99,
+            tooltip: String::new(),
+        });
+        (name, points.collect())
     };
     let events = subject.runs.iter().flat_map(|run| {
-        run.marks.iter().map(|mark| (x(run, mark.at), mark.what.chars().take(40).collect()))
+        run.marks
+            .iter()
+            .map(|mark| (x(run, mark.at), mark.what.chars().take(LABEL_CHARS_MAX).collect()))
     });
     let x_labels = linear_labels(most, |nanos| measured(nanos as u64));
     let plot =

@@ -8,8 +8,11 @@ use detsim_record::{
     Call, MemberIndex, Operation, Processes, ResourceSample, RunRecord, Time, outages,
 };
 
-/// A request is stalled when it has waited this many times the p95 latency of writes.
+/// A request is stalled when it has waited this many times the p95 latency of writes. The factor is a
+/// chosen margin: a lower one would count ordinary slow requests as outages.
 const STALLED: u64 = 3;
+/// The 95th percentile, as [`Latencies::at`] takes it.
+const P95: u32 = 9_500;
 
 /// How a cluster recovered from a fault. Times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,24 +86,24 @@ fn begins(run: &RunRecord) -> Time {
 fn is_interrupted(run: &RunRecord, fault: &Failure, to: Time) -> bool {
     let from = fault.at;
     let operations = &run.history.operations;
+    // A period without a successful write has no usual latency, so only the other period counts.
     let p95 = |is_within: &dyn Fn(&Operation) -> bool| {
         let writes = operations.iter().filter(|request| request.call.is_write());
         let writes = writes.filter(|write| succeeded(write) && is_within(write));
         Latencies::from_iter(writes.map(|write| write.completed.0 - write.invoked.0))
-            .at(9_500)
+            .at(P95)
             .unwrap_or(0)
     };
     let usual = p95(&|write| write.completed < from).max(p95(&|write| write.invoked >= to));
     let hits_all = fault.members.len() == run.history.members.len();
     let pending =
         operations.iter().filter(|request| request.invoked < to && request.completed > from);
-    pending.filter(|request| hits_all || !fault.members.contains(&request.member)).any(
-        |operation| {
-            let waited = operation.completed.min(to).0 - operation.invoked.max(from).0;
-            operation.call.is_linearizable()
-                && (waited > STALLED * usual || operation.completed <= to && !succeeded(operation))
-        },
-    )
+    pending.filter(|request| request.call.is_linearizable()).any(|request| {
+        let counts = hits_all || !fault.members.contains(&request.member);
+        let waited = request.completed.min(to).0 - request.invoked.max(from).0;
+        let has_failed = request.completed <= to && !succeeded(request);
+        counts && (waited > STALLED * usual || has_failed)
+    })
 }
 
 /// The cost of one request: the growth of the counter `counted`, summed over all members, divided
@@ -112,20 +115,24 @@ pub fn cost(
     is_counted: fn(&Call) -> bool,
 ) -> Option<f64> {
     let period = begins(run)..run.history.load.ends.unwrap_or(run.history.ended);
+    // The first and the last sample of each member.
     let mut ends: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
     for sample in run.internals.measured.iter().filter(|sample| period.contains(&sample.at)) {
-        ends.entry(sample.member).or_insert((sample, sample)).1 = sample;
+        let (_, last) = ends.entry(sample.member).or_insert((sample, sample));
+        *last = sample;
     }
     let rates = ends.values().filter(|(first, last)| first.at < last.at).map(|(first, last)| {
         counted(last).saturating_sub(counted(first)) as f64 / last.at.since(first.at).as_secs_f64()
     });
-    let all = rates.reduce(|sum, rate| sum + rate)? * period.end.since(period.start).as_secs_f64();
+    let all = rates.sum::<f64>() * period.end.since(period.start).as_secs_f64();
     let requests = run
         .history
         .operations
         .iter()
-        .filter(|request| succeeded(request) && is_counted(&request.call));
-    let requests = requests.filter(|request| period.contains(&request.completed)).count();
+        .filter(|request| {
+            succeeded(request) && is_counted(&request.call) && period.contains(&request.completed)
+        })
+        .count();
     (requests > 0 && all > 0.0).then(|| all / requests as f64)
 }
 
@@ -227,8 +234,8 @@ mod tests {
         assert_eq!(Recovery::of(&run).unwrap().returns, Some(320_000_000));
         // 30 messages and 8 syncs a second, for two writes in 2.5 s.
         let costs = (
-            cost(&run, |it| it.sent, Call::is_linearizable),
-            cost(&run, |it| it.syncs, Call::is_write),
+            cost(&run, |sample| sample.sent, Call::is_linearizable),
+            cost(&run, |sample| sample.syncs, Call::is_write),
         );
         assert_eq!(costs, (Some(37.5), Some(10.0)));
     }

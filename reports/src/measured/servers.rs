@@ -71,29 +71,47 @@ pub struct Report {
     pub loads: Vec<Load>,
 }
 
-/// A metric: its heading, its CSV name, its decimal places, and the function that computes it for a
-/// round.
-type Metric = (&'static str, &'static str, usize, fn(&Round) -> f64);
+/// A quantity that has one value for each round.
+struct Metric {
+    /// The heading of the metric's column.
+    heading: &'static str,
+    /// The metric's name in CSV and JSON.
+    key: &'static str,
+    /// The number of decimal places shown.
+    digits: usize,
+    of: fn(&Round) -> f64,
+}
 
-/// The metrics compared between servers.
+const fn metric(
+    heading: &'static str,
+    key: &'static str,
+    digits: usize,
+    of: fn(&Round) -> f64,
+) -> Metric {
+    Metric { heading, key, digits, of }
+}
+
+/// The metrics compared between servers. A round without calls has latencies of zero.
 const COMPARED: [Metric; 6] = [
-    ("calls/s", "calls_per_s", 0, |round| round.calls() / round.took.as_secs_f64()),
-    ("CPU µs/call", "cpu_us", 1, |round| round.cpu.as_secs_f64() * 1e6 / round.calls()),
-    ("median ms", "median_ms", 3, |round| round.latencies.median().unwrap_or(0) as f64 / 1e6),
-    ("p99 ms", "p99_ms", 3, |round| round.latencies.p99().unwrap_or(0) as f64 / 1e6),
-    ("memory MB", "resident_mb", 1, |round| round.resident as f64 / 1e6),
-    ("anonymous MB", "anonymous_mb", 1, |round| round.anonymous as f64 / 1e6),
+    metric("calls/s", "calls_per_s", 0, |round| round.calls() / round.took.as_secs_f64()),
+    metric("CPU µs/call", "cpu_us", 1, |round| round.cpu.as_secs_f64() * 1e6 / round.calls()),
+    metric("median ms", "median_ms", 3, |round| round.latencies.median().unwrap_or(0) as f64 / 1e6),
+    metric("p99 ms", "p99_ms", 3, |round| round.latencies.p99().unwrap_or(0) as f64 / 1e6),
+    metric("memory MB", "resident_mb", 1, |round| round.resident as f64 / 1e6),
+    metric("anonymous MB", "anonymous_mb", 1, |round| round.anonymous as f64 / 1e6),
 ];
 
-/// The indices in `COMPARED` of the metrics in the summary: throughput, p99 latency and CPU time.
-const SUMMARY: [usize; 3] = [0, 3, 1];
+/// The indices in `COMPARED` of the metrics that the summary shows.
+const THROUGHPUT: usize = 0;
+const CPU: usize = 1;
+const P99: usize = 3;
 
 /// Load generator metrics. At 100% CPU, the generator is the bottleneck.
 const GENERATOR: [Metric; 2] = [
-    ("load CPU %", "generator_percent", 0, |round| {
+    metric("load CPU %", "generator_percent", 0, |round| {
         100.0 * round.generator_cpu.div_duration_f64(round.took)
     }),
-    ("load MB", "generator_mb", 0, |round| round.generator_resident as f64 / 1e6),
+    metric("load MB", "generator_mb", 0, |round| round.generator_resident as f64 / 1e6),
 ];
 
 fn metrics() -> impl Iterator<Item = &'static Metric> {
@@ -102,7 +120,7 @@ fn metrics() -> impl Iterator<Item = &'static Metric> {
 
 /// An empty table with a column for each metric, which `Report::add_rows` fills.
 fn detailed() -> Table {
-    Table::new([""]).numbers(metrics().map(|(heading, ..)| *heading))
+    Table::new([""]).numbers(metrics().map(|metric| metric.heading))
 }
 
 impl Load {
@@ -115,18 +133,19 @@ impl Load {
     }
 
     /// The value of a metric in each round of the server with this index.
-    fn samples(&self, server: usize, (.., of): &Metric) -> Vec<f64> {
-        self.rounds[server].iter().map(of).collect()
+    fn samples(&self, server: usize, metric: &Metric) -> Vec<f64> {
+        self.rounds[server].iter().map(metric.of).collect()
     }
 
     fn estimate(&self, server: usize, metric: &Metric) -> Estimate {
         Estimate::of(&self.samples(server, metric)).expect("there is a round")
     }
 
+    /// Formats a median with the larger half of its interval, as in `230.0 ±17%`.
     fn figure(&self, server: usize, metric: &Metric) -> String {
-        let Estimate { median, interval, .. } = self.estimate(server, metric);
-        let digits = metric.2;
-        let reach = 100.0 * (median - interval.0).max(interval.1 - median) / median;
+        let Estimate { median, interval: (low, high), .. } = self.estimate(server, metric);
+        let digits = metric.digits;
+        let reach = 100.0 * (median - low).max(high - median) / median;
         format!("{median:.digits$} ±{:.0}%", if reach.is_finite() { reach } else { 0.0 })
     }
 
@@ -140,6 +159,9 @@ impl Load {
     }
 }
 
+/// The formatted ratios to the first server, indexed by server, by load and by metric of `COMPARED`.
+type Ratios = Vec<Vec<Vec<String>>>;
+
 impl Report {
     /// Tests whether a server differs from the first server. The result has one entry for each load
     /// and metric of `COMPARED`, ordered by load.
@@ -147,50 +169,45 @@ impl Report {
         let both = |load: &Load| {
             COMPARED.each_ref().map(|metric| [0, server].map(|server| load.samples(server, metric)))
         };
-        let samples = Vec::from_iter(self.loads.iter().flat_map(both));
-        statistics::compare(&Vec::from_iter(samples.iter().map(|[a, b]| (&a[..], &b[..]))))
+        statistics::compare(&Vec::from_iter(self.loads.iter().flat_map(both)))
     }
 
-    /// For each server, the ratios of its medians to those of the first server: for each load, one
-    /// ratio for each metric of `COMPARED`.
-    fn ratios(&self) -> Vec<Vec<String>> {
+    /// Divides each server's medians by those of the first server, where they differ significantly.
+    fn ratios(&self) -> Ratios {
         let of_server = |server| {
-            let cells = self
-                .loads
-                .iter()
-                .flat_map(|load| COMPARED.iter().map(move |metric| (load, metric)));
-            let ratios = cells.zip(self.differences(server)).map(|((load, metric), difference)| {
-                match difference {
+            let differences = self.differences(server);
+            let of_load = |(load, differences): (&Load, &[Difference])| {
+                let ratio = |(metric, difference): (&Metric, &Difference)| match difference {
                     Difference::TooFewSamples => "?".to_owned(),
                     Difference::NotShown => "~".to_owned(),
                     _ => format!(
                         "× {:.2}",
                         load.estimate(server, metric).median / load.estimate(0, metric).median
                     ),
-                }
-            });
-            ratios.collect()
+                };
+                COMPARED.iter().zip(differences).map(ratio).collect()
+            };
+            self.loads.iter().zip(differences.chunks(COMPARED.len())).map(of_load).collect()
         };
         (0..self.servers.len()).map(of_server).collect()
     }
 
     /// Adds one row per server for the load at `index`. Each server but the first also gets a row
     /// of ratios.
-    fn add_rows(&self, table: &mut Table, index: usize, ratios: &[Vec<String>]) {
+    fn add_rows(&self, table: &mut Table, index: usize, ratios: &Ratios) {
         let load = &self.loads[index];
         for (server, name) in self.servers.iter().enumerate() {
             table.labelled_row(
                 format!("  {name}"),
                 metrics().map(|metric| load.figure(server, metric)),
             );
-            let achieved = load.estimate(server, &COMPARED[0]).median;
+            let achieved = load.estimate(server, &COMPARED[THROUGHPUT]).median;
             let share = SERVED_PERCENT_MIN as f64 / 100.0;
             if load.offered.is_some_and(|offered| achieved < share * offered as f64) {
                 table.note("This server did not keep up with the offered rate.");
             }
             if server > 0 {
-                let ratios =
-                    ratios[server][index * COMPARED.len()..].iter().take(COMPARED.len()).cloned();
+                let ratios = ratios[server][index].iter().cloned();
                 table.labelled_row("  ratio", ratios.chain(GENERATOR.map(|_| String::new())));
             }
         }
@@ -215,7 +232,7 @@ impl Report {
                     let Estimate { median, interval, .. } = load.estimate(server, metric);
                     let rounds = load.samples(server, metric);
                     (
-                        metric.1.to_owned(),
+                        metric.key.to_owned(),
                         json!({"median": median, "interval": interval, "rounds": rounds}),
                     )
                 };
@@ -234,12 +251,13 @@ impl Report {
     /// Renders CSV with a row for each round.
     pub fn csv(&self) -> String {
         let mut table = Table::new(["members", "load", "clients", "server", "round"])
-            .texts(metrics().map(|(_, name, ..)| *name));
+            .texts(metrics().map(|metric| metric.key));
         for Load { members, name, clients, rounds, .. } in &self.loads {
             for (server, rounds) in self.servers.iter().zip(rounds) {
                 for (number, round) in (1_u64..).zip(rounds) {
                     let which = cells![u64::from(*members), name, *clients as u64, server, number];
-                    let figure = |(_, _, digits, of): &Metric| format!("{:.digits$}", of(round));
+                    let figure =
+                        |Metric { digits, of, .. }: &Metric| format!("{:.digits$}", of(round));
                     table.row(which.into_iter().chain(metrics().map(figure).map(Cell::from)));
                 }
             }
@@ -248,16 +266,17 @@ impl Report {
     }
 
     /// A row for each load, with the servers side by side.
-    fn summary(&self, ratios: &[Vec<String>]) -> Table {
+    fn summary(&self, ratios: &Ratios) -> Table {
         let servers = |metric| (0..self.servers.len()).map(move |server| (server, metric));
-        let compared = || SUMMARY.into_iter().flat_map(servers);
-        let headings = compared()
-            .map(|(server, metric)| format!("{} {}", self.servers[server], COMPARED[metric].0));
+        let compared = || [THROUGHPUT, P99, CPU].into_iter().flat_map(servers);
+        let headings = compared().map(|(server, metric)| {
+            format!("{} {}", self.servers[server], COMPARED[metric].heading)
+        });
         let mut table = Table::new(["load"]).numbers(["members", "clients"]).numbers(headings);
         for (index, load) in self.loads.iter().enumerate() {
             let figures = compared().map(|(server, metric)| {
                 let figure = load.figure(server, &COMPARED[metric]);
-                let ratio = &ratios[server][index * COMPARED.len() + metric];
+                let ratio = &ratios[server][index][metric];
                 Cell::from(if server == 0 { figure } else { format!("{figure} ({ratio})") })
             });
             let name = Cell::from(&load.name).class("name");
@@ -326,7 +345,7 @@ mod tests {
     fn a_ratio_is_printed_only_if_the_rounds_show_a_difference() {
         let ratios = |rounds| {
             let text = report(rounds).text();
-            let line = text.lines().find(|it| it.contains("ratio")).unwrap();
+            let line = text.lines().find(|line| line.contains("ratio")).unwrap();
             Vec::from_iter(line.split_whitespace()).join(" ")
         };
         assert_eq!([3, 8].map(ratios), ["ratio ? ? ? ? ? ?", "ratio ~ × 0.22 ~ ~ ~ ~"]);

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::layout::{Layout, Part};
 use super::recovery::{Recovery, cost, elections};
-use super::{answer, bench, interval, plots, rounded, show};
+use super::{answer, bench, interval, largest, plots, rounded, show};
 use crate::cells;
 use crate::render::table::Table;
 
@@ -58,7 +58,8 @@ pub enum FaultKind {
 }
 
 impl Fault {
-    /// The names of the figures that this fault can yield. Each run yields exactly one of them.
+    /// The names of the figures that this fault can yield. Each run yields exactly one of them: the
+    /// first, unless a zone failed that did not hold the leader.
     fn names(&self) -> Vec<String> {
         let description = &self.description;
         match self.kind {
@@ -73,13 +74,13 @@ impl Fault {
     /// Measures a run with this fault. The map has at most one entry, in nanoseconds. Its value is
     /// `None` if service never resumed.
     pub fn figures(&self, run: &RunRecord) -> BTreeMap<String, Option<f64>> {
-        let figure = |recovery: Recovery| {
-            let name = usize::from(self.kind == FaultKind::Zone && !recovery.hits_leader);
-            let time =
-                if self.kind == FaultKind::Absence { recovery.returns } else { recovery.outage };
-            (self.names().swap_remove(name), time.map(|nanos| nanos as f64))
+        let Some(recovery) = Recovery::of(run) else { return BTreeMap::new() };
+        let (index, time) = match self.kind {
+            FaultKind::Zone if !recovery.hits_leader => (1, recovery.outage),
+            FaultKind::Zone | FaultKind::Member => (0, recovery.outage),
+            FaultKind::Absence => (0, recovery.returns),
         };
-        Recovery::of(run).map(figure).into_iter().collect()
+        [(self.names().swap_remove(index), time.map(|nanos| nanos as f64))].into()
     }
 }
 
@@ -117,6 +118,7 @@ pub struct Report {
     pub tally: Tally,
 }
 
+/// Formats a time in the largest unit that divides it, as a flag would be written: `90s` or `2h`.
 fn show_time(time: Duration) -> String {
     let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let (unit, name) = units
@@ -169,7 +171,7 @@ impl Report {
     /// by their write outage.
     pub fn candidates(&self) -> Vec<usize> {
         let serving = (0..self.settings.len())
-            .filter(|setting| self.subjects[*setting].shortfall().is_none());
+            .filter(|setting| self.subjects[*setting].unsustained_rate().is_none());
         let ranked =
             serving.filter_map(|setting| Some((self.outage(setting)?.median as u64, setting)));
         let mut ranked = Vec::from_iter(ranked.filter(|(outage, _)| *outage != NEVER));
@@ -225,13 +227,12 @@ impl Report {
     fn table(&self, subject: &Subject) -> Table {
         let mut table = Table::new([""]).numbers(["runs", "median", "95% interval", "max"]);
         for name in self.faults.iter().flat_map(Fault::names).chain(COSTS.map(str::to_owned)) {
-            let show = |value| match COSTS.contains(&name.as_str()) {
-                true => rounded(value).to_string(),
-                false => show_outage(value),
-            };
+            let is_cost = COSTS.contains(&name.as_str());
+            let show =
+                |value| if is_cost { rounded(value).to_string() } else { show_outage(value) };
             let samples = subject.samples(&name);
             let Some(estimate) = Estimate::of(&samples) else { continue };
-            let max = samples.iter().copied().fold(0.0, f64::max);
+            let max = largest(&samples);
             let reach = interval(&estimate, &show);
             let reach = if estimate.is_confident { reach } else { "needs 6 runs".to_owned() };
             table.row(cells![&name, samples.len() as u64, show(estimate.median), reach, show(max)]);
@@ -313,7 +314,7 @@ mod tests {
             };
             let run = |seed, figures: &[(&str, Option<f64>)]| Run {
                 seed,
-                figures: figures.iter().map(|it| (it.0.to_owned(), it.1)).collect(),
+                figures: figures.iter().map(|&(key, value)| (key.to_owned(), value)).collect(),
                 ..Run::default()
             };
             let mut runs = Vec::from_iter(
@@ -337,7 +338,8 @@ mod tests {
     #[test]
     fn only_a_setting_that_is_shown_to_be_stable_is_recommended() {
         let advice = |observed| {
-            Vec::from_iter(report(observed).advice().iter().map(|it| it[..24].to_owned())).join("|")
+            Vec::from_iter(report(observed).advice().iter().map(|line| line[..24].to_owned()))
+                .join("|")
         };
         assert_eq!(advice([(0, 180), (0, 1)]), "Use election timeout 500");
         assert_eq!(advice([(3, 5), (0, 180)]), "Do not use election time|Use election timeout 1s,");
@@ -351,7 +353,7 @@ mod tests {
     fn never_recovering_ranks_worst() {
         let text = report([(0, 1); 2]).text();
         let html_report = report([(0, 1); 2]).html("detsim bench --outages");
-        let line = text.lines().find(|it| it.starts_with("write outage")).unwrap();
+        let line = text.lines().find(|line| line.starts_with("write outage")).unwrap();
         assert!(
             Vec::from_iter(line.split_whitespace())
                 .join(" ")

@@ -106,7 +106,7 @@ impl Report<'_> {
         let points = values.iter().zip(nights).enumerate().filter_map(|(index, (value, night))| {
             let value = value.filter(|number| number.is_finite())?;
             let tooltip = format!("night {}: {}", night.number, show(value));
-            Some(Point { at: (x(index), (value / most).min(1.0)), tooltip })
+            Some(Point { x: x(index), y: value / most, tooltip })
         });
         let plot = Plot {
             label: name,

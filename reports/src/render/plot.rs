@@ -2,12 +2,20 @@
 
 use maud::{Markup, html};
 
-/// The plot's width and height in pixels, and the left and bottom margins for axis labels.
-const SIZE: (f64, f64) = (1_000.0, 220.0);
-const MARGIN: (f64, f64) = (52.0, 22.0);
+// All sizes are in pixels.
+const WIDTH: f64 = 1_000.0;
+const HEIGHT: f64 = 220.0;
+/// The margins around the axes. The left and the bottom one hold the labels.
+const LEFT: f64 = 52.0;
+const BOTTOM: f64 = 22.0;
 const TOP: f64 = 8.0;
-/// The maximum width and height of a label's character, in pixels.
-const CHARACTER: (f64, f64) = (7.0, 15.0);
+const RIGHT: f64 = 8.0;
+/// The maximum size of a label's character.
+const CHARACTER_WIDTH: f64 = 7.0;
+const CHARACTER_HEIGHT: f64 = 15.0;
+
+/// The number of line colours in `base.css`.
+pub const COLOURS: usize = 6;
 
 /// A plot. Coordinates are fractions of an axis: (0, 0) is bottom left, (1, 1) top right.
 #[derive(Clone, Debug, Default)]
@@ -38,8 +46,10 @@ pub struct Line {
 /// A point of a line.
 #[derive(Clone, Debug, Default)]
 pub struct Point {
-    /// The x and y coordinates, each from 0 to 1.
-    pub at: (f64, f64),
+    /// The position on the horizontal axis, from 0 to 1.
+    pub x: f64,
+    /// The position on the vertical axis, from 0 to 1.
+    pub y: f64,
     /// The tooltip. A point without one gets no dot.
     pub tooltip: String,
 }
@@ -49,22 +59,24 @@ impl Plot<'_> {
     pub fn svg(&self) -> Markup {
         let named =
             Vec::from_iter(self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty()));
+        let half_width = |label: &str| label.chars().count() as f64 * CHARACTER_WIDTH / 2.0;
         let x_labels = self.x_labels.iter().map(|(position, label)| {
-            let half = label.chars().count() as f64 * CHARACTER.0 / 2.0;
-            (x(*position).min(SIZE.0 - half), half + 3.0, label)
+            let half = half_width(label);
+            (x(*position).min(WIDTH - half), half + 3.0, label)
         });
         let events = self.events.iter().map(|(position, label)| {
-            let half = label.chars().count() as f64 * CHARACTER.0 / 2.0;
-            ((x(*position) + half).min(SIZE.0 - half), half, label)
+            let half = half_width(label);
+            ((x(*position) + half).min(WIDTH - half), half, label)
         });
-        let y_labels = self.y_labels.iter().map(|(at, label)| (y(*at), CHARACTER.1 / 2.0, label));
+        let y_labels =
+            self.y_labels.iter().map(|(at, label)| (y(*at), CHARACTER_HEIGHT / 2.0, label));
         html! {
             div.scrolls {
-                svg.plot viewBox={ "0 0 " (SIZE.0) " " (SIZE.1) } role="img"
+                svg.plot viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="img"
                     aria-label=(self.label) {
                     @for (y, label) in spaced(y_labels) {
-                        line.grid x1=(MARGIN.0) x2=(x(1.0)) y1=(short(y)) y2=(short(y)) {}
-                        text.left x=(MARGIN.0 - 6.0) y=(short(y + 4.0)) { (label) }
+                        line.grid x1=(LEFT) x2=(x(1.0)) y1=(short(y)) y2=(short(y)) {}
+                        text.left x=(LEFT - 6.0) y=(short(y + 4.0)) { (label) }
                     }
                     @if let Some((from, to)) = self.marked {
                         rect.marked x=(short(x(from))) y=(TOP) height=(y(0.0) - TOP)
@@ -80,7 +92,7 @@ impl Plot<'_> {
                         text.event x=(short(x)) y=(TOP + 10.0) { (label) }
                     }
                     @for (x, label) in spaced(x_labels) {
-                        text x=(short(x)) y=(SIZE.1 - 4.0) { (label) }
+                        text x=(short(x)) y=(HEIGHT - 4.0) { (label) }
                     }
                 }
             }
@@ -95,14 +107,14 @@ impl Plot<'_> {
 
 impl Line {
     fn svg(&self, number: usize) -> Markup {
-        let point = |Point { at, .. }: &Point| format!("{:.1},{:.1}", x(at.0), y(at.1));
+        let point = |point: &Point| format!("{:.1},{:.1}", x(point.x), y(point.y));
         let points: Vec<String> = self.points.iter().map(point).collect();
         let dots = self.points.iter().filter(|point| !point.tooltip.is_empty());
         html! {
             polyline class=(colour(number)) points=(points.join(" ")) {}
-            @for Point { at, tooltip } in dots {
-                circle class=(colour(number)) cx=(short(x(at.0))) cy=(short(y(at.1))) r="3.5" {
-                    title { (tooltip) }
+            @for dot in dots {
+                circle class=(colour(number)) cx=(short(x(dot.x))) cy=(short(y(dot.y))) r="3.5" {
+                    title { (dot.tooltip) }
                 }
             }
         }
@@ -130,15 +142,12 @@ fn colour(line: usize) -> String {
     format!("c{}", line % COLOURS)
 }
 
-/// The number of line colours in `base.css`.
-const COLOURS: usize = 6;
-
 fn x(position: f64) -> f64 {
-    MARGIN.0 + position.clamp(0.0, 1.0) * (SIZE.0 - 8.0 - MARGIN.0)
+    LEFT + position.clamp(0.0, 1.0) * (WIDTH - RIGHT - LEFT)
 }
 
 fn y(position: f64) -> f64 {
-    TOP + (1.0 - position.clamp(0.0, 1.0)) * (SIZE.1 - MARGIN.1 - TOP)
+    TOP + (1.0 - position.clamp(0.0, 1.0)) * (HEIGHT - BOTTOM - TOP)
 }
 
 /// A logarithmic axis. Its fields are the base-10 logarithms of its two ends.
@@ -152,7 +161,8 @@ impl Scale {
     pub fn new(least: u64, most: u64) -> Scale {
         let from = (least.max(1) as f64).log10();
         let to = (most as f64).log10();
-        // Span at least a tenth of a decade, even if all values are equal.
+        // Span at least a tenth of a decade, even if all values are equal, and leave a small margin
+        // at both ends.
         Scale { from: from - 0.02, to: to.max(from + 0.1) + 0.02 }
     }
 
@@ -172,12 +182,16 @@ impl Scale {
         let scale = Scale::new(least, most);
         let mark = scale.round_values().find(|value| *value >= most);
         // Widening the scale can make its marks coarser, so repeat until the top is on a mark.
-        mark.filter(|mark| *mark > most).map_or(scale, |mark| Scale::up_to_mark(least, mark))
+        match mark {
+            Some(mark) if mark > most => Scale::up_to_mark(least, mark),
+            _ => scale,
+        }
     }
 
     /// Candidates for tick marks, in ascending order. The narrower the scale, the denser they are.
     fn round_values(&self) -> impl Iterator<Item = u64> {
         let decades = (0..18).map(|power| 10_u64.pow(power));
+        // The steps are tenths of a decade's first value, and the patterns are spans in decades.
         let steps: &[u64] = match self.to - self.from {
             ..0.4 => {
                 &[10, 11, 12, 13, 14, 16, 18, 20, 22, 25, 28, 32, 36, 40, 45, 50, 60, 70, 80, 90]
@@ -196,7 +210,7 @@ mod tests {
 
     #[test]
     fn points_are_clamped_to_the_axes_and_names_are_escaped() {
-        let point = |x, y, tooltip: &str| Point { at: (x, y), tooltip: tooltip.to_owned() };
+        let point = |x, y, tooltip: &str| Point { x, y, tooltip: tooltip.to_owned() };
         let plot = Plot {
             label: "how often",
             x_labels: vec![(0.5, "1 s".to_owned()), (0.51, "2 s".to_owned())],

@@ -40,7 +40,8 @@ fn plot(found: &Certainty) -> Markup {
     let ended = found.moments.last().map_or(1, |odds| odds.at).max(1);
     let position = |at: u64| at as f64 / ended as f64;
     let points = found.moments.iter().map(|odds| Point {
-        at: (position(odds.at), f64::from(odds.per_mille()) / 1_000.0),
+        x: position(odds.at),
+        y: f64::from(odds.per_mille()) / 1_000.0,
         tooltip: format!(
             "branching at {} s, {} fail",
             seconds(odds.at, 3),

@@ -39,6 +39,10 @@ pub const SATURATION: &str = "saturation_per_s";
 /// The keys of the bytes per second and the syncs per second of the busiest disk.
 pub const WRITTEN: [&str; 2] = ["disk.bytes_per_s", "disk.syncs_per_s"];
 
+/// The latency figures of each kind of request, with their percentiles in hundredths of a percent.
+const PERCENTILES: [(&str, u32); 4] =
+    [("p50_ns", 5_000), ("p99_ns", 9_900), ("p999_ns", 9_990), ("max_ns", WHOLE)];
+
 /// The figures that get confidence intervals and are compared. Keep this list short: the correction
 /// for multiple tests makes each added figure weaken the others.
 pub const COMPARED: [Figure; 10] = {
@@ -121,19 +125,11 @@ impl Run {
     pub fn of(seed: u64, measurement: &Measurement) -> Run {
         let mut figures = BTreeMap::new();
         for (kind, requests) in &measurement.requests {
-            let mut add = |name: &str, value| figures.insert(format!("{kind}.{name}"), value);
-            for (name, share) in
-                [("p50_ns", 5_000), ("p99_ns", 9_900), ("p999_ns", 9_990), ("max_ns", WHOLE)]
-            {
-                add(
-                    name,
-                    requests
-                        .latencies
-                        .at(share)
-                        .filter(|nanos| *nanos != NEVER)
-                        .map(|nanos| nanos as f64),
-                );
+            for (name, percentile) in PERCENTILES {
+                let served = requests.latencies.at(percentile).filter(|nanos| *nanos != NEVER);
+                figures.insert(format!("{kind}.{name}"), served.map(|nanos| nanos as f64));
             }
+            // These figures are left out if they are unknown, because `None` stands for infinity.
             let plain = [
                 ("count", Some(requests.count() as f64)),
                 ("mean_ns", requests.latencies.mean().map(|mean| mean as f64)),
@@ -145,7 +141,7 @@ impl Run {
                 ),
             ];
             for (name, value) in plain.into_iter().filter(|(_, value)| value.is_some()) {
-                add(name, value);
+                figures.insert(format!("{kind}.{name}"), value);
             }
         }
         let is_notable =
@@ -260,12 +256,12 @@ impl Subject {
         self.requests.iter().find(|(name, _)| *name == kind).map(|(_, requests)| requests)
     }
 
-    /// The offered and the achieved rate, if the cluster has not kept up.
-    pub fn shortfall(&self) -> Option<(f64, f64)> {
-        let all = self
-            .requests_of("all")
-            .filter(|requests| requests.falls_short() && !self.is_closed_loop)?;
-        all.offered().and(self.median("all.offered_per_s")).zip(self.median("all.achieved_per_s"))
+    /// The offered rate per second if the cluster did not keep up with it, and otherwise `None`.
+    pub fn unsustained_rate(&self) -> Option<f64> {
+        if self.is_closed_loop || !self.requests_of("all")?.falls_short() {
+            return None;
+        }
+        self.median("all.offered_per_s")
     }
 
     /// Adds a run.
@@ -348,10 +344,10 @@ impl Change {
     /// Whether even the best end of B's interval is worse than the worst end of A's by more than
     /// the fraction `tolerance`.
     pub fn is_worse_throughout(&self, tolerance: f64) -> bool {
-        let [a, b] = self.estimates.map(|estimate| estimate.interval);
+        let [(a_low, a_high), (b_low, b_high)] = self.estimates.map(|estimate| estimate.interval);
         match self.figure.unit {
-            Unit::Rate => b.1 < a.0 * (1.0 - tolerance),
-            _ => b.0 > a.1 * (1.0 + tolerance),
+            Unit::Rate => b_high < a_low * (1.0 - tolerance),
+            _ => b_low > a_high * (1.0 + tolerance),
         }
     }
 
@@ -365,21 +361,21 @@ impl Change {
 /// Compares the figures that both subjects have, with one sample per seed. Figures that are always
 /// zero, as errors usually are, are skipped so that they do not weaken the other tests.
 pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
-    let samples =
-        COMPARED.iter().map(|figure| (*figure, a.samples(figure.key), b.samples(figure.key)));
-    let is_informative = |(_, a, b): &(Figure, Vec<f64>, Vec<f64>)| {
-        !a.is_empty() && !b.is_empty() && a.iter().chain(b).any(|sample| *sample != 0.0)
-    };
-    let samples: Vec<_> = samples.filter(is_informative).collect();
     let zones = [a, b].map(Subject::by_zone);
-    let aligned = Vec::from_iter(samples.iter().map(|(figure, ..)| aligned(&zones, figure.key)));
-    let differences =
-        statistics::compare(&Vec::from_iter(aligned.iter().map(|[a, b]| (&a[..], &b[..]))));
-    let change = |((figure, a, b), difference): (&(Figure, Vec<f64>, Vec<f64>), Difference)| {
-        let estimates = [a, b].map(|samples| Estimate::of(samples).expect("there are samples"));
-        Change { figure: *figure, estimates, difference }
-    };
-    samples.iter().zip(differences).map(change).collect()
+    let mut changes = Vec::new();
+    let mut tested = Vec::new();
+    for figure in COMPARED {
+        let [a, b] = [a, b].map(|subject| subject.samples(figure.key));
+        if let Some(of_a) = Estimate::of(&a)
+            && let Some(of_b) = Estimate::of(&b)
+            && a.iter().chain(&b).any(|sample| *sample != 0.0)
+        {
+            changes.push((figure, [of_a, of_b]));
+            tested.push(aligned(&zones, figure.key));
+        }
+    }
+    let change = |((figure, estimates), difference)| Change { figure, estimates, difference };
+    changes.into_iter().zip(statistics::compare(&tested)).map(change).collect()
 }
 
 /// Returns the samples of a figure for A and B, each divided by the median of both subjects in its
@@ -393,6 +389,7 @@ fn aligned([a, b]: &[BTreeMap<&str, Subject>; 2], key: &str) -> [Vec<f64>; 2] {
     for (a, b) in a.values().zip(b.values()) {
         let own = [a.samples(key), b.samples(key)];
         let median = Estimate::of(&own.concat()).map(|both| both.median);
+        // A median of zero or infinity cannot scale anything, so such a zone stays as it is.
         let unit = median.filter(|median| median.is_normal()).unwrap_or(1.0);
         for (all, own) in all.iter_mut().zip(own) {
             all.extend(own.iter().map(|sample| sample / unit));

@@ -40,9 +40,9 @@ pub struct Syncs {
 /// Fails if the text has neither format, or has too few syncs.
 pub fn read(text: &str) -> Result<Syncs, String> {
     // fio prints its notes and warnings before the JSON.
-    let json = text.starts_with('{').then_some(0).or_else(|| text.find("\n{").map(|at| at + 1));
+    let json = if text.starts_with('{') { Some(0) } else { text.find("\n{") };
     let jobs = json.map(|at| jobs_of_fio(&text[at..])).transpose()?;
-    let (count, points) = match &jobs {
+    let Distribution { count, points } = match &jobs {
         Some(jobs) => of_fio(jobs)?,
         None => of_metrics(text)?,
     };
@@ -67,6 +67,7 @@ pub fn read(text: &str) -> Result<Syncs, String> {
     Ok(Syncs { count, percentiles, bandwidth, iops: iops.map(three_digits) })
 }
 
+/// Rounds down to three significant digits.
 fn three_digits(number: f64) -> u64 {
     let unit = 10_u64.pow((number as u64).checked_ilog10().unwrap_or(0).saturating_sub(2));
     number as u64 / unit * unit
@@ -77,13 +78,21 @@ fn three_digits(number: f64) -> u64 {
 /// slower, as on a file system in memory.
 fn bandwidth((small, large): (&Value, &Value)) -> Option<u64> {
     let mean_ns = |job: &Value| job["sync"]["lat_ns"]["mean"].as_f64();
-    let transfer_ns = Some(mean_ns(large)? - mean_ns(small)?).filter(|nanos| *nanos > 0.0)?;
+    let transfer_ns = mean_ns(large)? - mean_ns(small)?;
+    if transfer_ns <= 0.0 {
+        return None;
+    }
     let bytes = large["write"]["io_bytes"].as_f64()? / large["write"]["total_ios"].as_f64()?;
     Some(((bytes * 1e9 / transfer_ns) as u64 >> 20).max(1) << 20)
 }
 
-/// The number of syncs, and their distribution as (cumulative share from 0 to 1, nanoseconds).
-type Points = (u64, Vec<(f64, f64)>);
+/// The times of syncs as a file gives them, before they are rounded.
+struct Distribution {
+    /// The number of syncs.
+    count: u64,
+    /// Pairs of a cumulative share from 0 to 1 and a time in nanoseconds, sorted by share.
+    points: Vec<(f64, f64)>,
+}
 
 fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
     let mut report = Value::Null;
@@ -97,8 +106,9 @@ fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
     Ok(jobs.clone())
 }
 
-fn of_fio(jobs: &[Value]) -> Result<Points, String> {
-    // Count syncs by `N`, because `sync.total_ios` is 0 under `--fdatasync`.
+fn of_fio(jobs: &[Value]) -> Result<Distribution, String> {
+    // Count syncs by `N`, because `sync.total_ios` is 0 under `--fdatasync`. Old versions of fio lack
+    // that field, and get the error below.
     let count = |job: &&Value| job["sync"]["lat_ns"]["N"].as_u64().unwrap_or(0);
     let small = jobs.iter().filter(|job| count(job) > 0 && job["jobname"] != "large");
     let [job] = Vec::from_iter(small)[..] else {
@@ -120,10 +130,10 @@ fn of_fio(jobs: &[Value]) -> Result<Points, String> {
     let mut points =
         points.ok_or("`sync.lat_ns` in fio's output has a value that is not a number")?;
     points.sort_by(|one, other| one.0.total_cmp(&other.0));
-    Ok((count(&job), points))
+    Ok(Distribution { count: count(&job), points })
 }
 
-fn of_metrics(metrics: &str) -> Result<Points, String> {
+fn of_metrics(metrics: &str) -> Result<Distribution, String> {
     let samples = |ending: &str| {
         let name = format!("{HISTOGRAM}{ending}");
         metrics.lines().filter_map(move |line| {
@@ -150,26 +160,33 @@ fn of_metrics(metrics: &str) -> Result<Points, String> {
     // use twice its lower bound.
     let mut points = Vec::new();
     let mut lower = 0.0;
+    // The number of syncs in the earlier buckets.
     let mut below = 0.0;
+    // The estimated total time of the syncs outside the first bucket that has any.
     let mut above_first = 0.0;
     for (upper, count) in buckets {
         let upper = if upper.is_finite() { upper } else { 2.0 * lower };
         if count > below {
+            // A bucket begins one millionth after the previous one, to keep the shares distinct.
             points.extend([((below + all / ALL) / all, lower), (count / all, upper)]);
-            above_first +=
-                if below > 0.0 { (count - below) * f64::midpoint(lower, upper) } else { 0.0 };
+            if below > 0.0 {
+                above_first += (count - below) * f64::midpoint(lower, upper);
+            }
         }
         (lower, below) = (upper, count);
     }
     // Most syncs of a fast disk fall into the first bucket. Use the histogram's sum to estimate
-    // where in that bucket they lie.
+    // where in that bucket they lie. The estimate of the other buckets can use up the whole sum, so
+    // the mean has a chosen floor of a fiftieth of the bucket's bound.
     if let [(first, lower), (share, upper), ..] = &mut points[..] {
         let mean = ((seconds * 1e9 - above_first) / (*share * all))
             .clamp(lower.max(*upper / 50.0), *upper);
         let reach = (mean - *lower).min(*upper - mean).min(mean / 2.0);
-        (*first, *lower, *upper) = (0.0, mean - reach, mean + reach);
+        *first = 0.0;
+        *lower = mean - reach;
+        *upper = mean + reach;
     }
-    Ok((all as u64, points))
+    Ok(Distribution { count: all as u64, points })
 }
 
 #[cfg(test)]
@@ -213,7 +230,7 @@ mod tests {
     fn the_syncs_of_etcd_keep_their_count_and_their_mean() {
         let value = |ending: &str| {
             let line =
-                ETCD.lines().find_map(|it| it.strip_prefix(&format!("{HISTOGRAM}{ending} ")));
+                ETCD.lines().find_map(|line| line.strip_prefix(&format!("{HISTOGRAM}{ending} ")));
             line.unwrap().parse::<f64>().unwrap()
         };
         let syncs = read(ETCD).unwrap();

@@ -60,13 +60,16 @@ impl Latencies {
     /// The latency at a percentile (in hundredths of a percent), by nearest rank. It is rounded up
     /// by at most 0.1%. Returns `None` if there are no samples.
     pub fn at(&self, percentile: u32) -> Option<u64> {
-        let rank = (self.len() * u64::from(percentile)).div_ceil(WHOLE.into()).max(1);
-        let quantile = || (rank as f64 - 0.5) / self.served.len() as f64;
-        match rank {
-            _ if self.is_empty() => None,
-            _ if rank > self.served.len() => Some(NEVER),
-            _ => Some(self.served.value_at_quantile(quantile())),
+        if self.is_empty() {
+            return None;
         }
+        let rank = (self.len() * u64::from(percentile)).div_ceil(WHOLE.into()).max(1);
+        if rank > self.served.len() {
+            return Some(NEVER);
+        }
+        // The histogram rounds a quantile up to a rank. Aiming half a rank lower keeps the rounding
+        // errors of floats from selecting the next one.
+        Some(self.served.value_at_quantile((rank as f64 - 0.5) / self.served.len() as f64))
     }
 
     /// The median.
@@ -98,7 +101,7 @@ mod tests {
     #[test]
     fn percentiles_are_nearest_ranks_and_the_unserved_come_last() {
         let mut latencies: Latencies = (1..=98).rev().collect();
-        assert_eq!([0, 5_000, WHOLE].map(|it| latencies.at(it)), [1, 49, 98].map(Some));
+        assert_eq!([0, 5_000, WHOLE].map(|share| latencies.at(share)), [1, 49, 98].map(Some));
         latencies.add(&Latencies::from_iter([NEVER, 1_000_000_000]));
         assert_eq!((latencies.median(), latencies.at(9_901)), (Some(50), Some(NEVER)));
         assert!(latencies.p99().unwrap().abs_diff(1_000_000_000) < 1_000_000);

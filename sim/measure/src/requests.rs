@@ -11,7 +11,7 @@ use crate::resources::Utilization;
 /// check perf`.
 pub const SERVED_PERCENT_MIN: u64 = 90;
 /// This many requests may still be in flight at the end of a period without counting as a
-/// shortfall.
+/// shortfall. Without this chosen margin, a load of a few requests would fail by chance.
 const IN_FLIGHT: u64 = 5;
 
 /// The requests of one kind that were due in a period.
@@ -45,7 +45,8 @@ impl Requests {
         self.latencies.len()
     }
 
-    /// The share of completed requests that did not succeed, in hundredths of a percent.
+    /// The share of completed requests that did not succeed, in hundredths of a percent. It is
+    /// `None` if no request has completed.
     pub fn errors(&self) -> Option<u32> {
         Some((self.failed * u64::from(WHOLE)).checked_div(self.ended)? as u32)
     }
@@ -88,7 +89,7 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// Summarizes requests; `None` if none was due.
+    /// Summarizes requests. Returns `None` if none was due, or if the period has no length.
     pub fn of(at: u64, requests: &Requests) -> Option<Interval> {
         Some(Interval {
             at,
@@ -143,7 +144,7 @@ mod tests {
         };
         assert_eq!((of(400, 360).offered(), of(400, 360).achieved()), (Some(200.0), Some(180.0)));
         assert_eq!(
-            [of(400, 360), of(400, 359), of(8, 4)].map(|it| it.falls_short()),
+            [of(400, 360), of(400, 359), of(8, 4)].map(|load| load.falls_short()),
             [false, true, false]
         );
     }

@@ -21,11 +21,11 @@ pub struct Utilization {
 pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<Utilization> {
     let name = |host: usize| members.get(host).map_or("the clients", |name| &name.0);
     let period_ns = last.at.since(first.at).as_nanos().max(1) as f64;
-    let mut busiest: BTreeMap<&str, (u64, String)> = BTreeMap::new();
-    let mut add = |resource, place: &str, before: u64, after: u64| {
-        let most = busiest.entry(resource).or_default();
-        if after > before + most.0 {
-            *most = (after - before, place.to_owned());
+    let mut busiest: BTreeMap<&str, Utilization> = BTreeMap::new();
+    let mut add = |resource: &'static str, place: &str, before: u64, after: u64| {
+        let share = after.saturating_sub(before) as f64 / period_ns;
+        if share > busiest.get(resource).map_or(0.0, |most| most.share) {
+            busiest.insert(resource, Utilization { resource, place: place.to_owned(), share });
         }
     };
     for (host, (before, after)) in first.hosts.iter().zip(&last.hosts).enumerate() {
@@ -40,10 +40,11 @@ pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<U
             add("TCP window", &place, before.window_full_ns, after.window_full_ns);
         }
     }
-    busiest.retain(|_, (busy_ns, _)| *busy_ns > 0);
-    let mut all = Vec::from_iter(busiest.into_iter().map(|(resource, (busy_ns, place))| {
-        Utilization { resource, place, share: (busy_ns as f64 / period_ns).min(1.0) }
-    }));
+    let mut all = Vec::from_iter(busiest.into_values());
+    for utilization in &mut all {
+        // An overloaded resource has accepted more work than fits into the period.
+        utilization.share = utilization.share.min(1.0);
+    }
     all.sort_by(|one, other| other.share.total_cmp(&one.share));
     all
 }
@@ -81,7 +82,7 @@ pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
 /// that voter or the leader, whichever is slower. Computing is the CPU time that these two members
 /// spent per request. Waiting is the rest.
 ///
-/// Returns `None` unless both readings have the same leader.
+/// Returns `None` unless both readings have the same leader, and writes were served between them.
 pub fn split(
     [first, last]: &[Usage; 2],
     median_ns: u64,
@@ -96,9 +97,11 @@ pub fn split(
     let mut voters = Vec::from_iter(last.voters.iter().map(|voter| voter.0));
     voters.sort_by_key(|voter| round_trip(leader, *voter) + hosts[*voter].sync_ns);
     let last_voter = *voters.get(voters.len() / 2)?;
+    // The clients' host follows those of the members.
+    let clients = hosts.len() - 1;
     let to_leader = entry_members
         .iter()
-        .map(|member| round_trip(hosts.len() - 1, member.0) + round_trip(member.0, leader));
+        .map(|member| round_trip(clients, member.0) + round_trip(member.0, leader));
     let network = to_leader.sum::<u64>().checked_div(entry_members.len() as u64)?
         + round_trip(leader, last_voter);
     let cpu_ns = |host: usize| hosts[host].cpu_ns.saturating_sub(first.hosts[host].cpu_ns);
@@ -109,6 +112,7 @@ pub fn split(
         hosts[host].sync_ns + transfer_ns / syncs.max(1)
     };
     let disk = sync_ns(last_voter).max(sync_ns(leader));
+    // The estimates can exceed the median, so each part gets at most what the earlier ones left.
     let mut left = median_ns;
     Some([network, disk, computing.checked_div(served)?, median_ns].map(|part| {
         let part = part.min(left);

@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use crate::statistics::Estimate;
-use crate::{Interval, NEVER};
+use crate::{Interval, NEVER, SERVED_PERCENT_MIN};
 
 /// The search ends when the sustained rate and the overloading rate differ by at most this factor.
 const PRECISION: f64 = 1.15;
@@ -15,10 +15,23 @@ const PARTS: usize = 5;
 /// How often the backlog is counted in each part.
 const COUNTS: usize = 50;
 
+// The remaining thresholds are heuristic. Stricter ones would miss a slight overload, and looser ones
+// would take a batching server for an overloaded one. The tests check both on model queues.
+
+/// A trial lasts this many times the latency of an idle cluster, within the limits of `trial_time`.
+const TRIAL_LATENCIES: u32 = 60;
+/// An unclear trial is repeated for this many times as long.
+const RETRIAL_FACTOR: u32 = 4;
+/// Under constant overload the backlog grows linearly, so the last part's mean is 1.8 times the
+/// third part's, and 1.29 times the fourth part's. A backlog that levels off stays below these
+/// smaller ratios.
+const GROWTH_SINCE_THIRD: f64 = 1.35;
+const GROWTH_SINCE_FOURTH: f64 = 1.15;
+
 /// How long a trial must last, given the latency of a request on an idle cluster. In a shorter
 /// trial, the batching of a healthy cluster would look like a growing backlog.
 pub fn trial_time(latency: Duration) -> Duration {
-    latency.saturating_mul(60).clamp(Duration::from_secs(3), Duration::from_secs(300))
+    latency.saturating_mul(TRIAL_LATENCIES).clamp(Duration::from_secs(3), Duration::from_secs(300))
 }
 
 /// How the backlog (the requests that are due but not yet served) of a constant load developed.
@@ -44,32 +57,36 @@ pub fn keeps_growing<E>(
 ) -> Result<bool, E> {
     // Near its capacity, a server that batches takes long to settle, so repeat an unclear trial for
     // longer.
-    Ok(match trial(time)? {
-        Backlog::Rising => trial(4 * time)?,
-        clear => clear,
-    } != Backlog::Steady)
+    let mut backlog = trial(time)?;
+    if backlog == Backlog::Rising {
+        backlog = trial(RETRIAL_FACTOR * time)?;
+    }
+    Ok(backlog != Backlog::Steady)
 }
 
 /// Classifies the backlog of a constant load during `period`. Each request is given as (time due,
 /// time served), in nanoseconds. A failed request is served at [`NEVER`].
 pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     let backlog = counts(requests, &period);
-    let parts = &backlog.as_chunks::<COUNTS>().0[1..];
-    let means = Vec::from_iter(parts.iter().map(|part| part.iter().sum::<f64>() / COUNTS as f64));
-    let least_at_end = parts[parts.len() - 1].into_iter().fold(f64::INFINITY, f64::min);
+    let part = |index: usize| &backlog[index * COUNTS..][..COUNTS];
+    let means = [1, 2, 3, 4].map(|index| part(index).iter().sum::<f64>() / COUNTS as f64);
+    let [second, third, fourth, last] = means;
+    let least_at_end = part(PARTS - 1).iter().copied().fold(f64::INFINITY, f64::min);
     let per_part = requests.len() as f64 / PARTS as f64;
-    let is_steady_rise = means.is_sorted_by(|one, next| one + (per_part / 100.0).max(0.5) < *next);
-    // Under constant overload, the backlog grows linearly, and this ratio is 1.8. It is lower if
-    // the backlog levels off.
-    let goes_on = means[3] > 1.35 * means[1];
+    // A rise of less than 1% of a part's requests, or of half a request, is noise.
+    let noise = (per_part / 100.0).max(0.5);
+    let rises_steadily =
+        means.is_sorted_by(|one, next| one + noise < *next) && last > GROWTH_SINCE_THIRD * third;
+    let rises_throughout = second > per_part / 5.0 && last > GROWTH_SINCE_FOURTH * fourth;
     // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
     let is_large = least_at_end > per_part;
-    let is_throughout = means[0] > per_part / 5.0 && means[3] > 1.15 * means[2];
-    match least_at_end > means[0] {
-        true if is_large && is_steady_rise && goes_on && is_throughout => Backlog::Runaway,
-        true if is_large || is_steady_rise && goes_on => Backlog::Rising,
-        _ if oscillates_upwards(requests, &period) => Backlog::Rising,
-        _ => Backlog::Steady,
+    let has_grown = least_at_end > second;
+    if has_grown && is_large && rises_steadily && rises_throughout {
+        Backlog::Runaway
+    } else if has_grown && (is_large || rises_steadily) || oscillates_upwards(requests, &period) {
+        Backlog::Rising
+    } else {
+        Backlog::Steady
     }
 }
 
@@ -88,24 +105,30 @@ fn counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS]
     backlog
 }
 
-/// Whether the median backlog of the second half is large, and more than twice that of an early
-/// part. This detects a server whose backend commits take longer and longer: its backlog swings
-/// ever higher, but drains between commits.
+/// Whether the median backlog of the second half exceeds 5% of all requests, and twice the median
+/// of an early part. This detects a server whose backend commits take longer and longer: its
+/// backlog swings ever higher, but drains between commits.
 fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
     let served = Vec::from_iter(requests.iter().copied().filter(|(_, served)| *served != NEVER));
     let backlog = counts(&served, period);
     let median =
         |part: Range<usize>| Estimate::of(&backlog[part]).expect("the range is not empty").median;
     let all = backlog.len();
-    median(all / 2..all) > (2.0 * median(all / 8..all / 4)).max(requests.len() as f64 / 20.0 + 1.0)
+    let early = median(all / 8..all / 4);
+    let large = requests.len() as f64 / 20.0 + 1.0;
+    median(all / 2..all) > large.max(2.0 * early)
 }
 
 /// The highest offered rate of a ramp that the cluster kept up with, or 0 if there is none.
 pub fn guess(ramp: &[Interval]) -> u64 {
+    // A step counts as queueing if its median latency exceeds twice the lowest one by this much. A
+    // poor guess only makes the search longer.
     const QUEUED_NS: u64 = 100_000_000;
     let least = ramp.iter().map(|step| step.p50).min().unwrap_or(0);
     let usual = least.saturating_mul(2).saturating_add(QUEUED_NS);
-    let kept = ramp.iter().filter(|step| step.achieved >= 0.9 * step.offered && step.p50 <= usual);
+    let served_min = SERVED_PERCENT_MIN as f64 / 100.0;
+    let kept =
+        ramp.iter().filter(|step| step.achieved >= served_min * step.offered && step.p50 <= usual);
     kept.map(|step| step.offered as u64).max().unwrap_or(0)
 }
 
@@ -139,7 +162,11 @@ pub fn search<E>(
     let mut rate = if up(guess, PRECISION) >= most { most } else { guess.max(least) };
     let mut stride = PRECISION;
     loop {
-        *if grows(rate)? { &mut fails } else { &mut holds } = Some(rate);
+        if grows(rate)? {
+            fails = Some(rate);
+        } else {
+            holds = Some(rate);
+        }
         rate = match (holds, fails) {
             (Some(low), Some(high)) if high <= up(low, PRECISION) => {
                 return Ok(Saturation::Between(low, high));

@@ -7,7 +7,7 @@ use serde::Serialize;
 const ALPHA: f64 = 0.05;
 
 /// The test is exact if both sides together have at most this many samples, and approximate
-/// otherwise.
+/// otherwise. The work of the exact test grows with the fourth power of that number.
 const EXACT_MAX: usize = 60;
 
 /// The median of some samples, with its confidence interval.
@@ -61,31 +61,39 @@ pub enum Difference {
 
 /// Compares several figures with the Mann-Whitney U test. Each figure is given as the samples of A
 /// and of B. Holm's correction keeps the probability of any false difference below 5%.
-pub fn compare(figures: &[(&[f64], &[f64])]) -> Vec<Difference> {
-    let tests: Vec<(f64, bool)> = figures.iter().map(|(a, b)| rank_test(a, b)).collect();
-    let undecided = |(a, b): &(&[f64], &[f64])| {
+pub fn compare(figures: &[[Vec<f64>; 2]]) -> Vec<Difference> {
+    let undecided = |[a, b]: &[Vec<f64>; 2]| {
+        // The samples can interleave in this many ways. Even if A and B do not overlap at all, two
+        // of those ways are as extreme, which gives the smallest possible p-value.
         let orders: f64 =
             (1..=a.len()).map(|index| (b.len() + index) as f64 / index as f64).product();
-        match 2.0 / orders > ALPHA / figures.len() as f64 {
-            true => Difference::TooFewSamples,
-            false => Difference::NotShown,
+        if 2.0 / orders > ALPHA / figures.len() as f64 {
+            Difference::TooFewSamples
+        } else {
+            Difference::NotShown
         }
     };
     let mut differences: Vec<Difference> = figures.iter().map(undecided).collect();
-    let mut order: Vec<usize> = (0..tests.len()).collect();
-    order.sort_by(|one, other| tests[*one].0.total_cmp(&tests[*other].0));
-    for (rank, index) in order.into_iter().enumerate() {
-        let (p_value, is_higher) = tests[index];
-        if p_value > ALPHA / (tests.len() - rank) as f64 {
+    let mut tests = Vec::from_iter(figures.iter().map(|[a, b]| rank_test(a, b)).enumerate());
+    tests.sort_by(|(_, one), (_, other)| one.p_value.total_cmp(&other.p_value));
+    for (rank, (index, test)) in tests.into_iter().enumerate() {
+        if test.p_value > ALPHA / (figures.len() - rank) as f64 {
             break;
         }
-        differences[index] = if is_higher { Difference::Higher } else { Difference::Lower };
+        differences[index] = test.direction;
     }
     differences
 }
 
-/// The two-sided p-value, and whether `b` ranks higher.
-fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
+/// The result of one Mann-Whitney U test.
+struct RankTest {
+    /// The two-sided p-value.
+    p_value: f64,
+    /// Whether B ranks `Higher` or `Lower`, however small the difference is.
+    direction: Difference,
+}
+
+fn rank_test(a: &[f64], b: &[f64]) -> RankTest {
     let mut all = [a, b].concat();
     all.sort_unstable_by(f64::total_cmp);
     // Use twice the rank, so that the mean rank of tied samples is a whole number.
@@ -113,7 +121,8 @@ fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
             2.0 * (-z * z / 2.0).exp() / (z * std::f64::consts::TAU.sqrt())
         }
     };
-    (p_value, sum > expected)
+    let direction = if sum > expected { Difference::Higher } else { Difference::Lower };
+    RankTest { p_value, direction }
 }
 
 /// Returns, at each index, the number of ways to choose `count` of the numbers that add up to that
@@ -159,7 +168,7 @@ mod tests {
     #[test]
     fn the_interval_of_a_median_has_the_ranks_of_the_tables() {
         let of = |count: u32| {
-            Estimate::of(&numbers(1..count + 1)).map(|it| (it.interval, it.is_confident))
+            Estimate::of(&numbers(1..count + 1)).map(|found| (found.interval, found.is_confident))
         };
         assert_eq!(
             [of(0), of(1), of(5)],
@@ -172,17 +181,18 @@ mod tests {
 
     #[test]
     fn p_values_are_exact_for_few_samples_and_close_for_many() {
-        let (apart, is_higher) = rank_test(&numbers(0..5), &numbers(5..10));
-        assert!(is_higher && (apart - 2.0 / 252.0).abs() < 1e-12);
-        assert_eq!(rank_test(&[1.0; 9], &[1.0; 9]).0, 1.0);
-        let shifted = |count| rank_test(&numbers(0..count), &numbers(7..count + 7)).0;
+        let apart = rank_test(&numbers(0..5), &numbers(5..10));
+        assert_eq!(apart.direction, Difference::Higher);
+        assert!((apart.p_value - 2.0 / 252.0).abs() < 1e-12);
+        assert_eq!(rank_test(&[1.0; 9], &[1.0; 9]).p_value, 1.0);
+        let shifted = |count| rank_test(&numbers(0..count), &numbers(7..count + 7)).p_value;
         assert!(
             (0.5..2.0).contains(&(shifted(31) / shifted(30))),
             "{} {}",
             shifted(30),
             shifted(31)
         );
-        assert!(rank_test(&numbers(0..8), &[f64::INFINITY; 8]).0 < 0.001);
+        assert!(rank_test(&numbers(0..8), &[f64::INFINITY; 8]).p_value < 0.001);
     }
 
     #[test]
@@ -197,9 +207,8 @@ mod tests {
             (0..count).map(next).collect()
         };
         let is_shown = |_: &u32| {
-            let samples: Vec<_> = (0..8).map(|_| (draw(10), draw(10))).collect();
-            let figures: Vec<_> = samples.iter().map(|(a, b)| (&a[..], &b[..])).collect();
-            compare(&figures).iter().any(|it| *it != Difference::NotShown)
+            let figures: Vec<_> = (0..8).map(|_| [draw(10), draw(10)]).collect();
+            compare(&figures).iter().any(|found| *found != Difference::NotShown)
         };
         let shown = (0..200).filter(is_shown).count();
         assert!((1..=16).contains(&shown), "{shown}");
@@ -207,10 +216,10 @@ mod tests {
 
     #[test]
     fn three_samples_are_too_few_and_ten_show_a_shift() {
-        let low = numbers(0..10);
-        let high = numbers(8..18);
-        assert_eq!(compare(&[(&low[..3], &high[..3])]), [Difference::TooFewSamples]);
-        let differences = compare(&[(&low, &high), (&high, &low), (&low, &low)]);
+        let low = || numbers(0..10);
+        let high = || numbers(8..18);
+        assert_eq!(compare(&[[numbers(0..3), numbers(8..11)]]), [Difference::TooFewSamples]);
+        let differences = compare(&[[low(), high()], [high(), low()], [low(), low()]]);
         assert_eq!(differences, [Difference::Higher, Difference::Lower, Difference::NotShown]);
     }
 

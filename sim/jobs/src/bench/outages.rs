@@ -293,7 +293,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     report.subjects[0].notes.extend(notes);
     note_interrupt(&mut report.subjects);
     report.tally = Tally::of(&summaries);
-    for subject in report.subjects.iter().filter(|subject| subject.shortfall().is_some()) {
+    for subject in report.subjects.iter().filter(|subject| subject.unsustained_rate().is_some()) {
         let why = "The cluster does not keep up with the load.".to_owned();
         summaries.push(own_case(&subject.title(), Verdict::Unmet, why));
     }

@@ -21,6 +21,7 @@ pub struct Fired {
     pub at_seconds: u64,
 }
 
+/// One alerting rule of the mixin. detsim evaluates `holds`, and `promtool` evaluates `query`.
 struct Alert {
     name: &'static str,
     /// How long the condition must hold before the alert fires.
@@ -51,8 +52,9 @@ const ALERTS: [Alert; 13] = [
         query: "min(up) == 0 or max(sum by (To) (rate(etcd_network_peer_sent_failures_total[2m]))) > 0.01",
         holds: |series, at| {
             let failures = series.increases("etcd_network_peer_sent_failures_total", at, 2);
+            // The threshold is 0.01 failures a second, over the window of 120 seconds.
             series.values("up", at).any(|up| up == 0.0)
-                || failures.map(|(_, increase)| increase).sum::<f64>() > 1.2
+                || failures.map(|(_, increase)| increase).sum::<f64>() > 0.01 * 120.0
         },
     },
     Alert {
@@ -165,9 +167,12 @@ fn failed_calls(series: &Series, at: usize) -> f64 {
     let mut calls: BTreeMap<(usize, &str), (f64, f64)> = BTreeMap::new();
     for (name, increase) in series.increases("grpc_server_handled_total", at, 5) {
         let (failed, all) = calls.entry((name.member, name.label("grpc_method"))).or_default();
-        *failed += if FAILURES.contains(&name.label("grpc_code")) { increase } else { 0.0 };
+        if FAILURES.contains(&name.label("grpc_code")) {
+            *failed += increase;
+        }
         *all += increase;
     }
+    // A method without calls yields NaN, which `f64::max` ignores.
     calls.values().map(|(failed, all)| failed / all).fold(0.0, f64::max)
 }
 
@@ -231,12 +236,13 @@ pub fn promtool_test(series: &Series) -> String {
 }
 
 /// Reads the alerts from the output of `promtool test rules`. Returns `None` if promtool did not
-/// evaluate the test.
+/// evaluate the test, or if its output cannot be parsed.
 pub fn read_promtool(series: &Series, printed: &str) -> Option<Vec<Fired>> {
     let Some((_, got)) = printed.split_once("got:") else {
         return printed.contains("SUCCESS").then(Vec::new);
     };
     let fired = got.split("alertname=\"").skip(1).map(|sample| {
+        // A sample ends with its other labels and its value: `etcdNoLeader", waits="1m"} 75`.
         let name = ALERTS.iter().find(|alert| sample.split('"').next() == Some(alert.name))?.name;
         let seconds =
             sample.split_once('}')?.1.split([',', '\n']).next()?.trim().parse::<f64>().ok()?;

@@ -8,9 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{Body, Call, History, Metrics, split_series};
 
+use crate::statistics::Estimate;
+
 /// The time between two samples.
 pub const STEP_SECONDS: usize = 15;
-/// How far the series are extrapolated beyond the run.
+/// How far the series are extrapolated beyond the run. This is longer than any alert's window and
+/// waiting time together.
 const LATER_SECONDS: usize = 35 * 60;
 const SECOND: u64 = 1_000_000_000;
 
@@ -55,8 +58,13 @@ pub struct Series {
     all: Vec<(Name, Vec<Option<f64>>)>,
 }
 
-/// The start of a scrape in nanoseconds, and the metrics if it succeeded.
-type Scrape<'a> = (u64, Option<&'a Metrics>);
+/// One request for a member's metrics.
+struct Scrape<'a> {
+    /// When the request was sent, in nanoseconds since the run began.
+    at: u64,
+    /// The metrics, or `None` if the request failed.
+    metrics: Option<&'a Metrics>,
+}
 
 fn value(metrics: &Metrics, series: &str) -> f64 {
     // `Metrics` leaves out the series of gRPC that are zero.
@@ -68,16 +76,17 @@ fn value(metrics: &Metrics, series: &str) -> f64 {
 fn growth(scrapes: &[Scrape<'_>], last: &Metrics, series: &str) -> f64 {
     if last.gauges.contains_key(series) {
         return 0.0;
-    } else if series.starts_with(ROUND_TRIPS) {
+    }
+    if series.starts_with(ROUND_TRIPS) {
+        // Only the proportions between the buckets matter for a quantile, and this keeps them.
         return value(last, series);
     }
     let rates = scrapes[scrapes.len() / 2..].windows(2).filter_map(|pair| {
-        let grown = value(pair[1].1?, series) - value(pair[0].1?, series);
-        Some(grown.max(0.0) * SECOND as f64 / (pair[1].0 - pair[0].0).max(1) as f64)
+        let grown = value(pair[1].metrics?, series) - value(pair[0].metrics?, series);
+        Some(grown.max(0.0) * SECOND as f64 / (pair[1].at - pair[0].at).max(1) as f64)
     });
-    let mut rates: Vec<f64> = rates.collect();
-    rates.sort_unstable_by(f64::total_cmp);
-    rates.get(rates.len().saturating_sub(1) / 2).copied().unwrap_or(0.0)
+    // Without two successful scrapes in a row, no growth was observed.
+    Estimate::of(&Vec::from_iter(rates)).map_or(0.0, |rate| rate.median)
 }
 
 impl Series {
@@ -87,40 +96,46 @@ impl Series {
         let mut members: BTreeMap<usize, Vec<Scrape<'_>>> = BTreeMap::new();
         for operation in &history.operations {
             if matches!(&operation.call, Call::Http { path } if path == "/metrics") {
-                let body = operation.body();
-                let metrics =
-                    if let Some(Body::Metrics(metrics)) = body { Some(&**metrics) } else { None };
-                members.entry(operation.member.0).or_default().push((operation.invoked.0, metrics));
+                let metrics = match operation.body() {
+                    Some(Body::Metrics(metrics)) => Some(&**metrics),
+                    _ => None,
+                };
+                members
+                    .entry(operation.member.0)
+                    .or_default()
+                    .push(Scrape { at: operation.invoked.0, metrics });
             }
         }
         let scrapes = || members.values().flatten();
-        let begins = scrapes().filter(|(_, metrics)| metrics.is_some()).map(|(at, _)| *at).min()?;
+        let begins =
+            scrapes().filter(|scrape| scrape.metrics.is_some()).map(|scrape| scrape.at).min()?;
         let lasts =
-            ((scrapes().map(|(at, _)| *at).max()? - begins) / SECOND) as usize + LATER_SECONDS;
+            ((scrapes().map(|scrape| scrape.at).max()? - begins) / SECOND) as usize + LATER_SECONDS;
         let times =
             || (0..=lasts).step_by(STEP_SECONDS).map(|seconds| begins + seconds as u64 * SECOND);
         let mut all = Vec::new();
         for (member, scrapes) in &members {
+            // The member's first scrape also stands for the time before it.
             let latest = |at: u64| {
-                scrapes[scrapes.partition_point(|(scraped, _)| *scraped <= at).saturating_sub(1)]
+                &scrapes[scrapes.partition_point(|scrape| scrape.at <= at).saturating_sub(1)]
             };
             let name = |text: &str| Name { member: *member, text: text.to_owned() };
             all.push((
                 name("up"),
-                times().map(|at| Some(latest(at).1.iter().count() as f64)).collect(),
+                times().map(|at| Some(f64::from(latest(at).metrics.is_some()))).collect(),
             ));
-            let successful = || scrapes.iter().filter_map(|(_, metrics)| *metrics);
+            let successful = || scrapes.iter().filter_map(|scrape| scrape.metrics);
             let plain = successful()
                 .flat_map(|metrics| metrics.counters.keys().chain(metrics.gauges.keys()));
             let plain = plain.filter(|series| READ.contains(&split_series(series).0));
-            let (ends, last) = latest(u64::MAX);
+            let last = latest(u64::MAX);
             for series in BTreeSet::from_iter(
                 plain.chain(successful().flat_map(|metrics| metrics.buckets.keys())),
             ) {
-                let grows = last.map_or(0.0, |last| growth(scrapes, last, series));
+                let grows = last.metrics.map_or(0.0, |last| growth(scrapes, last, series));
                 let sample = |at: u64| {
-                    let later = at.saturating_sub(ends) as f64 / SECOND as f64;
-                    Some(value(latest(at).1?, series) + grows * later)
+                    let later = at.saturating_sub(last.at) as f64 / SECOND as f64;
+                    Some(value(latest(at).metrics?, series) + grows * later)
                 };
                 all.push((name(series), times().map(sample).collect()));
             }
@@ -174,9 +189,11 @@ impl Series {
                 histograms.entry((name.member, labels)).or_default().push((bound, count));
             }
         }
+        // A bucket is its upper bound in seconds, and its cumulative count.
         let p99 = |mut buckets: Vec<(f64, f64)>| {
             buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
-            let rank = 0.99 * buckets.last().filter(|(_, count)| *count > 0.0)?.1;
+            let (_, total) = buckets.last().filter(|(_, count)| *count > 0.0)?;
+            let rank = 0.99 * total;
             let within = buckets.iter().position(|(_, count)| *count >= rank)?;
             let (lower, below) = within.checked_sub(1).map_or((0.0, 0.0), |at| buckets[at]);
             let (upper, count) = buckets[within];

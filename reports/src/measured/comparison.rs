@@ -1,0 +1,228 @@
+//! Compares the figures of two subjects of a benchmark, or of one subject and its stored baseline,
+//! and decides whether there is a regression.
+
+use detsim_measure::benchmark::{COMPARED, Change, Figure, SATURATION, Subject, Unit, compare};
+use detsim_measure::statistics::{Difference, Estimate};
+use detsim_record::Verdict;
+use detsim_record::words::and;
+use serde_json::{Value, json};
+
+use super::layout::Part;
+use super::{interval, show};
+use crate::cells;
+use crate::render::table::{Cell, Table};
+
+/// A comparison of the figures of subject B with those of subject A.
+#[derive(Clone, Debug, Default)]
+pub struct Comparison {
+    /// The titles of A and B.
+    titles: [String; 2],
+    changes: Vec<Change>,
+    /// If A is a stored baseline, the fraction by which B's medians may be worse without counting
+    /// as a regression.
+    tolerance: Option<f64>,
+    /// The names of the figures that the baseline has and B lacks.
+    missing: Vec<String>,
+    /// If A is a baseline, the changes for each zone in which the leader was placed, each with
+    /// its name. The overall medians could hide a regression that affects only one zone.
+    in_zones: Vec<(String, Change)>,
+}
+
+impl Comparison {
+    /// Compares two subjects of one command.
+    pub fn of(a: &Subject, b: &Subject) -> Comparison {
+        Comparison {
+            titles: [a.title(), b.title()],
+            changes: compare(a, b),
+            ..Comparison::default()
+        }
+    }
+
+    /// Compares a subject with a stored baseline. `tolerance` is the fraction by which a median may
+    /// get worse.
+    pub fn with_baseline(then: &Subject, now: &Subject, tolerance: f64) -> Comparison {
+        let titles = [format!("{} (baseline)", then.title()), now.title()];
+        let is_missing = |figure: &&Figure| {
+            now.estimate(figure.key).is_none() && then.estimate(figure.key).is_some()
+        };
+        let missing =
+            COMPARED.iter().filter(is_missing).map(|figure| figure.name.to_owned()).collect();
+        let zones_now = now.by_zone();
+        let mut in_zones = Vec::new();
+        for (zone, then) in then.by_zone() {
+            if zones_now.len() > 1
+                && let Some(now) = zones_now.get(zone)
+            {
+                for change in compare(&then, now) {
+                    in_zones.push((
+                        format!("{} with the leader in {zone}", change.figure.name),
+                        change,
+                    ));
+                }
+            }
+        }
+        Comparison {
+            titles,
+            changes: compare(then, now),
+            tolerance: Some(tolerance),
+            missing,
+            in_zones,
+        }
+    }
+
+    fn names(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
+        self.changes
+            .iter()
+            .filter(|change| is_selected(change))
+            .map(|change| change.figure.name.to_owned())
+            .collect()
+    }
+
+    fn names_in_zones(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
+        self.in_zones
+            .iter()
+            .filter(|(_, change)| is_selected(change))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// The figures that are worse than in the baseline by more than the tolerance. Single zones are
+    /// named only if the overall medians show no regression.
+    fn regressions(&self) -> Vec<String> {
+        let Some(tolerance) = self.tolerance else { return Vec::new() };
+        let is_regression = |change: &Change| change.is_regression(tolerance);
+        let overall = self.names(is_regression);
+        if overall.is_empty() { self.names_in_zones(is_regression) } else { overall }
+    }
+
+    /// The figures that look like a regression in one zone, but have too few runs there to prove
+    /// it. They matter only if no regression is proven.
+    fn possible_regressions(&self) -> Vec<String> {
+        match self.tolerance {
+            Some(tolerance) if self.regressions().is_empty() => self.names_in_zones(|change| {
+                change.difference == Difference::TooFewSamples
+                    && change.is_worse_throughout(tolerance)
+            }),
+            _ => Vec::new(),
+        }
+    }
+
+    fn has_too_few_runs(&self) -> bool {
+        self.changes.iter().all(|change| change.difference == Difference::TooFewSamples)
+    }
+
+    /// The verdict of a comparison with a baseline, or `None` if there is no objection. If the runs
+    /// are too few to reveal any regression, the verdict is undecided, so that the benchmark does
+    /// not pass by default.
+    pub fn verdict(&self) -> Option<Verdict> {
+        let cannot_compare = self.tolerance.is_some() && self.has_too_few_runs();
+        if !self.regressions().is_empty() {
+            Some(Verdict::Unmet)
+        } else if cannot_compare
+            || !self.missing.is_empty()
+            || !self.possible_regressions().is_empty()
+        {
+            Some(Verdict::Undecided)
+        } else {
+            None
+        }
+    }
+
+    /// Says in which figures B is better or worse than A.
+    pub fn conclusion(&self) -> String {
+        if self.has_too_few_runs() {
+            return "There are too few runs to show any difference: use 10 seeds on each side."
+                .to_owned();
+        }
+        let mut sentences = Vec::new();
+        let mut say = |begins: &str, names: Vec<String>| {
+            if !names.is_empty() {
+                sentences.push(format!("{begins} {}.", and(names)));
+            }
+        };
+        say("B lacks the baseline's figures for", self.missing.clone());
+        say("More seeds are needed to decide whether B is worse in", self.possible_regressions());
+        say("B is better in", self.names(|change| change.is_worse() == Some(false)));
+        say("B is worse in", self.names(|change| change.is_worse() == Some(true)));
+        if let Some(tolerance) = self.tolerance {
+            let tolerance = show(Unit::Share, 100.0 * tolerance);
+            say(&format!("This is a regression of more than {tolerance} in"), self.regressions());
+        }
+        if sentences.is_empty() {
+            return "A and B show no significant difference.".to_owned();
+        }
+        sentences.join(" ")
+    }
+
+    /// The comparison as a part of a report: its conclusion, and a table of all figures.
+    pub(super) fn part(&self) -> Part {
+        let mut table = Table::new(["median"])
+            .numbers(["A", "95% interval", "B", "95% interval", "B/A"])
+            .texts([""]);
+        for change in &self.changes {
+            let [[a, a_interval], [b, b_interval]] =
+                change.estimates.map(|estimate| estimate_cells(&change.figure, &estimate));
+            let is_worse = change.is_worse();
+            let ratio = change.ratio();
+            // A ratio of zero or infinity says nothing, and an insignificant one would mislead.
+            let ratio = if ratio.is_normal() && is_worse.is_some() {
+                format!("{ratio:.2}")
+            } else {
+                String::new()
+            };
+            let result = Cell::from(result(change)).class(match is_worse {
+                Some(true) => "unmet",
+                Some(false) => "passed",
+                None => "skipped",
+            });
+            table.row(cells![change.figure.name, a, a_interval, b, b_interval, ratio, result]);
+        }
+        let [a, b] = &self.titles;
+        Part {
+            heading: "B against A".to_owned(),
+            answer: vec![self.conclusion(), format!("A is {a}"), format!("B is {b}")],
+            tables: vec![table],
+        }
+    }
+
+    /// The comparison as an element of the JSON export.
+    pub(super) fn json(&self) -> Value {
+        let figures = Value::from_iter(self.changes.iter().map(|change| {
+            let [a, b] = change.estimates;
+            json!({
+                "figure": change.figure.key, "a": a, "b": b,
+                "ratio": change.ratio(), "result": result(change),
+            })
+        }));
+        let [a, b] = &self.titles;
+        json!({"a": a, "b": b, "figures": figures, "conclusion": self.conclusion()})
+    }
+}
+
+fn result(change: &Change) -> &'static str {
+    match change.is_worse() {
+        Some(true) => "worse",
+        Some(false) => "better",
+        None if change.difference == Difference::TooFewSamples => "too few runs",
+        None => "no difference shown",
+    }
+}
+
+/// Formats a median and its confidence interval. If there are too few runs for an interval, the
+/// range of the samples is shown in parentheses instead.
+fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
+    let show = |value: f64| match value {
+        0.0 if figure.unit == Unit::Time => "none".to_owned(),
+        0.0 if figure.key == SATURATION => "below the ramp".to_owned(),
+        _ => show(figure.unit, value),
+    };
+    let (low, high) = estimate.interval;
+    let interval = if estimate.is_confident {
+        interval(estimate, &show)
+    } else if low == high {
+        String::new()
+    } else {
+        format!("({})", interval(estimate, &show))
+    };
+    [show(estimate.median), interval]
+}

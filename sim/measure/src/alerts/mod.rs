@@ -51,10 +51,14 @@ const ALERTS: [Alert; 13] = [
         minutes: 20,
         query: "min(up) == 0 or max(sum by (To) (rate(etcd_network_peer_sent_failures_total[2m]))) > 0.01",
         holds: |series, at| {
-            let failures = series.increases("etcd_network_peer_sent_failures_total", at, 2);
+            let mut by_peer: BTreeMap<&str, f64> = BTreeMap::new();
+            for (name, increase) in series.increases("etcd_network_peer_sent_failures_total", at, 2)
+            {
+                *by_peer.entry(name.label("To")).or_default() += increase;
+            }
             // The threshold is 0.01 failures a second, over the window of 120 seconds.
             series.values("up", at).any(|up| up == 0.0)
-                || failures.map(|(_, increase)| increase).sum::<f64>() > 0.01 * 120.0
+                || by_peer.values().any(|failures| *failures > 0.01 * 120.0)
         },
     },
     Alert {

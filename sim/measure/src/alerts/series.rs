@@ -220,3 +220,28 @@ impl Series {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alerts::evaluate;
+
+    /// Whether `etcdMembersDown` fires if each of two members fails to send to the given peer once
+    /// in two minutes, which alone is below the alert's threshold.
+    fn members_seem_down(peers: [&str; 2]) -> bool {
+        let steps = 0..LATER_SECONDS / STEP_SECONDS;
+        let samples = Vec::from_iter(steps.map(|step| Some((step * STEP_SECONDS) as f64 / 120.0)));
+        let all = peers.iter().enumerate().map(|(member, peer)| {
+            let text = format!("etcd_network_peer_sent_failures_total{{To={peer}}}");
+            (Name { member, text }, samples.clone())
+        });
+        let fired = evaluate(&Series { begins_seconds: 0, all: all.collect() });
+        fired.iter().any(|alert| alert.name == "etcdMembersDown")
+    }
+
+    #[test]
+    fn failures_to_send_add_up_only_for_the_same_peer() {
+        assert!(members_seem_down(["a", "a"]));
+        assert!(!members_seem_down(["a", "b"]));
+    }
+}

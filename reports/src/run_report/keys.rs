@@ -130,7 +130,9 @@ fn written(txn: &Txn, reply: &TxnReply, writes: &mut Vec<(Blob, Option<Blob>)>) 
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     for (op, reply) in branch.iter().zip(&reply.responses) {
         match (op, reply) {
-            (TxnOp::Put(put), _) => writes.push((put.key.clone(), Some(put.value.clone()))),
+            (TxnOp::Put(put), _) if !put.ignore_value => {
+                writes.push((put.key.clone(), Some(put.value.clone())))
+            }
             (TxnOp::DeleteRange(delete), TxnOpReply::DeleteRange { deleted, prev_kvs, .. }) => {
                 if *deleted > 0 && delete.range_end.is_empty() {
                     writes.push((delete.key.clone(), None));
@@ -265,6 +267,7 @@ fn never_seen(keys: &mut Keys, doubtful: Doubtful) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use detsim_record::Put;
     use detsim_record::samples::{History, stale_read};
 
     #[test]
@@ -298,6 +301,17 @@ mod tests {
         assert_eq!((write.revision, write.op, write.is_acknowledged), (2, Some(put), false));
         assert_eq!(write.readers, [get]);
         assert_eq!(keys[&Blob::text("k")].len(), 1);
+    }
+
+    #[test]
+    fn a_put_that_keeps_the_value_is_not_listed_as_writing_an_empty_one() {
+        let put = Put { key: Blob::text("k"), ignore_value: true, ..Put::default() };
+        let txn = Txn { success: vec![TxnOp::Put(put)], ..Txn::default() };
+        let responses = vec![TxnOpReply::Put { revision: 2, prev_kv: None }];
+        let reply = TxnReply { succeeded: true, responses };
+        let mut writes = Vec::new();
+        written(&txn, &reply, &mut writes);
+        assert_eq!(writes, []);
     }
 
     #[test]

@@ -59,12 +59,16 @@ pub struct Traits {
 }
 
 impl Traits {
-    /// Adds a run.
+    /// Adds a run. A skipped run neither passed nor failed, so it is ignored.
     pub fn add(&mut self, run: &SeedResult) {
         let summary = &run.summary;
-        let failure = summary.has_failed().then(|| summary.failure().to_owned());
-        let sample =
-            failure.map_or(&mut self.passed, |signature| self.failed.entry(signature).or_default());
+        let sample = if summary.has_failed() {
+            self.failed.entry(summary.failure().to_owned()).or_default()
+        } else if summary.was_skipped() {
+            return;
+        } else {
+            &mut self.passed
+        };
         sample.runs += 1;
         let names = run.features.iter().chain(&run.goals).chain(&run.requests);
         for name in BTreeSet::from_iter(names) {
@@ -194,6 +198,13 @@ mod tests {
              failure, and in 0 of 90 that passed\n"
         );
         assert!(section(&runs).0.contains("<td>pre-vote false</td><td class=\"n\">10 of 10"));
+    }
+
+    #[test]
+    fn a_skipped_run_does_not_count_as_passed() {
+        let mut runs = runs(|_| Vec::new());
+        runs[1].summary.verdict = detsim_record::Verdict::Skipped;
+        assert_eq!(traits(runs).passed.runs, 89);
     }
 
     #[test]

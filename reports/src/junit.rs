@@ -2,8 +2,6 @@
 //! case per seed. Violations, crashes, failed expectations and undecided runs are JUnit failures.
 //! Problems of the test harness itself are JUnit errors.
 
-use std::fmt::Write;
-
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::seconds;
@@ -12,24 +10,31 @@ use detsim_results::tally::Tally;
 
 use crate::summary::by_scenario_and_world;
 
+const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+/// The ending of the opening tag of a test case that passed. Such an element is empty.
+const PASSED: &str = "/>";
+
+/// The elements that mark a test case that did not pass.
+const FAILURE: &str = "failure";
+const ERROR: &str = "error";
+const SKIPPED: &str = "skipped";
+
 /// Renders all runs as one XML document. The `time` attributes hold CPU time.
 pub fn xml(runs: &[RunSummary]) -> String {
-    let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
     let all: Vec<&RunSummary> = runs.iter().collect();
-    let _ = writeln!(text, "<testsuites name=\"detsim\" {}>", counts(&all));
+    let mut text = format!("{DECLARATION}<testsuites name=\"detsim\" {}>\n", counts(&all));
     for ((scenario, world), runs) in &by_scenario_and_world(runs) {
         let name = attribute(scenario);
-        let _ = writeln!(text, "  <testsuite name=\"{name}\" {}>", counts(runs));
+        text += &format!("  <testsuite name=\"{name}\" {}>\n", counts(runs));
         let tally = Tally::of(runs.iter().copied());
-        text.push_str(&properties(Some(world), &tally));
+        text += &properties(Some(world), &tally);
         for run in runs {
-            case(&mut text, run);
+            text += &case(run);
         }
-        text.push_str(&output(&tally));
-        text.push_str("  </testsuite>\n");
+        text += &output(&tally);
+        text += "  </testsuite>\n";
     }
-    text.push_str("</testsuites>\n");
-    text
+    text + "</testsuites>\n"
 }
 
 /// Renders the exact counts of verdicts as properties. JUnit's own counts are coarser: they include
@@ -40,7 +45,7 @@ fn properties(world: Option<&str>, tally: &Tally) -> String {
     all.extend(tally.counts().map(|(name, count)| (name, count.to_string())));
     let mut text = String::from("    <properties>\n");
     for (name, value) in all {
-        let _ = writeln!(text, "      <property name=\"{name}\" value=\"{}\"/>", attribute(&value));
+        text += &format!("      <property name=\"{name}\" value=\"{}\"/>\n", attribute(&value));
     }
     text + "    </properties>\n"
 }
@@ -89,35 +94,29 @@ pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
         count(|state| matches!(state, CaseResult::Failed { .. })),
         count(|state| matches!(state, CaseResult::Skipped(_)))
     );
-    let mut text = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite {counts}>\n"
-    );
-    text.push_str(&properties(None, tally));
+    let mut text = format!("{DECLARATION}<testsuites {counts}>\n  <testsuite {counts}>\n");
+    text += &properties(None, tally);
     for Case { class, name, state } in cases {
         let class = attribute(class);
         let name = attribute(name);
-        let _ = write!(text, "    <testcase classname=\"{class}\" name=\"{name}\"");
-        let _ = match state {
-            CaseResult::Passed => writeln!(text, "/>"),
-            CaseResult::Skipped(why) => {
-                writeln!(text, "><skipped message=\"{}\"/></testcase>", attribute(why))
-            }
-            CaseResult::Failed { message, details } => writeln!(
-                text,
+        let ending = match state {
+            CaseResult::Passed => PASSED.to_owned(),
+            CaseResult::Skipped(why) => skipped(why),
+            CaseResult::Failed { message, details } => format!(
                 "><failure type=\"{name}\" message=\"{}\">{}</failure></testcase>",
                 attribute(message),
                 content(details)
             ),
         };
+        text += &format!("    <testcase classname=\"{class}\" name=\"{name}\"{ending}\n");
     }
-    text.push_str(&output(tally));
-    text.push_str("  </testsuite>\n</testsuites>\n");
-    text
+    text + &output(tally) + "  </testsuite>\n</testsuites>\n"
 }
 
+/// The attributes that count the test cases of a suite, or of all suites.
 fn counts(runs: &[&RunSummary]) -> String {
     let count = |name| runs.iter().filter(|run| element(run.verdict) == Some(name)).count();
-    let [failures, errors, skipped] = ["failure", "error", "skipped"].map(count);
+    let [failures, errors, skipped] = [FAILURE, ERROR, SKIPPED].map(count);
     let time = seconds(runs.iter().map(|run| run.cpu_ns).sum(), 3);
     format!(
         "tests=\"{}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\" \
@@ -130,50 +129,51 @@ fn counts(runs: &[&RunSummary]) -> String {
 const fn element(verdict: Verdict) -> Option<&'static str> {
     match verdict {
         Verdict::Passed | Verdict::Accepted => None,
-        Verdict::Skipped => Some("skipped"),
+        Verdict::Skipped => Some(SKIPPED),
         Verdict::Undecided
         | Verdict::Unmet
         | Verdict::Liveness
         | Verdict::Crash
-        | Verdict::Safety => Some("failure"),
-        Verdict::Harness => Some("error"),
+        | Verdict::Safety => Some(FAILURE),
+        Verdict::Harness => Some(ERROR),
     }
 }
 
-fn case(text: &mut String, run: &RunSummary) {
-    let class = attribute(&run.scenario);
-    let time = seconds(run.cpu_ns, 3);
-    let _ = write!(
-        text,
-        "    <testcase classname=\"{class}\" name=\"seed {}\" time=\"{time}\"",
-        run.seed
-    );
-    let message = attribute(&run.explanation);
-    match element(run.verdict) {
-        None => text.push_str("/>\n"),
-        Some("skipped") => {
-            let _ = writeln!(text, "><skipped message=\"{message}\"/></testcase>");
-        }
-        Some(element) => {
-            let kind = attribute(run.failure());
-            let mut lines = vec![run.explanation.clone()];
-            lines.extend(run.also.iter().map(|other| format!("also {other}")));
-            if !run.consequences.is_empty() {
-                lines.push(format!(
-                    "consequences: {}",
-                    diagnosis::list(&run.consequences, usize::MAX)
-                ));
-            }
-            lines.push(run.command.clone());
-            lines.extend(run.html_report.clone());
-            let _ = writeln!(
-                text,
-                ">\n      <{element} type=\"{kind}\" message=\"{message}\">{}</{element}>\n    \
-                 </testcase>",
-                content(&lines.join("\n"))
-            );
-        }
+/// The ending of the opening tag of a test case that was skipped, with the rest of the element.
+fn skipped(why: &str) -> String {
+    format!("><skipped message=\"{}\"/></testcase>", attribute(why))
+}
+
+/// Renders one run as a test case.
+fn case(run: &RunSummary) -> String {
+    let ending = match element(run.verdict) {
+        None => PASSED.to_owned(),
+        Some(SKIPPED) => skipped(&run.explanation),
+        Some(element) => format!(
+            ">\n      <{element} type=\"{}\" message=\"{}\">{}</{element}>\n    </testcase>",
+            attribute(run.failure()),
+            attribute(&run.explanation),
+            content(&details(run))
+        ),
+    };
+    format!(
+        "    <testcase classname=\"{}\" name=\"seed {}\" time=\"{}\"{ending}\n",
+        attribute(&run.scenario),
+        run.seed,
+        seconds(run.cpu_ns, 3)
+    )
+}
+
+/// Explains a failed run, and says how to replay it and where its report is.
+fn details(run: &RunSummary) -> String {
+    let mut lines = vec![run.explanation.clone()];
+    lines.extend(run.also.iter().map(|other| format!("also {other}")));
+    if !run.consequences.is_empty() {
+        lines.push(format!("consequences: {}", diagnosis::list(&run.consequences, usize::MAX)));
     }
+    lines.push(run.command.clone());
+    lines.extend(run.html_report.clone());
+    lines.join("\n")
 }
 
 /// Escapes element content. XML cannot hold most control characters, so they become code points.
@@ -187,7 +187,7 @@ fn content(text: &str) -> String {
             '"' => escaped.push_str("&quot;"),
             '\n' | '\t' => escaped.push(character),
             _ if character.is_control() || matches!(character, '\u{fffe}' | '\u{ffff}') => {
-                let _ = write!(escaped, "\\u{{{:x}}}", u32::from(character));
+                escaped += &format!("\\u{{{:x}}}", u32::from(character));
             }
             _ => escaped.push(character),
         }

@@ -2,13 +2,12 @@
 
 use maud::{Markup, html};
 
-use detsim_measure::benchmark::Unit;
 use detsim_record::words::{counted, seconds};
 use detsim_results::nights::{FailureHistory, failure_histories, test_title};
 
 use super::Report;
 use super::news::{explanation, label, title};
-use super::trends::{colour, largest};
+use super::trends::{Colour, full_name, largest};
 use crate::cells;
 use crate::measured::show;
 use crate::render::html::{
@@ -27,10 +26,10 @@ impl Report<'_> {
             self.failures().into_iter().partition(|history| history.is_red);
         let mut figures = self.extent();
         figures.extend(night.tally.servers.iter().map(|server| ("server", server.clone())));
-        let colour = colour(self.nights);
+        let colour = Colour::of(self.nights);
         let body = html! {
             header {
-                span class={ "verdict " (class(colour)) } { (colour) }
+                span class={ "verdict " (class(colour)) } { (colour.name()) }
                 h1 { (self.name()) ": " (self.outcome()) }
                 (measurements(&figures))
             }
@@ -81,7 +80,7 @@ impl Report<'_> {
         html! { section {
             h2 { "Trends" }
             p.nights { "Nights " @for (night, colour) in nights.iter().zip(self.colours()) {
-                span class=(class(colour)) title=(colour) { (night.number) } " "
+                span class=(class(colour)) title=(colour.name()) { (night.number) } " "
             } }
             @if failed.iter().flatten().any(|count| *count > 0.0) && nights.len() > 1 {
                 (self.plot("Failures", &failed, &|count| count.to_string()))
@@ -89,10 +88,8 @@ impl Report<'_> {
             @for test in self.tonight().measured.keys() {
                 h3 { "Performance of " (test_title(test)) ": the median of each nightly run" }
                 div.figures { @for series in self.series(test) {
-                    @let unit = series.figure.unit;
-                    @let rate = if unit == Unit::Rate { " rate" } else { "" };
-                    @let name = format!("{}{rate}", series.figure.name);
-                    (self.plot(&name, &series.medians, &|value| show(unit, value)))
+                    @let show = |value| show(series.figure.unit, value);
+                    (self.plot(&full_name(series.figure), &series.medians, &show))
                 } }
             }
         } }
@@ -134,7 +131,9 @@ impl Report<'_> {
     fn tables(&self) -> Markup {
         let night = self.tonight();
         let mut tests = Table::new(["scenario"]).numbers(["runs"]);
-        night.tests.iter().for_each(|(test, runs)| tests.row(cells![test_title(test), *runs]));
+        for (test, runs) in &night.tests {
+            tests.row(cells![test_title(test), *runs]);
+        }
         let mut nights = Table::default()
             .numbers(["night"])
             .texts(["verdict"])
@@ -144,7 +143,7 @@ impl Report<'_> {
             let cpu = seconds(night.cpu_ns, 0);
             nights.row(cells![
                 night.number,
-                colour,
+                colour.name(),
                 night.runs(),
                 night.failures.len() as u64,
                 cpu,
@@ -163,6 +162,7 @@ impl Report<'_> {
     }
 }
 
-fn class(colour: &str) -> &'static str {
-    if colour == "green" { "passed" } else { "safety" }
+/// The CSS class of a verdict that has this colour.
+fn class(colour: Colour) -> &'static str {
+    if colour == Colour::Green { "passed" } else { "safety" }
 }

@@ -76,17 +76,18 @@ impl Report<'_> {
         for history in &self.failures() {
             let kind = if history.is_red { "error" } else { "warning" };
             let title = escaped(&format!("{} ({})", title(history), label(history)));
+            // In a property, GitHub also gives colons and commas a meaning.
             let title = title.replace(':', "%3A").replace(',', "%2C");
             let message =
                 escaped(&format!("{}\n{}", history.failure.explanation, history.failure.command));
             text += &format!("::{kind} title={title}::{message}\n");
         }
-        text.extend(
-            self.tonight().harness_faults().map(|fault| format!("::error::{}\n", escaped(fault))),
-        );
-        text.extend(
-            self.warnings.iter().map(|warning| format!("::warning::{}\n", escaped(warning))),
-        );
+        for fault in self.tonight().harness_faults() {
+            text += &format!("::error::{}\n", escaped(fault));
+        }
+        for warning in &self.warnings {
+            text += &format!("::warning::{}\n", escaped(warning));
+        }
         text
     }
 }

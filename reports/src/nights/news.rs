@@ -7,6 +7,7 @@ use detsim_results::nights::{
 };
 
 use super::Report;
+use super::trends::Colour;
 
 /// The maximum number of scenarios that one sentence names.
 const NAMED_MAX: usize = 5;
@@ -18,7 +19,10 @@ pub(super) fn title(history: &FailureHistory<'_>) -> String {
     format!("{signature} in {}", test_title(test))
 }
 
-/// Classifies one of tonight's failures as `muted`, `recurring`, `worse`, `new` or `ongoing`.
+/// All results of [`label`], in the order in which the heading counts them.
+const LABELS: [&str; 5] = ["new", "recurring", "worse", "ongoing", "muted"];
+
+/// Classifies one of tonight's failures with one of the [`LABELS`].
 pub(super) fn label(history: &FailureHistory<'_>) -> &'static str {
     match (history.state, history.lapse) {
         _ if !history.is_red => "muted",
@@ -77,19 +81,19 @@ impl<'a> Report<'a> {
     /// The reason for the verdict, such as `1 new failure and 2 muted failures` or `no failure`.
     pub(super) fn outcome(&self) -> String {
         let failures = self.failures();
-        let counts =
-            ["new", "recurring", "worse", "ongoing", "muted"].into_iter().filter_map(|word| {
-                let count = failures.iter().filter(|history| label(history) == word).count();
-                (count > 0).then(|| counted(count, &format!("{word} failures")))
-            });
-        let faults = self.tonight().harness_faults().map(str::to_owned);
-        let parts = Vec::from_iter(faults.chain(counts));
+        let mut parts = Vec::from_iter(self.tonight().harness_faults().map(str::to_owned));
+        for word in LABELS {
+            let count = failures.iter().filter(|history| label(history) == word).count();
+            if count > 0 {
+                parts.push(counted(count, &format!("{word} failures")));
+            }
+        }
         if parts.is_empty() { "no failure".to_owned() } else { and(parts) }
     }
 
     /// The verdict in one line: `Night 3: red, 1 new failure`.
     pub fn heading(&self) -> String {
-        format!("{}: {}, {}", self.name(), super::trends::colour(self.nights), self.outcome())
+        format!("{}: {}, {}", self.name(), Colour::of(self.nights).name(), self.outcome())
     }
 
     /// The number of runs, the seeds, the CPU time and the commit, each with its label.
@@ -100,7 +104,9 @@ impl<'a> Report<'a> {
             figures.push(("seeds", format!("{}..{}", night.first_seed, night.next_seed - 1)));
         }
         figures.push(("CPU time", format!("{} s", seconds(night.cpu_ns, 0))));
-        figures.extend((!night.commit.is_empty()).then(|| ("commit", night.commit.clone())));
+        if !night.commit.is_empty() {
+            figures.push(("commit", night.commit.clone()));
+        }
         figures
     }
 
@@ -121,9 +127,13 @@ impl<'a> Report<'a> {
         if !history.failure.needs.is_empty() {
             text += &format!(" It needs {}.", history.failure.needs);
         }
-        let reason =
-            tonight.reason(history.name).filter(|reason| !reason.is_empty() && !history.is_red);
-        text + &reason.map(|reason| format!(" Muted: {reason}")).unwrap_or_default()
+        if !history.is_red
+            && let Some(reason) = tonight.reason(history.name)
+            && !reason.is_empty()
+        {
+            text += &format!(" Muted: {reason}");
+        }
+        text
     }
 
     /// Returns instructions for making the next nightly run green, and the lines that would mute
@@ -155,23 +165,24 @@ impl<'a> Report<'a> {
                 before.iter().any(|then| then.name == now.name && then.state != now.state);
             let baseline =
                 tonight.measured.get(&now.failure.test).map(|measured| measured.baseline);
+            // A regression also ends when a run that had it becomes the baseline.
             let is_accepted = now.name.starts_with(REGRESSION)
                 && earlier.iter().any(|night| {
                     Some(night.number) == baseline && night.failures.contains_key(now.name)
                 });
-            news.extend(match now.state {
+            let title = title(&now);
+            news.push(match now.state {
                 FailureStatus::Resolved if is_news && is_accepted => {
-                    Some(format!("Accepted as the new baseline: {}", title(&now)))
+                    format!("Accepted as the new baseline: {title}")
                 }
-                FailureStatus::Resolved if is_news => Some(format!("Resolved: {}", title(&now))),
-                FailureStatus::Untested if is_news => Some(format!("Not run: {}", title(&now))),
-                FailureStatus::Silent(runs) => Some(format!(
-                    "Not seen since nightly run {}: {}. It counts as resolved after {}",
+                FailureStatus::Resolved if is_news => format!("Resolved: {title}"),
+                FailureStatus::Untested if is_news => format!("Not run: {title}"),
+                FailureStatus::Silent(runs) => format!(
+                    "Not seen since nightly run {}: {title}. It counts as resolved after {}",
                     now.last,
-                    title(&now),
                     counted(runs, "more runs")
-                )),
-                _ => None,
+                ),
+                _ => continue,
             });
         }
         if let Some(last) = earlier.last().filter(|night| !night.tests.is_empty()) {

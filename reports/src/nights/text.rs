@@ -7,7 +7,7 @@ use detsim_results::tally::HEADING;
 
 use super::Report;
 use super::news::{explanation, label, title};
-use super::trends::largest;
+use super::trends::{Colour, largest};
 use crate::cells;
 use crate::measured::show;
 use crate::render::table::{Table, markdown_text};
@@ -85,11 +85,15 @@ impl Report<'_> {
         text += &format.list("Warnings", &[&self.warnings[..], &night.remarks].concat());
         if self.nights.len() > 1 || !night.measured.is_empty() {
             let trends = self.trends(format);
-            text += &format!(
-                "\n{}",
-                if format == Format::Plain { trends.text() } else { trends.markdown() }
-            );
+            text += "\n";
+            text += &if format == Format::Plain { trends.text() } else { trends.markdown() };
         }
+        text + &self.appendix(format)
+    }
+
+    /// Says what was tested and what was covered.
+    fn appendix(&self, format: Format) -> String {
+        let night = self.tonight();
         let [mut tested, limits] = tally_lines(&night.tally, &night.limits);
         let extent = self.extent().into_iter().map(|(name, value)| format!("{name}: {value}"));
         tested.insert(0, Vec::from_iter(extent).join(", "));
@@ -97,22 +101,22 @@ impl Report<'_> {
             let notes = counted(limits.len(), "notes");
             tested.push(format!("the report has {notes} under \"{LIMITS}\""));
         }
-        text += &format.list(HEADING, &tested);
+        let mut text = format.list(HEADING, &tested);
         // A user who passes a patch wants to know which of its lines ran, so both formats show
         // that.
-        let patch = self.code.filter(|lines| lines.changed.is_some()).map(code::summary);
-        text.extend(
-            patch.map(|summary| format.code(&Vec::from_iter(summary.lines().map(str::to_owned)))),
-        );
-        if format == Format::Markdown {
-            let lines = self.code.filter(|lines| lines.changed.is_none()).map(code::summary);
-            let coverage = [self.coverage()].into_iter().chain(lines).collect();
-            for (title, items) in [(LIMITS, limits), ("Coverage", coverage)] {
-                let folded = format!(
-                    "\n<details><summary>{title}</summary>\n\n{}\n</details>\n",
-                    format.items(&items)
-                );
-                text.extend((!items.is_empty()).then_some(folded));
+        let mut coverage = vec![self.coverage()];
+        if let Some(lines) = self.code {
+            let summary = code::summary(lines);
+            if lines.changed.is_some() {
+                text += &format.code(&Vec::from_iter(summary.lines().map(str::to_owned)));
+            } else {
+                coverage.push(summary);
+            }
+        }
+        for (title, items) in [(LIMITS, limits), ("Coverage", coverage)] {
+            if format == Format::Markdown && !items.is_empty() {
+                let items = format.items(&items);
+                text += &format!("\n<details><summary>{title}</summary>\n\n{items}\n</details>\n");
             }
         }
         text
@@ -127,9 +131,11 @@ impl Report<'_> {
         let mut table = Table::new(["trend", &range]).numbers(["tonight"]);
         let [green, red] = if format == Format::Markdown { ['🟩', '🟥'] } else { ['.', 'X'] };
         let colours = &self.colours()[skipped..];
-        let marks: String =
-            colours.iter().map(|colour| if *colour == "green" { green } else { red }).collect();
-        table.row(cells!["verdict", marks, colours[colours.len() - 1]]);
+        let marks: String = colours
+            .iter()
+            .map(|colour| if *colour == Colour::Green { green } else { red })
+            .collect();
+        table.row(cells!["verdict", marks, Colour::of(self.nights).name()]);
         let failed = sparkline(&self.failure_counts()[skipped..]);
         table.row(cells!["failures", failed, tonight.failures.len() as u64]);
         for test in tonight.measured.keys() {

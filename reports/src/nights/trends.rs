@@ -26,15 +26,34 @@ pub fn subject(measured: &Measured) -> Subject {
 
 /// Describes a change, as in `write p99 went from 5ms to 8ms`.
 pub fn describe_change(change: &Change) -> String {
-    let Figure { name, unit, .. } = change.figure;
-    let [then, now] = change.estimates.map(|estimate| show(unit, estimate.median));
-    let rate = if unit == Unit::Rate { " rate" } else { "" };
-    format!("{name}{rate} went from {then} to {now}")
+    let [then, now] = change.estimates.map(|estimate| show(change.figure.unit, estimate.median));
+    format!("{} went from {then} to {now}", full_name(change.figure))
 }
 
-/// Returns `green` if the last of these nightly runs passed, and otherwise `red`.
-pub(super) fn colour(nights: &[Night]) -> &'static str {
-    if verdict(nights) == Verdict::Passed { "green" } else { "red" }
+/// A figure's name outside a table, where `achieved` alone would be unclear.
+pub(super) fn full_name(Figure { name, unit, .. }: Figure) -> String {
+    if unit == Unit::Rate { format!("{name} rate") } else { name.to_owned() }
+}
+
+/// The verdict of a nightly run, as reports show it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Colour {
+    Green,
+    Red,
+}
+
+impl Colour {
+    /// The colour of the last of these nightly runs.
+    pub fn of(nights: &[Night]) -> Colour {
+        if verdict(nights) == Verdict::Passed { Colour::Green } else { Colour::Red }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Colour::Green => "green",
+            Colour::Red => "red",
+        }
+    }
 }
 
 /// The largest finite value of a series, or `floor` if that is larger.
@@ -53,10 +72,10 @@ impl<'a> Report<'a> {
         &self.nights[self.nights.len().saturating_sub(NIGHTS_MAX)..]
     }
 
-    /// The colour (`green` or `red`) of each recent nightly run.
-    pub(super) fn colours(&self) -> Vec<&'static str> {
+    /// The colour of each recent nightly run.
+    pub(super) fn colours(&self) -> Vec<Colour> {
         let all = self.nights.len();
-        (all - self.recent().len()..all).map(|last| colour(&self.nights[..=last])).collect()
+        (all - self.recent().len()..all).map(|last| Colour::of(&self.nights[..=last])).collect()
     }
 
     /// The trends of a measured test. Figures that are always zero, as errors usually are, are

@@ -39,9 +39,15 @@ pub struct Content {
     pub changes: u64,
     leases: u64,
     version: Option<String>,
-    /// Key prefixes, each with its number of live keys and the total bytes of their values. The
-    /// prefix with the most keys comes first.
-    prefixes: Vec<(String, (u64, u64))>,
+    /// The key prefixes, of which the one with the most keys comes first.
+    prefixes: Vec<(String, Sums)>,
+}
+
+/// The totals over the live keys with one prefix.
+#[derive(Clone, Debug, Default)]
+struct Sums {
+    keys: u64,
+    value_bytes: u64,
 }
 
 impl Content {
@@ -57,14 +63,14 @@ impl Content {
                 live.insert(key, change.kv.value.0.len());
             }
         }
-        let mut prefixes: BTreeMap<&[u8], (u64, u64)> = BTreeMap::new();
+        let mut by_prefix: BTreeMap<&[u8], Sums> = BTreeMap::new();
         for (key, value_bytes) in &live {
-            let (keys, bytes) = prefixes.entry(prefix(key)).or_default();
-            *keys += 1;
-            *bytes += *value_bytes as u64;
+            let sums = by_prefix.entry(prefix(key)).or_default();
+            sums.keys += 1;
+            sums.value_bytes += *value_bytes as u64;
         }
-        let mut prefixes = Vec::from_iter(prefixes);
-        prefixes.sort_by_key(|(_, (keys, _))| std::cmp::Reverse(*keys));
+        let mut prefixes = Vec::from_iter(by_prefix);
+        prefixes.sort_by_key(|(_, sums)| std::cmp::Reverse(sums.keys));
         let largest = prefixes.into_iter().take(PREFIXES_MAX);
         Content {
             size_bytes,
@@ -81,14 +87,12 @@ impl Content {
 
     pub(super) fn section(&self) -> Markup {
         let mut table = Table::new(["prefix"]).numbers(["live keys", "bytes of values"]);
-        for (prefix, (keys, bytes)) in &self.prefixes {
-            table.row(cells![
-                if prefix.is_empty() { "(none)" } else { prefix.as_str() },
-                *keys,
-                *bytes
-            ]);
+        let mut rest = self.live_keys;
+        for (prefix, sums) in &self.prefixes {
+            let name = if prefix.is_empty() { "(none)" } else { prefix };
+            table.row(cells![name, sums.keys, sums.value_bytes]);
+            rest -= sums.keys;
         }
-        let rest = self.live_keys - self.prefixes.iter().map(|(_, (keys, _))| keys).sum::<u64>();
         if rest > 0 {
             table.note(format!("and {} under other prefixes", counted(rest, "keys")));
         }
@@ -152,6 +156,8 @@ mod tests {
         let changes = changes.map(change).to_vec().into();
         let content = Content::of(&Imported { changes, ..Imported::default() }, 0);
         assert_eq!(content.live_keys, 3);
-        assert_eq!(content.prefixes, [("/r/pods/".to_owned(), (2, 6)), (String::new(), (1, 2))]);
+        let rows =
+            content.prefixes.iter().map(|(name, sums)| (&**name, sums.keys, sums.value_bytes));
+        assert_eq!(Vec::from_iter(rows), [("/r/pods/", 2, 6), ("", 1, 2)]);
     }
 }

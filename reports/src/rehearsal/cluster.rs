@@ -46,10 +46,12 @@ pub struct KnownSetting {
 }
 
 impl MemberSettings {
+    /// One line with the member's name, its source, and its settings of [`OVERVIEW`].
     fn overview(&self) -> String {
         let part = |(flag, heading): &(&str, &str)| {
             let KnownSetting { value, origin, .. } =
                 self.settings.iter().find(|setting| setting.flag == *flag)?;
+            // The source begins with the origin of most settings, so only the exceptions are marked.
             let mark = if self.source.starts_with(origin) {
                 String::new()
             } else {

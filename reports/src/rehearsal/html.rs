@@ -13,10 +13,24 @@ const STYLE: &str = concat!(
     include_str!("rehearsal.css")
 );
 
+/// The full width of a bar, as a multiple of the limit. `rehearsal.css` draws the limit accordingly.
+const BAR_MAX: f64 = 1.5;
+
+/// The CSS class that gives an outcome its colour.
+fn class(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Skipped => "rest",
+        Outcome::Passed => "passed",
+        Outcome::Allowed => "accepted",
+        Outcome::Warning | Outcome::Undecided => "undecided",
+        Outcome::Failed => "safety",
+    }
+}
+
 fn decision(decision: &Decision) -> Markup {
     html! { li {
         h3 {
-            span.(decision.outcome.words().1) { (decision.label()) }
+            span.(class(decision.outcome)) { (decision.label()) }
             " " (prose(&decision.heading()))
         }
         dl {
@@ -28,7 +42,7 @@ fn decision(decision: &Decision) -> Markup {
     } }
 }
 
-/// Draws a step's outage as a bar. The full width represents 1.5 times the limit.
+/// Draws a step's outage as a bar.
 fn bar(row: &Row, limit: Duration) -> Markup {
     let Some(outage) = row.outage else { return html! { td {} td {} } };
     let share = outage.share(limit);
@@ -37,7 +51,7 @@ fn bar(row: &Row, limit: Duration) -> Markup {
         Some(_) if row.outcome <= Outcome::Warning => "within",
         _ => "unjudged",
     };
-    let width = format!("width: {:.1}%", share.min(1.5) / 1.5 * 100.0);
+    let width = format!("width: {:.1}%", share.min(BAR_MAX) / BAR_MAX * 100.0);
     html! {
         td.track { div.(class) style=(width) {} }
         td.safety[class == "over"] { (outage.words()) }
@@ -45,10 +59,9 @@ fn bar(row: &Row, limit: Duration) -> Markup {
 }
 
 fn result(row: &Row) -> Markup {
-    let (word, class) = row.outcome.words();
     html! { td {
         p {
-            span.(class) { (word) }
+            span.(class(row.outcome)) { (row.outcome.name()) }
             @if let Some(run) = &row.run {
                 ": " a href=(address(&run.html_report)) { "timeline" }
                 ", " a href=(address(&run.scenario)) title=(run.command) { "scenario" }
@@ -84,18 +97,14 @@ impl Report {
         } }
     }
 
-    /// Renders a table of the steps that need attention or, if `need_attention` is false, of those
-    /// that passed or were skipped.
-    fn steps(&self, need_attention: bool) -> Markup {
-        let is_meant = |(row, after): &&(Row, Option<&Row>)| {
-            (row.outcome.max(after.unwrap_or(row).outcome) > Outcome::Passed) == need_attention
-        };
-        html! { @if self.pairs().iter().any(|pair| is_meant(&pair)) { table.steps {
+    /// Renders a table of some of the [`Report::pairs`].
+    fn steps(&self, pairs: &[(Row, Option<&Row>)]) -> Markup {
+        html! { @if !pairs.is_empty() { table.steps {
             tr {
                 th { "step" } th { "as it is" }
                 @if !self.after.is_empty() { th { "with the changes" } }
             }
-            @for (row, after) in self.pairs().iter().filter(is_meant) { tr {
+            @for (row, after) in pairs { tr {
                 td { p { strong { (row.name) } } p.rest { (row.story) } }
                 (result(row))
                 @if let Some(after) = after { (result(after)) }
@@ -145,11 +154,14 @@ impl Report {
     /// Renders the self-contained HTML report.
     pub fn html(&self) -> String {
         let title = format!("Rehearsal of {}", self.subject);
-        let worst = self.worst();
+        let (notable, quiet): (Vec<_>, Vec<_>) =
+            self.pairs().into_iter().partition(|(row, after)| {
+                row.outcome.max(after.unwrap_or(row).outcome) > Outcome::Passed
+            });
         let body = html! {
             header {
                 h1 { (title) }
-                p.verdict.(worst.words().1) { (prose(&self.answer())) }
+                p.verdict.(class(self.worst())) { (prose(&self.answer())) }
                 p { (self.verdict()) }
                 @if let Some(after) = self.verdict_after() { p { (after) } }
                 p.rest { (self.cluster.summary) }
@@ -160,8 +172,11 @@ impl Report {
                 (self.outages())
                 section.scrolls {
                     h2 { "Steps" }
-                    (self.steps(true))
-                    details { summary { "Steps that passed or were skipped" } (self.steps(false)) }
+                    (self.steps(&notable))
+                    details {
+                        summary { "Steps that passed or were skipped" }
+                        (self.steps(&quiet))
+                    }
                 }
                 (self.cluster.section())
                 (folded_list("How the simulated cluster differs from yours", &self.changes))

@@ -82,7 +82,7 @@ pub struct Decision {
 
 impl Decision {
     fn label(&self) -> &'static str {
-        if self.loses_data { "data loss" } else { self.outcome.words().0 }
+        if self.loses_data { "data loss" } else { self.outcome.name() }
     }
 
     /// The lines below the title, each with a label such as `why` or `patch`.
@@ -93,9 +93,10 @@ impl Decision {
             ("by hand", &self.by_hand),
             ("note", &self.procedure),
         ];
-        let mut all = Vec::from_iter(
-            kinds.iter().flat_map(|(kind, lines)| lines.iter().map(|line| (*kind, line.clone()))),
-        );
+        let mut all = Vec::new();
+        for (kind, lines) in kinds {
+            all.extend(lines.iter().map(|line| (kind, line.clone())));
+        }
         if self.follows_patch {
             all.push((
                 "note",
@@ -159,6 +160,7 @@ impl Patch {
             None => ("was not rehearsed, because no cluster starts from your files.", &[][..]),
         };
         let mut all = vec![format!("Making these changes on a running cluster {verdict}")];
+        // A rollout that failed has no steps, and the patch must then not be recommended.
         if self.rollout.is_some() && steps.is_empty() {
             return all;
         }
@@ -167,9 +169,9 @@ impl Patch {
         } else {
             ""
         };
-        all.extend(
-            self.command.iter().map(|command| format!("Apply the patch with `{command}`.{others}")),
-        );
+        if let Some(command) = &self.command {
+            all.push(format!("Apply the patch with `{command}`.{others}"));
+        }
         all.extend(steps.iter().cloned());
         all
     }
@@ -225,20 +227,20 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// All outcomes, the worst first.
     const ALL: [Outcome; 6] = {
         use Outcome::*;
         [Failed, Undecided, Warning, Allowed, Passed, Skipped]
     };
 
-    /// The outcome's name, and its CSS class in the HTML report.
-    const fn words(self) -> (&'static str, &'static str) {
+    const fn name(self) -> &'static str {
         match self {
-            Outcome::Skipped => ("skipped", "rest"),
-            Outcome::Passed => ("passed", "passed"),
-            Outcome::Allowed => ("allowed", "accepted"),
-            Outcome::Warning => ("warning", "undecided"),
-            Outcome::Undecided => ("undecided", "undecided"),
-            Outcome::Failed => ("failed", "safety"),
+            Outcome::Skipped => "skipped",
+            Outcome::Passed => "passed",
+            Outcome::Allowed => "allowed",
+            Outcome::Warning => "warning",
+            Outcome::Undecided => "undecided",
+            Outcome::Failed => "failed",
         }
     }
 }
@@ -277,7 +279,8 @@ pub struct Row {
 pub enum Lost {
     /// No write was lost.
     Nothing,
-    /// The writes between a backup and its restore were lost. The number is how many clients made.
+    /// The writes between a backup and its restore were lost. The number counts those that
+    /// clients made in that time.
     SinceBackup(usize),
     /// Acknowledged writes that should have survived were lost.
     Acknowledged,
@@ -298,11 +301,13 @@ impl Lost {
 
 /// The files of a run, relative to the report, and the command that replays it.
 #[derive(Clone, Debug, Serialize)]
-#[allow(missing_docs)]
 pub struct Replay {
+    /// The path of the scenario.
     pub scenario: String,
+    /// The path of the run's HTML report.
     #[serde(rename = "page")]
     pub html_report: String,
+    /// The command that replays the run.
     pub command: String,
 }
 
@@ -316,8 +321,11 @@ impl Row {
                 self.outages.iter().map(|(class, outage)| format!("{class} {}", outage.words()));
             sentences.push(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
         }
-        let lost = self.lost.filter(|lost| *lost != Lost::Nothing);
-        sentences.extend(lost.map(|lost| format!("Lost: {}.", lost.words())));
+        if let Some(lost) = self.lost
+            && lost != Lost::Nothing
+        {
+            sentences.push(format!("Lost: {}.", lost.words()));
+        }
         sentences.extend(self.note.clone());
         sentences
     }
@@ -337,8 +345,8 @@ impl Report {
     /// The overall result in one or two sentences. Every format of the report begins with it.
     pub fn answer(&self) -> String {
         let worst = self.worst();
-        let losses = self.decisions.iter().filter(|decision| decision.loses_data).count();
-        let risk = if losses > 0 { " The cluster can lose acknowledged writes." } else { "" };
+        let loses_data = self.decisions.iter().any(|decision| decision.loses_data);
+        let risk = if loses_data { " The cluster can lose acknowledged writes." } else { "" };
         match &self.rollout {
             Some(rollout) => format!("The change {}", rollout.verdict),
             None if worst >= Outcome::Warning => {
@@ -402,7 +410,7 @@ impl Report {
             let outages = row.outages.iter().map(|(class, summary)| (*class, outage(*summary)));
             json!({
                 "step": row.name,
-                "outcome": row.outcome.words().0,
+                "outcome": row.outcome,
                 "seen": row.seen,
                 "note": row.note,
                 "outage": row.outage.map(outage),
@@ -434,7 +442,7 @@ impl Report {
     /// Renders JUnit XML with a test case for each step. A warning is a failure only if
     /// `is_strict`.
     pub fn junit(&self, is_strict: bool) -> String {
-        let case = |row: &'_ Row| {
+        let case = |row: &Row| {
             let mut lines = self.findings(row);
             lines.extend(row.run.iter().map(|run| run.command.clone()));
             let message = lines.first().cloned().unwrap_or_default();
@@ -452,10 +460,11 @@ impl Report {
     }
 }
 
+/// Counts the steps by outcome, the worst first: `1 failed, 9 passed`.
 fn count(rows: &[Row]) -> String {
     let counts = Outcome::ALL.iter().filter_map(|outcome| {
         let count = rows.iter().filter(|row| row.outcome == *outcome).count();
-        let word = if *outcome == Outcome::Warning { "with a warning" } else { outcome.words().0 };
+        let word = if *outcome == Outcome::Warning { "with a warning" } else { outcome.name() };
         (count > 0).then(|| format!("{count} {word}"))
     });
     Vec::from_iter(counts).join(", ")

@@ -30,6 +30,7 @@ impl Report {
             lines.push((Rank::Action, heading));
             let mut previous = "";
             for (kind, line) in merged_lines(decision) {
+                // The first line of each kind outranks its repetitions. The patch file has the edits.
                 let rank = match kind {
                     "why" if previous == kind => Rank::Aside,
                     "patch" => Rank::Detail,
@@ -60,6 +61,7 @@ impl Report {
         fitted(lines).join("\n") + "\n"
     }
 
+    /// Names the steps that need attention, and counts all steps by their outcome.
     fn step_lines(&self) -> Vec<(Rank, String)> {
         let mut lines = Vec::new();
         for outcome in Outcome::ALL.into_iter().filter(|outcome| *outcome > Outcome::Passed) {
@@ -68,23 +70,25 @@ impl Report {
                 continue;
             }
             let names = Vec::from_iter(rows.iter().map(|row| row.name)).join(", ");
-            lines.push((Rank::Reason, format!("{:<9} {names}", outcome.words().0)));
-            let shown =
-                rows.iter().find(|row| row.outcome == Outcome::Failed && !row.is_found_by_reading);
-            let run = shown.and_then(|row| row.run.as_ref());
-            lines.extend(run.map(|run| (Rank::Detail, format!("    {}", run.command))));
+            lines.push((Rank::Reason, format!("{:<9} {names}", outcome.name())));
+            // The first step whose run shows a failure gets its replay command.
+            if outcome == Outcome::Failed
+                && let Some(row) = rows.iter().find(|row| !row.is_found_by_reading)
+                && let Some(run) = &row.run
+            {
+                lines.push((Rank::Detail, format!("    {}", run.command)));
+            }
         }
         let limited =
             self.rows.iter().filter(|row| row.limit.is_some() && row.outcome <= Outcome::Warning);
         let outages = limited.filter_map(|row| Some((row.outage?, row.name)));
-        let longest = outages.max_by_key(|(outage, _)| outage.lasts);
-        let longest =
-            longest.map(|(outage, name)| format!("; longest outage {} in {name}", outage.words()));
-        let servers = String::from_iter(self.facts.iter().map(|(_, fact)| format!("; {fact}")));
-        let verdict = format!("{}{}{servers}", self.verdict(), longest.unwrap_or_default());
-        lines.extend(
-            [verdict].into_iter().chain(self.verdict_after()).map(|line| (Rank::Answer, line)),
-        );
+        let mut verdict = self.verdict();
+        if let Some((outage, name)) = outages.max_by_key(|(outage, _)| outage.lasts) {
+            verdict += &format!("; longest outage {} in {name}", outage.words());
+        }
+        verdict.extend(self.facts.iter().map(|(_, fact)| format!("; {fact}")));
+        lines.push((Rank::Answer, verdict));
+        lines.extend(self.verdict_after().map(|line| (Rank::Answer, line)));
         lines
     }
 }
@@ -110,14 +114,16 @@ fn merged_lines(decision: &Decision) -> Vec<(&'static str, String)> {
 
 /// Drops the least important lines until the rest fit on one screen, and keeps their order.
 fn fitted(mut lines: Vec<(Rank, String)>) -> Vec<String> {
-    let total = lines.len();
-    while total > LINES_MAX && lines.len() >= LINES_MAX {
-        let least = (0..lines.len()).max_by_key(|at| lines[*at].0).expect("there are lines");
-        lines.remove(least);
+    if lines.len() > LINES_MAX {
+        // One more line must go, to make room for the note.
+        let more = lines.len() - LINES_MAX + 1;
+        for _ in 0..more {
+            let least = (0..lines.len()).max_by_key(|at| lines[*at].0).expect("there are lines");
+            lines.remove(least);
+        }
+        lines.push((Rank::Answer, format!("The report has {more} more lines:")));
     }
-    let more = total - lines.len();
-    let more = (more > 0).then(|| format!("The report has {more} more lines:"));
-    lines.into_iter().map(|(_, line)| line).chain(more).collect()
+    lines.into_iter().map(|(_, line)| line).collect()
 }
 
 #[cfg(test)]
@@ -126,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_long_text_keeps_its_answer_and_its_last_verdict_and_says_what_it_lacks() {
-        let details = (0..40).map(|it| (Rank::Detail, format!("detail {it}")));
+        let details = (0..40).map(|number| (Rank::Detail, format!("detail {number}")));
         let mut lines = vec![(Rank::Answer, "answer".to_owned())];
         lines.extend(details.chain([(Rank::Answer, "verdict".to_owned())]));
         let shown = fitted(lines);

@@ -3,8 +3,6 @@
 //! Markup is written with `maud`, which escapes every value. Only this module bypasses that, for
 //! styles and scripts that are compiled in, and for JSON.
 
-use std::fmt::Write;
-
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use serde::Serialize;
 
@@ -78,7 +76,7 @@ pub fn address(path: &str) -> String {
         if byte.is_ascii_alphanumeric() || b"/.-_~".contains(&byte) {
             address.push(char::from(byte));
         } else {
-            let _ = write!(address, "%{byte:02X}");
+            address += &format!("%{byte:02X}");
         }
     }
     address

@@ -136,8 +136,7 @@ impl Table {
         }
         let line = |cells: &[Cell]| {
             let cells = cells.iter().zip(&self.columns).zip(&widths);
-            let padded =
-                cells.map(|((cell, column), width)| cell.padded(column.is_numeric, *width));
+            let padded = cells.map(|((cell, column), width)| cell.padded(column, *width));
             format!("{}\n", padded.collect::<Vec<_>>().join("  ").trim_end())
         };
         let rows = self.rows.iter().map(|row| match row {
@@ -255,9 +254,10 @@ impl Cell {
         html! { td class=[class] title=[&self.tooltip] { (self.content()) } }
     }
 
-    fn padded(&self, is_numeric: bool, width: usize) -> String {
+    fn padded(&self, column: &Column, width: usize) -> String {
         let text = &self.text;
-        let padded = if is_numeric { format!("{text:>width$}") } else { format!("{text:width$}") };
+        let padded =
+            if column.is_numeric { format!("{text:>width$}") } else { format!("{text:width$}") };
         match self.colour {
             Some(colour) => format!("\u{1b}[{colour}m{padded}\u{1b}[0m"),
             None => padded,
@@ -303,9 +303,12 @@ pub(crate) fn markdown_text(text: &str) -> String {
 }
 
 fn csv_line(cells: &[Cell]) -> String {
-    let field = |Cell { text, .. }: &Cell| match text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.clone(),
+    let field = |Cell { text, .. }: &Cell| {
+        if text.contains([',', '"', '\n', '\r']) {
+            format!("\"{}\"", text.replace('"', "\"\""))
+        } else {
+            text.clone()
+        }
     };
     Vec::from_iter(cells.iter().map(field)).join(",") + "\n"
 }

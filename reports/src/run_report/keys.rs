@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::observed;
 use crate::story::cited;
 use detsim_record::{
-    Blob, Body, Call, Command, OpId, Operation, Outcome, RunRecord, Txn, TxnOp, TxnOpReply,
-    TxnReply,
+    Blob, Body, Call, Command, DeleteRange, KeyValue, OpId, Operation, Outcome, Put, RunRecord,
+    Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 /// Maximum number of readers listed per write, besides those cited by a finding.
@@ -49,11 +49,18 @@ struct Entry {
     index: u64,
     term: u64,
     op: Option<OpId>,
+    /// See [`Write::by`].
     by: String,
 }
 
+/// Log entries by cluster ID and revision.
+type Entries = BTreeMap<(u64, i64), Entry>;
+
 /// The writes of each key, indexed by cluster ID, revision and value.
 type Rows = BTreeMap<Blob, BTreeMap<(u64, i64, Option<Blob>), Write>>;
+
+/// Keys with the values that a request gave them. A deleted key has no value.
+type Changes = Vec<(Blob, Option<Blob>)>;
 
 /// Builds the history of every key that the run touched. `cited_ids` holds the operations that
 /// findings cite as evidence.
@@ -101,7 +108,7 @@ pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
 }
 
 /// Maps each cluster ID and revision to the log entry that created that revision.
-fn entries(run: &RunRecord) -> BTreeMap<(u64, i64), Entry> {
+fn entries(run: &RunRecord) -> Entries {
     let mut revisions: BTreeMap<(u64, u64), i64> = BTreeMap::new();
     for applied in &run.internals.applied {
         revisions.entry((applied.cluster, applied.index)).or_insert(applied.revision);
@@ -111,6 +118,7 @@ fn entries(run: &RunRecord) -> BTreeMap<(u64, i64), Entry> {
         let at = (committed.cluster, committed.index);
         let Some(revision) = revisions.get(&at) else { continue };
         let before = revisions.range((committed.cluster, 0)..at).next_back();
+        // A new cluster is at revision 1. An entry that did not raise the revision wrote no key.
         if before.map_or(1, |(_, before)| *before) >= *revision {
             continue;
         }
@@ -125,24 +133,32 @@ fn entries(run: &RunRecord) -> BTreeMap<(u64, i64), Entry> {
     entries
 }
 
-/// Appends to `writes` the keys and values that a transaction wrote, according to its response.
-fn written(txn: &Txn, reply: &TxnReply, writes: &mut Vec<(Blob, Option<Blob>)>) {
+/// Appends to `writes` what a transaction wrote, according to its response.
+fn written(txn: &Txn, reply: &TxnReply, writes: &mut Changes) {
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     for (op, reply) in branch.iter().zip(&reply.responses) {
         match (op, reply) {
-            (TxnOp::Put(put), _) if !put.ignore_value => {
-                writes.push((put.key.clone(), Some(put.value.clone())))
-            }
+            (TxnOp::Put(put), _) => writes.extend(put_change(put)),
             (TxnOp::DeleteRange(delete), TxnOpReply::DeleteRange { deleted, prev_kvs, .. }) => {
-                if *deleted > 0 && delete.range_end.is_empty() {
-                    writes.push((delete.key.clone(), None));
-                } else {
-                    writes.extend(prev_kvs.iter().map(|kv| (kv.key.clone(), None)));
-                }
+                deletions(delete, *deleted, prev_kvs, writes);
             }
             (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => written(txn, reply, writes),
             _ => {}
         }
+    }
+}
+
+/// The key and value of a put, or `None` if the request does not show the value.
+fn put_change(put: &Put) -> Option<(Blob, Option<Blob>)> {
+    (!put.ignore_value).then(|| (put.key.clone(), Some(put.value.clone())))
+}
+
+/// Appends to `writes` the keys that the response to a delete shows to be gone.
+fn deletions(delete: &DeleteRange, deleted: i64, prev_kvs: &[KeyValue], writes: &mut Changes) {
+    if deleted > 0 && delete.range_end.is_empty() {
+        writes.push((delete.key.clone(), None));
+    } else {
+        writes.extend(prev_kvs.iter().map(|kv| (kv.key.clone(), None)));
     }
 }
 
@@ -151,14 +167,9 @@ fn acknowledged(rows: &mut Rows, operation: &Operation) {
     let Some(reply) = operation.reply() else { return };
     let mut writes = Vec::new();
     match (&operation.call, &reply.body) {
-        (Call::Put(put), Body::Put { .. }) if !put.ignore_value => {
-            writes.push((put.key.clone(), Some(put.value.clone())));
-        }
+        (Call::Put(put), _) => writes.extend(put_change(put)),
         (Call::DeleteRange(delete), Body::DeleteRange { deleted, prev_kvs }) => {
-            if delete.range_end.is_empty() && *deleted > 0 {
-                writes.push((delete.key.clone(), None));
-            }
-            writes.extend(prev_kvs.iter().map(|kv| (kv.key.clone(), None)));
+            deletions(delete, *deleted, prev_kvs, &mut writes);
         }
         (Call::Txn(txn), Body::Txn(reply)) => written(txn, reply, &mut writes),
         _ => {}
@@ -172,7 +183,7 @@ fn acknowledged(rows: &mut Rows, operation: &Operation) {
 }
 
 /// Adds the writes in the log, including unacknowledged ones.
-fn logged(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64), Entry>) {
+fn logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
     for ((cluster, revision), entry) in entries {
         let Some(operation) = operation(run, entry.op) else { continue };
         let (key, value) = match &operation.call {
@@ -185,7 +196,7 @@ fn logged(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64), Entry
 }
 
 /// Adds a deletion for each key that existed when a range delete covered it.
-fn ranges_deleted(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64), Entry>) {
+fn ranges_deleted(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
     let replied = run.history.operations.iter().filter_map(|operation| {
         let reply = operation.reply()?;
         let deleted_nothing = matches!(reply.body, Body::DeleteRange { deleted: 0, .. });
@@ -199,6 +210,7 @@ fn ranges_deleted(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64
         if delete.range_end.is_empty() {
             continue;
         }
+        // As in etcd, a range that ends with a zero byte has no upper bound.
         let is_inside = |key: &Blob| {
             *key >= delete.key && (delete.range_end.0.as_ref() == [0] || *key < delete.range_end)
         };
@@ -267,7 +279,6 @@ fn never_seen(keys: &mut Keys, doubtful: Doubtful) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detsim_record::Put;
     use detsim_record::samples::{History, stale_read};
 
     #[test]
@@ -276,7 +287,7 @@ mod tests {
         let keys = keys(&run, &BTreeSet::from([OpId(4)]));
         let rows: Vec<(i64, Option<OpId>, bool, usize)> = keys[&Blob::text("x")]
             .iter()
-            .map(|it| (it.revision, it.op, it.is_acknowledged, it.seen))
+            .map(|write| (write.revision, write.op, write.is_acknowledged, write.seen))
             .collect();
         assert_eq!(
             rows,

@@ -19,7 +19,7 @@ pub struct Lanes {
 }
 
 /// The time at which an operation's bar ends. `ended` is the end of the run.
-pub fn until(operation: &Operation, ended: Time) -> Time {
+fn until(operation: &Operation, ended: Time) -> Time {
     match operation.outcome {
         Some(_) => operation.completed.min(ended.max(operation.invoked)),
         None => ended.max(operation.invoked),
@@ -35,12 +35,14 @@ struct OperationSequence {
 
 /// Gives every operation its lane.
 pub fn lanes(operations: &[Operation], ended: Time, cited_ids: &BTreeSet<OpId>) -> Lanes {
-    let mut clients: BTreeMap<(bool, ClientId), Vec<OperationSequence>> = BTreeMap::new();
+    let mut watches: BTreeMap<ClientId, Vec<OperationSequence>> = BTreeMap::new();
+    let mut others = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         let from = operation.invoked;
         let to = until(operation, ended);
         let is_watch = matches!(operation.call, Call::Watch(_));
-        let sequences = clients.entry((is_watch, operation.client)).or_default();
+        let group = if is_watch { &mut watches } else { &mut others };
+        let sequences = group.entry(operation.client).or_default();
         match sequences.iter_mut().find(|sequence| sequence.to <= from) {
             Some(sequence) => {
                 sequence.to = to;
@@ -50,10 +52,8 @@ pub fn lanes(operations: &[Operation], ended: Time, cited_ids: &BTreeSet<OpId>) 
         }
     }
     let mut lanes = Lanes { count: 0, of: vec![0; operations.len()] };
-    let (watches, others): (Vec<_>, Vec<_>) =
-        clients.into_iter().partition(|((is_watch, _), _)| *is_watch);
     for group in [others, watches] {
-        lanes.place(group.into_iter().flat_map(|(_, sequences)| sequences).collect());
+        lanes.place(group.into_values().flatten().collect());
     }
     lanes.raise(cited_ids);
     lanes

@@ -4,10 +4,8 @@
 //! keeps the first line, and then the lines nearest in time to the finding.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use maud::{Markup, html};
-use serde::Serialize;
 
 use crate::render::html::{address, embedded, grouped};
 use detsim_record::names::Names;
@@ -23,9 +21,9 @@ const LINE_BYTES: usize = 32;
 /// A message, or a list of fields, is truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 2_500;
 
-/// A log line as `logs.js` reads it: time in nanoseconds, member, level, message and fields.
-#[derive(Debug, Serialize)]
-struct Row(u64, MemberIndex, LogLevel, String, String);
+/// A log line as `logs.js` reads it: time, member, level, message and fields. It is a JSON array,
+/// because the names of fields would take much of the report's space.
+type Row = (Time, MemberIndex, LogLevel, String, String);
 
 /// Renders the section, which is empty if the run has no logs. `directory` is the path of the log
 /// files, relative to the report.
@@ -38,7 +36,7 @@ pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Marku
         run.primary().or(run.expected.first()).map_or(run.history.ended, |finding| finding.at);
     let of_member = |(member, log)| rows(member, log, names, focus, BYTES_MAX / logs.len());
     let mut rows: Vec<Row> = logs.indexed().flat_map(of_member).collect();
-    rows.sort_by_key(|row| row.0);
+    rows.sort_by_key(|(at, ..)| *at);
     let held = logs.iter().map(|log| log.lines.len() as u64).sum::<u64>();
     let dropped = logs.iter().map(|log| log.dropped).sum::<u64>();
     html! {
@@ -120,7 +118,8 @@ fn rows(
     let mut kept = BTreeMap::new();
     for (_, index) in ranked {
         let row = row(member, &log.lines[index], names);
-        let Some(left) = capacity.checked_sub(LINE_BYTES + row.3.len() + row.4.len()) else {
+        let (.., message, fields) = &row;
+        let Some(left) = capacity.checked_sub(LINE_BYTES + message.len() + fields.len()) else {
             break;
         };
         capacity = left;
@@ -131,16 +130,16 @@ fn rows(
 
 fn row(member: MemberIndex, line: &LogEvent, names: &Names) -> Row {
     // Put the `error` field first, because a narrow window shows only the first fields.
-    let (error, others): (Vec<_>, Vec<_>) =
-        line.fields.iter().partition(|(name, _)| name == "error");
+    let mut sorted = Vec::from_iter(&line.fields);
+    sorted.sort_by_key(|(name, _)| name != "error");
     let mut fields = String::new();
-    for (name, value) in error.into_iter().chain(others) {
+    for (name, value) in sorted {
         let is_word = !value.is_empty() && !value.contains(' ');
         let quote = if is_word { "" } else { "\"" };
-        let _ = write!(fields, " {name}={quote}{value}{quote}");
+        fields += &format!(" {name}={quote}{value}{quote}");
     }
     let shown = |text: &str| words::cut(&names.replace_ids(text), TEXT_CHARS_MAX);
-    Row(line.at.0, member, line.level, shown(&line.message), shown(&fields))
+    (line.at, member, line.level, shown(&line.message), shown(&fields))
 }
 
 #[cfg(test)]
@@ -176,7 +175,7 @@ mod tests {
     fn only_a_log_that_was_cut_says_so() {
         let lines = vec![line(ms(1), "</script><b>")];
         let whole = shown(lines.clone(), 0);
-        assert!(!whole.contains("Cut") && !whole.contains("</script><b>"), "{whole}");
+        assert!(!whole.contains("truncated") && !whole.contains("</script><b>"), "{whole}");
         assert!(whole.contains("a%20b.members/n1.log\">log<"), "{whole}");
         assert!(!whole.contains("data directories"));
         assert!(shown(lines, 5).contains("The 5 oldest lines were not recorded"));

@@ -10,7 +10,7 @@ use detsim_record::{
 /// One version of a key, as an operation observed it.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
-    /// The cluster ID.
+    /// The cluster ID, or 0 if it is not known.
     pub cluster: u64,
     /// The key.
     pub key: &'a Blob,
@@ -41,9 +41,10 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
     }
     for watched in &history.watched {
         let watch = history.operations.get(watched.op.0 as usize);
-        let source = watch
-            .map(|operation| (operation.member, generation(history, operation.member, watched.at)));
-        let cluster = source.and_then(|origin| clusters.get(&origin)).copied().unwrap_or(0);
+        let known = watch.and_then(|watch| {
+            clusters.get(&(watch.member, generation(history, watch.member, watched.at)))
+        });
+        let cluster = known.copied().unwrap_or(0);
         for event in &watched.message.events {
             let value = (!event.is_delete).then_some(&event.kv.value);
             all.push(Seen { value, ..seen(cluster, watched.op, &event.kv) });
@@ -67,7 +68,7 @@ fn seen(cluster: u64, by: OpId, kv: &KeyValue) -> Seen<'_> {
 }
 
 /// The key-value pairs in an operation's response. A keys-only read yields none.
-pub fn kvs(operation: &Operation) -> Vec<&KeyValue> {
+fn kvs(operation: &Operation) -> Vec<&KeyValue> {
     let Some(reply) = operation.reply() else { return Vec::new() };
     let mut found = Vec::new();
     match (&operation.call, &reply.body) {

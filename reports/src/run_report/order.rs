@@ -15,8 +15,11 @@ use detsim_record::{Body, ClientId, LongestOrder, OpId, Operation, Outcome, RunR
 /// The maximum numbers of operations drawn from the order, and of operations pending at its end.
 const DRAWN_MAX: usize = 12;
 const PENDING_MAX: usize = 4;
+/// This many operations of the order are drawn even if the figure becomes too wide.
+const DRAWN_MIN: usize = 2;
 /// The maximum number of operations in the table.
 const LISTED_MAX: usize = 200;
+/// The maximum length of the text in a box.
 const CHARS_MAX: usize = 44;
 
 /// Sizes in pixels: the maximum width of the figure, the width of the column of client names, the
@@ -34,9 +37,12 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
         return Markup::default();
     };
     let count = order.placed.len();
-    let mut figures = (3..=DRAWN_MAX).rev().map(|drawn| Figure::of(run, order, drawn));
-    let figure =
-        figures.find(|figure| figure.width <= WIDTH).unwrap_or_else(|| Figure::of(run, order, 2));
+    let mut figure = Figure::of(run, order, DRAWN_MAX);
+    for drawn in (DRAWN_MIN..DRAWN_MAX).rev() {
+        if figure.width > WIDTH {
+            figure = Figure::of(run, order, drawn);
+        }
+    }
     let listed = order.placed[count.saturating_sub(LISTED_MAX)..].iter().chain([&order.blocked]);
     html! {
         section.order {
@@ -124,6 +130,8 @@ impl Figure {
             order.placed[before..].iter().copied().chain([order.blocked]).collect();
         let mut events = Vec::new();
         let earlier = order.placed[..before].iter().map(|op| operation(run, *op).invoked);
+        // A linearization point is drawn as early as possible: after the invocations of all
+        // operations up to its own.
         let mut at = earlier.max().unwrap_or_default();
         for (rank, op) in path.iter().enumerate() {
             let operation = operation(run, *op);
@@ -242,6 +250,7 @@ fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId>
     let mut sorted: Vec<_> =
         bars.iter_mut().map(|(op, bar)| (operation(run, *op).client, bar)).collect();
     sorted.sort_by_key(|(client, bar)| (*client, bar.left));
+    // The client of each row, and the right edge of the row's last box.
     let mut rows: Vec<(ClientId, usize)> = Vec::new();
     for (client, bar) in sorted {
         let free = rows.iter().position(|(owner, end)| *owner == client && *end < bar.left);
@@ -249,7 +258,7 @@ fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId>
             rows.push((client, 0));
             rows.len() - 1
         });
-        rows[bar.row].1 = bar.right;
+        rows[bar.row] = (client, bar.right);
     }
     rows.into_iter().map(|(client, _)| client).collect()
 }

@@ -10,11 +10,10 @@ use crate::story::{Band, Event, Rule, Story, cited, member_name, rules};
 use crate::{cells, obligations};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
-use detsim_record::words;
-use detsim_record::words::seconds;
+use detsim_record::words::{self, seconds};
 use detsim_record::{
-    Call, Clock, Finding, MemberIndex, OpId, Operation, Outcome, PerMember, RunRecord, Severity,
-    Time,
+    Call, Clock, FaultKind, Finding, MemberIndex, OpId, Operation, Outcome, PerMember, RunRecord,
+    Severity, Time,
 };
 use detsim_results::run_summary::{before_remark, defect_lines, tested, why_not_failed};
 use detsim_results::tally::precautions;
@@ -29,22 +28,21 @@ const PROOF_ROWS: usize = 30;
 /// Renders the scenario, seed, verdict and statistics of the run, and the command that replays it.
 pub fn header(run: &RunRecord, command: &str) -> Markup {
     let verdict = run.verdict.name();
-    let mut measurements = vec![
-        ("seed", run.seed.to_string()),
-        ("world", run.world.clone()),
-        (
-            if run.trace_hash.is_some() { "simulated" } else { "elapsed" },
-            format!("{} s", seconds(run.simulated_ns, 3)),
-        ),
-        ("operations", format!("{}: {}", grouped(run.operations), outcomes(run))),
-    ];
-    if run.source.is_some() {
-        measurements.splice(..3, [("format", run.world.clone())]);
-    }
+    let is_imported = run.source.is_some();
+    let mut measurements = if is_imported {
+        vec![("format", run.world.clone())]
+    } else {
+        vec![("seed", run.seed.to_string()), ("world", run.world.clone())]
+    };
     let servers = tested(run);
     if !servers.is_empty() {
-        measurements.insert(2, ("servers", servers.join(", ")));
+        measurements.push(("servers", servers.join(", ")));
     }
+    if !is_imported {
+        let clock = if run.trace_hash.is_some() { "simulated" } else { "elapsed" };
+        measurements.push((clock, format!("{} s", seconds(run.simulated_ns, 3))));
+    }
+    measurements.push(("operations", format!("{}: {}", grouped(run.operations), outcomes(run))));
     if let Some(cpu) = run.environment.as_ref().and_then(|environment| environment.cpu.clone()) {
         measurements.push(("cpu features", cpu));
     }
@@ -140,9 +138,9 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
             }
             @for (number, rule) in rules(run).iter().enumerate() {
                 @if number == 1 && !rule.is_expected { p.rest { "Its consequences:" } }
+                @let (index, _) = rule.found[0];
                 @let class = if rule.is_expected { "finding expected" } else { "finding found" };
-                details class=(class) id={ "finding-" (rule.found[0].0) }
-                    open[number == 0] {
+                details class=(class) id={ "finding-" (index) } open[number == 0] {
                     (finding(run, rule, story))
                 }
             }
@@ -174,11 +172,11 @@ fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 /// Lists a rule's findings after the first, one per line.
 fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
     let found = &rule.found[1..];
-    let more = rule.count - 1;
-    let unlisted = more - found.len().min(AGAIN_MAX) as u64;
     if found.is_empty() {
         return Markup::default();
     }
+    let more = rule.count - 1;
+    let unlisted = more - found.len().min(AGAIN_MAX) as u64;
     html! {
         details.again {
             summary { (more) " more" }
@@ -251,7 +249,9 @@ pub fn operation_table<'a>(
     let unit = if run.clock() == Clock::Nanoseconds { " (s)" } else { "" };
     let times = [format!("start{unit}"), format!("end{unit}")];
     let mut table = Table::new(["op", "client"]).numbers(times).texts(["call", "outcome"]);
-    operations.for_each(|operation| table.row(row(run, operation, names)));
+    for operation in operations {
+        table.row(row(run, operation, names));
+    }
     table
 }
 
@@ -282,29 +282,28 @@ fn row(run: &RunRecord, operation: &Operation, names: &Names) -> [Cell; 6] {
 fn moment(run: &RunRecord, at: Time, story: &Story) -> String {
     let Story { timelines, bands, .. } = story;
     let at = at.0.min(run.history.ended.0);
-    let mut words: Vec<String> = Vec::new();
+    let mut states = Vec::new();
     for member in run.history.members.indices() {
         let Some(segment) = timelines.at(member, at) else { continue };
-        let is_frozen = bands
-            .iter()
-            .any(|band| band.kind == "pause" && lasts(band, at) && band.members.contains(&member));
-        let mut given = segment.describe(member_name(run, member));
-        if is_frozen {
-            given.push_str(" and is paused");
+        let is_paused = bands.iter().any(|band| {
+            band.kind == FaultKind::Pause.group()
+                && band.lasts_at(at)
+                && band.members.contains(&member)
+        });
+        let mut state = segment.describe(member_name(run, member));
+        if is_paused {
+            state.push_str(" and is paused");
         }
-        words.push(given);
+        states.push(state);
     }
-    let faults = bands.iter().filter(|band| lasts(band, at) && band.kind != "down");
+    let faults = bands.iter().filter(|band| band.lasts_at(at) && band.kind != Band::DOWN);
     let faults: Vec<String> =
         faults.map(|band| format!("{} since {} s", band.what, seconds(band.from, 3))).collect();
     let faults =
         if faults.is_empty() { "no other fault is active".to_owned() } else { faults.join(", ") };
-    let members = if words.is_empty() { String::new() } else { format!("{}; ", words.join(", ")) };
+    let members =
+        if states.is_empty() { String::new() } else { format!("{}; ", states.join(", ")) };
     format!("At that moment: {members}{faults}.")
-}
-
-fn lasts(band: &Band, at: u64) -> bool {
-    band.from <= at && band.to.is_none_or(|to| to > at)
 }
 
 /// Lists what the checkers did and did not check.

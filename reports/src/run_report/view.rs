@@ -1,21 +1,22 @@
 //! Prepares the data that the report's scripts draw, as arrays of numbers and preformatted text.
 //! Times are in nanoseconds. Numbers that JavaScript would round, such as seeds and IDs, are
-//! strings.
+//! strings. Lists that grow with the run hold tuples, which become JSON arrays: the names of fields
+//! would multiply the size of the report.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::keys::Keys;
+use super::keys::{Keys, Write};
 use super::lanes::{self, Lanes};
 use super::observed;
 use crate::story::{Band, Segment, Story, cited, versions};
 use detsim_record::names::Names;
 use detsim_record::{
-    Blob, Call, Clock, Finding, LongestOrder, MemberIndex, OpId, Outcome, RunRecord, Time,
+    Blob, Call, Clock, DataChange, Finding, LongestOrder, MemberIndex, NewData, OpId, Outcome,
+    RunRecord, Time, words,
 };
-use detsim_record::{DataChange, NewData, words};
 
 /// Maximum number of filterable keys per operation.
 const KEYS_PER_OPERATION_MAX: usize = 32;
@@ -23,6 +24,9 @@ const KEYS_PER_OPERATION_MAX: usize = 32;
 /// small enough to share. The more operations there are, the more each is truncated. Operations
 /// that a finding cites are never truncated.
 const TEXT_CHARS_MAX: usize = 2_000_000;
+/// The limits of one description's share of that total. A shorter one would say too little.
+const DESCRIPTION_CHARS_MIN: usize = 40;
+const DESCRIPTION_CHARS_MAX: usize = 400;
 /// If a finding cites no operations, the timeline shows this many nanoseconds before it.
 const BEFORE_NS: u64 = 15_000_000_000;
 
@@ -136,13 +140,13 @@ impl<'a> View<'a> {
     ) -> View<'a> {
         let history = &run.history;
         let indices: BTreeMap<&Blob, usize> = keys.keys().zip(0..).collect();
-        let of = |keys: Vec<&Blob>| -> Vec<usize> {
+        let key_indices = |keys: Vec<&Blob>| -> Vec<usize> {
             keys.into_iter().filter_map(|key| indices.get(key).copied()).collect()
         };
         let lanes = lanes::lanes(&history.operations, history.ended, cited_ids);
         let watched = history.watched.iter().map(|watched| {
             let keys = watched.message.events.iter().map(|event| &event.kv.key);
-            let keys = of(keys.take(KEYS_PER_OPERATION_MAX).collect());
+            let keys = key_indices(keys.take(KEYS_PER_OPERATION_MAX).collect());
             (watched.at.0, watched.op.0, words::message(&watched.message), keys)
         });
         let segments = story.timelines.0.iter().map(|timeline| {
@@ -159,7 +163,7 @@ impl<'a> View<'a> {
             .into_iter()
             .map(|(_, process)| (process.started.0, process.member, process.version()));
         let services = story.services.iter().map(|intervals| {
-            intervals.iter().map(|it| (it.from, it.to, u8::from(it.is_served))).collect()
+            intervals.iter().map(|span| (span.from, span.to, u8::from(span.is_served))).collect()
         });
         let nemesis_events = history.nemesis_events.iter().map(|event| {
             let text = story.names.replace_ids(&words::nemesis_event(event)).into_owned();
@@ -178,7 +182,7 @@ impl<'a> View<'a> {
                 .any(|operation| matches!(operation.call, Call::Foreign { .. })),
             locations: run.source.as_ref().map_or(&[], |source| &source.locations),
             order: run.source.as_ref().and_then(|source| source.order.as_ref()),
-            timelines: segments.filter(|_| run.has_cluster()).collect(),
+            timelines: if run.has_cluster() { segments.collect() } else { Vec::new() },
             services: services.collect(),
             disks: disks(run),
             versions: versions.collect(),
@@ -191,7 +195,7 @@ impl<'a> View<'a> {
             bands: story.bands.iter().map(|band| BandView::of(band, &story.names)).collect(),
             nemesis_events: nemesis_events.collect(),
             lanes: lanes.count,
-            ops: operations(run, &lanes, &story.names, cited_ids, &of),
+            ops: operations(run, &lanes, &story.names, cited_ids, &key_indices),
             watched: watched.collect(),
             keys: key_views(keys),
             findings: findings
@@ -234,10 +238,12 @@ fn operations(
     lanes: &Lanes,
     names: &Names,
     cited_ids: &BTreeSet<OpId>,
-    of: &dyn Fn(Vec<&Blob>) -> Vec<usize>,
+    key_indices: &dyn Fn(Vec<&Blob>) -> Vec<usize>,
 ) -> Operations {
     let mut columns = Operations { lane: lanes.of.clone(), ..Operations::default() };
-    let capacity = (TEXT_CHARS_MAX / 2 / run.history.operations.len().max(1)).clamp(40, 400);
+    // Each operation has two descriptions.
+    let capacity = (TEXT_CHARS_MAX / 2 / run.history.operations.len().max(1))
+        .clamp(DESCRIPTION_CHARS_MIN, DESCRIPTION_CHARS_MAX);
     for operation in &run.history.operations {
         let (outcome, term) = match &operation.outcome {
             Some(Outcome::Ok(reply)) => ('o', reply.header.raft_term),
@@ -260,16 +266,17 @@ fn operations(
         columns.call.push(words::cut(&names.replace_ids(&words::call(&operation.call)), capacity));
         columns.result.push(words::cut(&names.replace_ids(&words::outcome(operation)), capacity));
         columns.term.push(term);
-        columns.keys.push(of(observed::touched(operation, KEYS_PER_OPERATION_MAX)));
+        columns.keys.push(key_indices(observed::touched(operation, KEYS_PER_OPERATION_MAX)));
     }
     columns
 }
 
 fn key_views(keys: &Keys) -> Vec<KeyView> {
+    // The scripts number the known clusters from 1, and use 0 for an unknown one.
     let clusters: BTreeSet<u64> = keys.values().flatten().map(|write| write.cluster).collect();
     let clusters: BTreeMap<u64, usize> =
         clusters.into_iter().filter(|cluster| *cluster != 0).zip(1..).collect();
-    let row = |write: &super::keys::Write| {
+    let row = |write: &Write| {
         let (index, term) = write.entry.unwrap_or((0, 0));
         (
             write.revision,
@@ -284,7 +291,7 @@ fn key_views(keys: &Keys) -> Vec<KeyView> {
             clusters.get(&write.cluster).copied().unwrap_or(0),
         )
     };
-    let view = |(key, writes): (&Blob, &Vec<super::keys::Write>)| KeyView {
+    let view = |(key, writes): (&Blob, &Vec<Write>)| KeyView {
         name: words::blob(key),
         rows: writes.iter().map(row).collect(),
     };

@@ -18,7 +18,7 @@ pub struct Band {
     pub from: u64,
     /// The end time, or `None` if the fault lasts to the end of the run.
     pub to: Option<u64>,
-    /// The fault's `FaultKind::group`, or `down` while a process is not running.
+    /// The fault's `FaultKind::group`, or [`Band::DOWN`].
     pub kind: &'static str,
     /// The index, in the history, of the nemesis event that began the fault.
     pub event: usize,
@@ -41,7 +41,10 @@ pub fn bands(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Band> {
         all.add_downtime(position, timelines);
         let members: Vec<_> = event.fault_events.iter().filter_map(disturbed_disk).collect();
         if all.bands.len() == before && !members.is_empty() {
-            all.bands.push(Band { to: Some(event.at.0), ..all.band(position, "disk", members) });
+            all.bands.push(Band {
+                to: Some(event.at.0),
+                ..all.band(position, FaultKind::Disk.group(), members)
+            });
         }
     }
     for (fault, effect) in &run.history.unended {
@@ -104,7 +107,7 @@ impl Bands<'_> {
                     if event.fault_events.contains(&FaultEvent::Started(member)) {
                         // The member stopped and started within one event, so there is no shutdown
                         // to draw.
-                        (band.kind, band.to) = ("moment", Some(band.from));
+                        band.make_instant();
                     } else {
                         band.what += &format!(": {} shuts down", names(self.run, &[member]));
                     }
@@ -127,13 +130,15 @@ impl Bands<'_> {
         let events = &self.run.history.nemesis_events[position..];
         // `heal` ends a fault one member at a time. Only the last change of an instant is drawn.
         let now = events.iter().take_while(|event| event.at == events[0].at);
-        let changes = now.flat_map(|event| &event.fault_events).filter_map(|change| match change {
-            FaultEvent::Narrows(fault) if fault.id == rest.id => Some(Some(fault)),
-            FaultEvent::Ends { fault, .. } if *fault == rest.id => Some(None),
-            _ => None,
+        let changes = now.flat_map(|event| &event.fault_events).filter(|change| match change {
+            FaultEvent::Narrows(fault) => fault.id == rest.id,
+            FaultEvent::Ends { fault, .. } => *fault == rest.id,
+            _ => false,
         });
-        let is_last = changes.last() == Some(Some(rest));
-        let Some((index, label)) = self.open.get_mut(&rest.id).filter(|_| is_last) else { return };
+        if !matches!(changes.last(), Some(FaultEvent::Narrows(last)) if last == rest) {
+            return;
+        }
+        let Some((index, label)) = self.open.get_mut(&rest.id) else { return };
         self.bands[*index].end(&events[0]);
         *index = self.bands.len();
         let what = format!("{} remains of {label}", targets(self.run, rest));
@@ -152,20 +157,24 @@ impl Bands<'_> {
         if members.is_empty() {
             return;
         }
+        // The processes that exited without having been asked to stop.
         let mut unasked = members.clone();
-        for band in self.bands.iter_mut().filter(|band| band.kind == "stop" && band.to.is_none()) {
-            if members.contains(&band.members[0]) {
+        for band in &mut self.bands {
+            let is_shutting_down = band.kind == FaultKind::Stop.group() && band.to.is_none();
+            if is_shutting_down && members.contains(&band.members[0]) {
                 band.end(event);
                 unasked.retain(|member| *member != band.members[0]);
             }
         }
-        let mut down = self.band(position, "down", members);
+        let mut down = self.band(position, Band::DOWN, members);
         let ups: Option<Vec<u64>> =
             down.members.iter().map(|member| timelines.up_after(*member, down.from)).collect();
         down.to = ups.and_then(|ups| ups.into_iter().max());
-        down.ended_by.extend(down.to.map(|_| "started again"));
+        if down.to.is_some() {
+            down.ended_by = "started again".to_owned();
+        }
         if down.members.iter().all(|host| self.run.history.is_app_done(*host, event.at)) {
-            (down.kind, down.to) = ("moment", Some(down.from));
+            down.make_instant();
         } else if unasked.is_empty() && down.to == Some(down.from) {
             // A graceful restart without downtime needs only the band of its shutdown.
             return;
@@ -175,6 +184,21 @@ impl Bands<'_> {
 }
 
 impl Band {
+    /// The kind of a band during which a process is not running.
+    pub const DOWN: &str = "down";
+    /// The kind of a band that only marks an instant.
+    pub const MOMENT: &str = FaultKind::Operation.group();
+
+    /// Whether the fault is active at this time, in nanoseconds.
+    pub fn lasts_at(&self, at: u64) -> bool {
+        self.from <= at && self.to.is_none_or(|to| to > at)
+    }
+
+    fn make_instant(&mut self) {
+        self.kind = Band::MOMENT;
+        self.to = Some(self.from);
+    }
+
     fn end(&mut self, event: &NemesisEvent) {
         self.to = Some(event.at.0);
         self.ended_by.clone_from(&event.what);

@@ -3,8 +3,6 @@
 //! The evidence consists of branches. A branch repeats the run up to some time, and then continues
 //! with new random choices.
 
-use std::fmt::Write;
-
 use super::{Event, Story};
 use detsim_record::words::seconds;
 use detsim_record::{BranchOutcomes, Certainty, RunRecord};
@@ -28,10 +26,15 @@ const BRANCHES_MIN: u32 = 8;
 const NOTABLE_PER_MILLE: u32 = 300;
 /// Maximum number of events listed around the decisive moment.
 const AROUND_MAX: usize = 12;
-/// How far before and after the decisive moment events are listed, in nanoseconds.
-const AROUND_NS: (u64, u64) = (2_000_000_000, 500_000_000);
+/// How far before and after the decisive moment events are listed, in nanoseconds. Causes precede
+/// that moment, so the first is longer.
+const BEFORE_NS: u64 = 2_000_000_000;
+const AFTER_NS: u64 = 500_000_000;
+/// One character of a bar in the terminal stands for this many thousandths.
+const BAR_PER_MILLE: usize = 50;
 
-/// What a source of randomness controls.
+/// What a source of randomness controls. A source that only another version of detsim knows gets no
+/// explanation.
 pub fn meaning(kind: &str) -> &'static str {
     KINDS.iter().find(|(name, _)| *name == kind).map_or("", |(_, meaning)| meaning)
 }
@@ -58,19 +61,16 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
             at(from)
         )];
     }
-    let first = certainty.moments.first().copied().unwrap_or_default();
-    if from == first {
+    let Some(&earlier) = certainty.moments.iter().rfind(|odds| odds.at < from.at) else {
         return vec![format!(
             "The failure was certain from the beginning: {} branches from {} fail the same way, \
              whatever the random choices.",
             share(from),
             at(from)
         )];
-    }
+    };
     let mut rendered = Vec::new();
     if from.at + AT_ONCE_NS >= certainty.at {
-        let earlier = certainty.moments.iter().rfind(|odds| odds.at < from.at);
-        let earlier = earlier.copied().unwrap_or_default();
         rendered.push(format!(
             "The failure was not certain before it happened, at {} s: {} branches from {} fail the \
              same way.",
@@ -87,19 +87,19 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         share(from)
     );
     let decided = certainty.decided.and_then(|(from, to)| Some((find(from)?, find(to)?)));
-    let Some((before, behind)) = decided else {
+    let Some((before, after)) = decided else {
         return vec![certain, "The risk of failure rose gradually, at no decisive moment.".into()];
     };
     let rise = format!(
         "between {} and {}: {} branches fail from the earlier time, and {} from the later one.",
         at(before),
-        at(behind),
+        at(after),
         share(before),
-        share(behind)
+        share(after)
     );
     // If a later branch still passes, the steepest rise in risk did not decide the outcome.
     let mut open = certainty.moments.iter().filter(|odds| odds.failed < odds.runs);
-    match open.rfind(|odds| odds.at >= behind.at) {
+    match open.rfind(|odds| odds.at >= after.at) {
         None => {
             rendered.extend([certain, format!("The outcome was decided {rise}")]);
             rendered.extend(decisive(certainty, before));
@@ -126,9 +126,10 @@ fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
             let untried = certainty.untried.join(" and ");
             return Some(format!("There was no time to reseed {untried} separately."));
         }
-        let sentence = match odds.per_mille() > before.per_mille() + NOTABLE_PER_MILLE {
-            true => "No single source of randomness decided the outcome.",
-            false => "Reseeding any one source of randomness could have averted the failure.",
+        let sentence = if odds.per_mille() > before.per_mille() + NOTABLE_PER_MILLE {
+            "No single source of randomness decided the outcome."
+        } else {
+            "Reseeding any one source of randomness could have averted the failure."
         };
         return Some(sentence.to_owned());
     }
@@ -145,8 +146,8 @@ fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
 pub fn around<'a>(story: &'a Story, certainty: &Certainty) -> Vec<&'a Event> {
     let certain = certainty.certain_from().map(|at| (at, at));
     let Some((from, to)) = certainty.decided.or(certain) else { return Vec::new() };
-    let from = from.saturating_sub(AROUND_NS.0);
-    let to = to.saturating_add(AROUND_NS.1);
+    let from = from.saturating_sub(BEFORE_NS);
+    let to = to.saturating_add(AFTER_NS);
     let is_near = |event: &&Event| {
         let ends = event.to.is_some_and(|end| (from..=to).contains(&end));
         (from..=to).contains(&event.from) || ends
@@ -160,32 +161,31 @@ pub fn render(run: &RunRecord) -> String {
     let story = Story::of(run);
     let mut text = format!("when did {} become certain?\n", certainty.signature);
     for line in verdict(certainty) {
-        let _ = writeln!(text, "  {line}");
+        text += &format!("  {line}\n");
     }
     text.push_str("\n  branches from  same failure\n");
     for odds in &certainty.moments {
-        let bar = "#".repeat(odds.per_mille() as usize / 50);
-        let _ = writeln!(text, "  {:>11} s  {:>11}  {bar}", seconds(odds.at, 3), share(*odds));
+        let bar = "#".repeat(odds.per_mille() as usize / BAR_PER_MILLE);
+        text += &format!("  {:>11} s  {:>11}  {bar}\n", seconds(odds.at, 3), share(*odds));
     }
     if !certainty.kinds.is_empty() {
         text.push_str("\n  reseeded source     same failure\n");
         for (kind, odds) in &certainty.kinds {
-            let _ = writeln!(text, "  {kind:<20}  {:>10}  {}", share(*odds), meaning(kind));
+            text += &format!("  {kind:<20}  {:>10}  {}\n", share(*odds), meaning(kind));
         }
     }
     if let Some(odds) = certainty.moments.iter().rfind(|odds| odds.failed < odds.runs) {
         let at = format!("{}ms", odds.at / 1_000_000);
-        let _ = writeln!(
-            text,
+        text += &format!(
             "\n  a branch repeats the run up to a time, and then makes new random choices\n  to \
-             run one, add `from {at} draw 1` (or `draw 2`, …) above the line `cluster`"
+             run one, add `from {at} draw 1` (or `draw 2`, …) above the line `cluster`\n"
         );
     }
     let around = around(&story, certainty);
     if !around.is_empty() {
         text.push_str("\n  what happened around that moment\n");
         for event in around {
-            let _ = writeln!(text, "  {:>11} s  {}", seconds(event.from, 3), event.describe());
+            text += &format!("  {:>11} s  {}\n", seconds(event.from, 3), event.describe());
         }
     }
     text
@@ -201,13 +201,14 @@ mod tests {
     }
 
     fn of(moments: &[BranchOutcomes], kinds: &[(&str, BranchOutcomes)]) -> Certainty {
-        let decided =
-            moments.windows(2).max_by_key(|it| it[1].per_mille().saturating_sub(it[0].per_mille()));
+        let decided = moments
+            .windows(2)
+            .max_by_key(|pair| pair[1].per_mille().saturating_sub(pair[0].per_mille()));
         Certainty {
             signature: "linearizability/stale-read".to_owned(),
             at: 6_000_000_000,
             moments: moments.to_vec(),
-            decided: decided.map(|it| (it[0].at, it[1].at)),
+            decided: decided.map(|pair| (pair[0].at, pair[1].at)),
             kinds: kinds.iter().map(|(kind, odds)| ((*kind).to_owned(), *odds)).collect(),
             untried: Vec::new(),
         }

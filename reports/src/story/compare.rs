@@ -1,13 +1,10 @@
 //! Prints two runs side by side, starting at their first difference.
 
-use std::fmt::Write;
-
 use super::moments::moments;
 use super::{Event, Story};
 use crate::render::html::grouped;
 use detsim_record::RunRecord;
-use detsim_record::words;
-use detsim_record::words::seconds;
+use detsim_record::words::{self, seconds};
 use detsim_results::run_summary::why_not_failed;
 
 /// Maximum numbers of rows shown from the first difference, and of later story events.
@@ -28,14 +25,14 @@ pub fn render([one, other]: [&RunRecord; 2], [first, second]: [&str; 2]) -> Stri
     row(&mut text, "", &verdict(one), &verdict(other));
     let Some(at) = (0..longest).find(|&at| left.get(at) != right.get(at)) else {
         let count = grouped(longest as u64);
-        let _ = writeln!(text, "\nall {count} client, fault and member events are identical");
+        text += &format!("\nall {count} client, fault and member events are identical\n");
         return text;
     };
     let times = [left.get(at), right.get(at)].into_iter().flatten().map(|(time, _)| *time);
-    let parted = times.min().unwrap_or_default();
+    let parted = times.min().expect("one of the runs has the event that differs");
     let count = grouped(at as u64);
     let when = seconds(parted, 6);
-    let _ = writeln!(text, "\nidentical until {when} s: {count} client, fault and member events");
+    text += &format!("\nidentical until {when} s: {count} client, fault and member events\n");
     for at in at..(at + ROWS_MAX).min(longest) {
         let rendered = |moments: &[(u64, String)]| {
             let moment = moments.get(at);
@@ -75,13 +72,13 @@ fn later(text: &mut String, [one, other]: [&[Event]; 2], from: u64) {
     }
     let more = left.count() + right.count();
     if more > 0 {
-        let _ = writeln!(text, "and {more} more");
+        *text += &format!("and {more} more\n");
     }
 }
 
 fn row(text: &mut String, head: &str, one: &str, other: &str) {
     let cut = |text: &str| words::cut(text.lines().next().unwrap_or_default(), WIDTH - 1);
-    let _ = writeln!(text, "{head:>11} {:<WIDTH$} | {}", cut(one), cut(other));
+    *text += &format!("{head:>11} {:<WIDTH$} | {}\n", cut(one), cut(other));
 }
 
 fn verdict(run: &RunRecord) -> String {

@@ -99,32 +99,33 @@ pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
 /// as their downtime, and a band of the kind `moment` does not appear at all.
 pub fn faults(run: &RunRecord, bands: &[Band], timelines: &MemberTimelines) -> Vec<Event> {
     let killed_processes = |band: &Band| {
-        band.kind != "down"
-            && bands.iter().any(|other| other.kind == "down" && other.event == band.event)
+        band.kind != Band::DOWN
+            && bands.iter().any(|other| other.kind == Band::DOWN && other.event == band.event)
     };
-    let shown = bands.iter().filter(|band| band.kind != "moment" && !killed_processes(band));
-    let text = |band: &Band| {
-        // The band lasts until the last member is up again, so name that member if others returned
-        // sooner.
-        let mut last = band.members.clone();
-        last.retain(|member| match (timelines.up_after(*member, band.from), band.to) {
-            (Some(up), Some(to)) => to < up + TOGETHER_NS,
-            (up, _) => up.is_none(),
-        });
-        if band.kind != "down" || !(1..band.members.len()).contains(&last.len()) {
-            return band.what.clone();
-        }
-        let completion = if band.to.is_some() { "restarted last" } else { "down" };
-        format!("{}; {} {completion}", band.what, names(run, &last))
-    };
-    let event = |band: &Band| Event {
-        from: band.from,
-        to: band.to,
-        topic: if band.kind == "down" { Topic::Process } else { Topic::Fault },
-        text: text(band),
-        members: band.members.clone(),
+    let shown = bands.iter().filter(|band| band.kind != Band::MOMENT && !killed_processes(band));
+    let event = |band: &Band| {
+        let (topic, text) = match band.kind {
+            Band::DOWN => (Topic::Process, describe_downtime(run, band, timelines)),
+            _ => (Topic::Fault, band.what.clone()),
+        };
+        Event { from: band.from, to: band.to, topic, text, members: band.members.clone() }
     };
     shown.map(event).collect()
+}
+
+/// Describes a band of downtime. It lasts until the last member is up again, so the text names that
+/// member if others returned sooner.
+fn describe_downtime(run: &RunRecord, band: &Band, timelines: &MemberTimelines) -> String {
+    let mut last = band.members.clone();
+    last.retain(|member| match (timelines.up_after(*member, band.from), band.to) {
+        (Some(up), Some(to)) => to < up + TOGETHER_NS,
+        (up, _) => up.is_none(),
+    });
+    if last.is_empty() || last == band.members {
+        return band.what.clone();
+    }
+    let completion = if band.to.is_some() { "restarted last" } else { "down" };
+    format!("{}; {} {completion}", band.what, names(run, &last))
 }
 
 /// Events for first starts, and for wiped, restored or copied disks.
@@ -239,9 +240,10 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
         let mut has_served = false;
         for service in of_member {
             if service.is_served {
-                if !std::mem::replace(&mut has_served, true) {
+                if !has_served {
                     begun.push((service.from, member));
                 }
+                has_served = true;
                 continue;
             }
             let to = (service.to < run.history.ended.0).then_some(service.to);
@@ -251,22 +253,24 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
                 // still wait for lost requests.
                 let name = member_name(run, member);
                 let members = vec![member];
-                let text = match has_served {
-                    true => format!("clients of {name} get no answers"),
-                    false => format!("{name} answers no client"),
+                let text = if has_served {
+                    format!("clients of {name} get no answers")
+                } else {
+                    format!("{name} answers no client")
                 };
                 events.push(Event { from: service.from, to, topic: Topic::Service, text, members });
             }
         }
     }
     begun.sort_unstable();
-    let together = begun.chunk_by(|one, next| next.0 - one.0 < TOGETHER_NS);
+    let together = begun.chunk_by(|(one, _), (next, _)| next - one < TOGETHER_NS);
     events.extend(together.map(|together| {
         let mut members: Vec<MemberIndex> = together.iter().map(|(_, member)| *member).collect();
         members.sort_unstable();
         let verb = if members.len() == 1 { "serves" } else { "serve" };
         let text = format!("{} {verb} clients", names(run, &members));
-        Event::instant(together[together.len() - 1].0, Topic::Service, text, members)
+        let (last, _) = together[together.len() - 1];
+        Event::instant(last, Topic::Service, text, members)
     }));
     events
 }
@@ -326,42 +330,44 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
         saves.map(|save| event(save.invoked, Topic::Disk, save.member, "saves a snapshot")),
     );
     // For a shrunk run, `maintenance` already lists all compactions.
-    let cited = cited(run, &finding.operations);
-    let times = cited
-        .map(|operation| operation.completed.min(finding.at))
-        .chain([finding.at])
-        .filter(|_| !run.is_shrunk);
-    let compactions = times.filter_map(|until| {
-        let mut earlier = history
-            .operations
-            .iter()
-            .rev()
-            .filter(|operation| operation.invoked <= until && operation.reply().is_some());
-        earlier.find_map(|operation| match operation.call {
-            Call::Compact { revision, .. } => Some((operation.invoked, operation.member, revision)),
-            _ => None,
-        })
-    });
-    for (at, member, revision) in BTreeSet::from_iter(compactions) {
-        events.push(event(
-            at,
-            Topic::Maintenance,
-            member,
-            &format!("compacts revision {revision}"),
-        ));
+    if !run.is_shrunk {
+        let completions = cited(run, &finding.operations).map(|op| op.completed.min(finding.at));
+        let times = completions.chain([finding.at]);
+        let compactions = BTreeSet::from_iter(times.filter_map(|at| last_compaction(run, at)));
+        for (at, member, revision) in compactions {
+            let what = format!("compacts revision {revision}");
+            events.push(event(at, Topic::Maintenance, member, &what));
+        }
     }
+    if let Some((member, at)) = last_install(run, finding) {
+        events.push(event(at, Topic::Disk, member, "installs its leader's snapshot"));
+    }
+    events
+}
+
+/// The invocation time, member and revision of the last successful compaction up to `until`.
+fn last_compaction(run: &RunRecord, until: Time) -> Option<(Time, MemberIndex, i64)> {
+    run.history.operations.iter().rev().find_map(|operation| match operation.call {
+        Call::Compact { revision, .. }
+            if operation.invoked <= until && operation.reply().is_some() =>
+        {
+            Some((operation.invoked, operation.member, revision))
+        }
+        _ => None,
+    })
+}
+
+/// The last installation of a Raft snapshot by one of a finding's members, up to the finding.
+fn last_install(run: &RunRecord, finding: &Finding) -> Option<(MemberIndex, Time)> {
     // A simulated member also loads its state at each start. Only a second load by the same process
     // is the installation of a snapshot.
     let loads = Vec::from_iter(run.internals.loads());
     let is_install = |&&(member, at): &&(MemberIndex, Time)| {
-        let started = history.process_at(member, at).map_or(Time::ZERO, |process| process.started);
+        let started =
+            run.history.process_at(member, at).map_or(Time::ZERO, |process| process.started);
         loads.iter().any(|(host, earlier)| *host == member && (started..at).contains(earlier))
     };
     let installs = loads.iter().filter(is_install).chain(&run.internals.installs);
     let own = installs.filter(|(member, at)| finding.members.contains(member) && *at <= finding.at);
-    let last = own.max_by_key(|(_, at)| *at);
-    events.extend(
-        last.map(|&(member, at)| event(at, Topic::Disk, member, "installs its leader's snapshot")),
-    );
-    events
+    own.max_by_key(|(_, at)| *at).copied()
 }

@@ -18,11 +18,9 @@ mod tests;
 mod timelines;
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use detsim_record::names::Names;
-use detsim_record::words;
-use detsim_record::words::seconds;
+use detsim_record::words::{self, seconds};
 use detsim_record::{Finding, MemberIndex, OpId, Operation, PerMember, RunRecord, Severity};
 
 pub use bands::{Band, bands};
@@ -105,7 +103,7 @@ impl Story {
         let mut text = String::new();
         for event in &self.lines {
             let mark = if event.topic == Topic::Finding { '!' } else { ' ' };
-            let _ = writeln!(text, "{mark}{:>9} s  {}", seconds(event.from, 3), event.describe());
+            text += &format!("{mark}{:>9} s  {}\n", seconds(event.from, 3), event.describe());
         }
         text
     }
@@ -133,6 +131,7 @@ impl Event {
     }
 }
 
+/// The line for the finding itself.
 fn found(run: &RunRecord, finding: &Finding) -> Event {
     Event {
         from: finding.at.0.min(run.history.ended.0),
@@ -166,8 +165,11 @@ impl<'a> Focus<'a> {
     }
 
     /// The relevance of an event to the finding. Events with higher weights are chosen first.
+    ///
+    /// The weights are a heuristic, and only their order matters. An event gets points for its
+    /// topic, for being near the evidence in time, and for involving the finding's members.
     fn weight(&self, event: &Event) -> i64 {
-        let kind = match event.topic {
+        let topic = match event.topic {
             Topic::Finding => 100,
             Topic::Disk => 60,
             Topic::Process | Topic::Membership | Topic::Maintenance => 40,
@@ -177,24 +179,26 @@ impl<'a> Focus<'a> {
             Topic::Service => 20,
             Topic::Beginning => 15,
         };
-        let Some((from, at)) = self.span else { return kind };
+        let Some((from, at)) = self.span else { return topic };
         let concerns = event.members.iter().any(|member| self.members.contains(member));
         let end = event.to.unwrap_or(u64::MAX);
         let nearness = if event.from > at {
             // An event after the finding cannot explain it.
             -60
         } else if end >= from {
+            // The event overlaps the evidence.
             30
         } else {
-            // One point less for each second between the event's end and the evidence.
-            20 - i64::try_from((from - end) / 1_000_000_000).unwrap_or(i64::MAX).min(40)
+            // One point less for each second between the event's end and the evidence, up to 40.
+            20 - ((from - end) / 1_000_000_000).min(40) as i64
         };
-        kind + nearness + if concerns { 25 } else { 0 }
+        topic + nearness + if concerns { 25 } else { 0 }
     }
 }
 
 /// Selects the `capacity` most relevant events, penalizing repeats of a topic.
 fn choose(mut events: Vec<Event>, focus: &Focus<'_>, capacity: usize) -> Vec<Event> {
+    /// An event loses this many points for each more relevant event of its topic.
     const AGAIN: i64 = 8;
     events.sort_by_key(|event| (std::cmp::Reverse(focus.weight(event)), event.from));
     let mut counts: BTreeMap<Topic, i64> = BTreeMap::new();

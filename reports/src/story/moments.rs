@@ -3,36 +3,30 @@
 
 use super::{MemberTimelines, member_name};
 use detsim_record::names::Names;
-use detsim_record::words;
-use detsim_record::{Outcome, PerMember, RunRecord};
+use detsim_record::{PerMember, RunRecord, Time, words};
 
 /// Requests, replies, nemesis events and role changes, in chronological order.
 pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     let names = Names::of(run);
-    let mut moments: Vec<(u64, String)> = Vec::new();
+    let mut moments = Vec::new();
+    let mut add =
+        |at: Time, text: String| moments.push((at.0, names.replace_ids(&text).into_owned()));
     for operation in &run.history.operations {
         let number = operation.id.0;
         let client = run.history.client_name(operation.client);
         let whom = member_name(run, operation.member);
         let call = words::call(&operation.call);
-        let requested = format!("client {client} asks {whom}: {call} #{number}");
-        moments.push((operation.invoked.0, names.replace_ids(&requested).into_owned()));
-        if operation.outcome.is_some() {
-            let outcome = words::outcome(operation);
-            // Every other outcome begins with its kind.
-            let rendered = match operation.outcome {
-                Some(Outcome::Ok(_)) if outcome != "ok" => format!("#{number} ok: {outcome}"),
-                _ => format!("#{number} {outcome}"),
-            };
-            moments.push((operation.completed.0, names.replace_ids(&rendered).into_owned()));
+        add(operation.invoked, format!("client {client} asks {whom}: {call} #{number}"));
+        if let Some(outcome) = &operation.outcome {
+            let text = words::outcome(operation);
+            // The text of a failure begins with its kind. A success gets one, unless it is just `ok`.
+            let kind = if outcome.is_ok() && text != "ok" { "ok: " } else { "" };
+            add(operation.completed, format!("#{number} {kind}{text}"));
         }
     }
-    let nemesis_events = run.history.nemesis_events.iter();
-    moments.extend(
-        nemesis_events.map(|event| {
-            (event.at.0, names.replace_ids(&words::nemesis_event(event)).into_owned())
-        }),
-    );
+    for event in run.history.nemesis_events.iter() {
+        add(event.at, words::nemesis_event(event));
+    }
     for (index, timeline) in MemberTimelines::of(run).0.indexed() {
         let name = member_name(run, index);
         moments.extend(timeline.iter().map(|segment| (segment.from, segment.describe(name))));
@@ -59,11 +53,12 @@ mod tests {
         history.stops(80, &[0], "kill n1");
         history.nemesis_event(90, &[], "heal");
         let moments = moments(&history.run).into_iter().skip(3);
-        let moments: Vec<_> = moments.map(|(at, it)| format!("{} {it}", at / 1_000_000)).collect();
+        let moments: Vec<_> =
+            moments.map(|(at, text)| format!("{} {text}", at / 1_000_000)).collect();
         let expected = "50 kill n1, 50 start n1 wipe, 50 n1 runs, 70 n1 leads in term 2, \
                         80 kill n1, 80 n1 is down, 90 heal";
         assert_eq!(moments.join(", "), expected);
         let events = crate::story::Story::of(&history.run).events;
-        assert_eq!(events.iter().filter(|it| it.text == "n1 leads in term 2").count(), 2);
+        assert_eq!(events.iter().filter(|event| event.text == "n1 leads in term 2").count(), 2);
     }
 }

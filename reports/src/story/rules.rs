@@ -20,11 +20,13 @@ pub fn rules(run: &RunRecord) -> Vec<Rule<'_>> {
     for (index, finding) in run.findings.iter().chain(&run.expected).enumerate() {
         let is_expected = index >= run.findings.len();
         let is_alike = |rule: &&mut Rule<'_>| {
-            rule.is_expected == is_expected && rule.found[0].1.signature() == finding.signature()
+            let (_, first) = rule.found[0];
+            rule.is_expected == is_expected && first.signature() == finding.signature()
         };
-        match rules.iter_mut().find(is_alike).filter(|_| !finding.is_assertion()) {
-            Some(rule) => rule.found.push((index, finding)),
-            None => {
+        match rules.iter_mut().find(is_alike) {
+            // Each failed assertion is a failure of its own.
+            Some(rule) if !finding.is_assertion() => rule.found.push((index, finding)),
+            _ => {
                 let count = run.count(finding);
                 rules.push(Rule { is_expected, found: vec![(index, finding)], count });
             }

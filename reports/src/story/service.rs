@@ -32,8 +32,8 @@ pub fn services(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Vec<Service
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();
         let mut services = Vec::new();
-        for (from, to) in running(timelines, member) {
-            of_process((from, to), &requested, &ready, &mut services);
+        for lifetime in running(timelines, member) {
+            of_process(lifetime, &requested, &ready, &mut services);
         }
         services
     };
@@ -53,7 +53,8 @@ fn running(timelines: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> 
     running
 }
 
-/// Appends the availability intervals of one process lifetime.
+/// Appends the availability intervals of the process that ran between `from` and `to`. `requested`
+/// has the member's requests, sorted by invocation, and `ready` the times at which it became ready.
 fn of_process(
     (from, to): (u64, u64),
     requested: &[&Operation],
@@ -62,13 +63,12 @@ fn of_process(
 ) {
     let is_within = |at: &u64| (from..to).contains(at);
     let ready = ready.iter().copied().find(is_within);
-    let mut at = from;
-    if let Some(ready) = ready {
-        push(services, (from, ready), false);
-        at = ready;
-    }
+    // The time up to which the intervals are complete.
+    let mut at = ready.unwrap_or(from);
+    push(services, Service { from, to: at, is_served: false });
     let answered = requested.iter().filter(|request| request.reply().is_some());
     let first_answer = answered.map(|request| request.completed.0).filter(is_within).min();
+    // Nothing shows that the member serves before this time.
     let begins = ready.or(first_answer).unwrap_or(to);
     let sent = requested.iter().copied().take_while(|request| request.invoked.0 < to);
     let all = outages(sent.clone(), &(Time(from)..Time(to)));
@@ -83,19 +83,20 @@ fn of_process(
         let Some(Time(invoked)) = sent.clone().find(hangs).map(|request| request.invoked) else {
             continue;
         };
-        push(services, (at.max(begins.min(invoked)), invoked), true);
-        push(services, (invoked, until.0), false);
+        push(services, Service { from: at.max(begins.min(invoked)), to: invoked, is_served: true });
+        push(services, Service { from: invoked, to: until.0, is_served: false });
         at = until.0;
     }
-    push(services, (at.max(begins), to), true);
+    push(services, Service { from: at.max(begins), to, is_served: true });
 }
 
-/// Appends an interval, or extends the last one if it continues the same state.
-fn push(services: &mut Vec<Service>, (from, to): (u64, u64), is_served: bool) {
+/// Appends an interval, or extends the last one if it continues the same state. An empty interval is
+/// dropped.
+fn push(services: &mut Vec<Service>, next: Service) {
     match services.last_mut() {
-        _ if from >= to => {}
-        Some(last) if last.to == from && last.is_served == is_served => last.to = to,
-        _ => services.push(Service { from, to, is_served }),
+        _ if next.from >= next.to => {}
+        Some(last) if last.to == next.from && last.is_served == next.is_served => last.to = next.to,
+        _ => services.push(next),
     }
 }
 

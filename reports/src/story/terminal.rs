@@ -1,13 +1,10 @@
 //! Renders one run for a terminal: the failure in one sentence, its evidence, the story of events,
 //! and the checks.
 
-use std::fmt::Write;
-
 use super::{Story, cited, rules};
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
-use detsim_record::words;
-use detsim_record::words::seconds;
+use detsim_record::words::{self, seconds};
 use detsim_record::{Clock, Finding, Operation, RunRecord};
 use detsim_results::run_summary::{before_remark, defect_lines, tested, why_not_failed};
 use detsim_results::tally::precautions;
@@ -21,17 +18,9 @@ pub enum Detail {
     Verbose,
 }
 
-impl Detail {
-    /// The maximum length of a line of evidence in characters, and the maximum number of operations
-    /// shown.
-    const fn capacity(self) -> (usize, usize) {
-        match self {
-            Detail::Brief => (200, 2),
-            Detail::Verbose => (usize::MAX, usize::MAX),
-        }
-    }
-}
-
+/// A brief report shows this many characters of a line of evidence, and this many operations.
+const EVIDENCE_CHARS_MAX: usize = 200;
+const OPERATIONS_MAX: usize = 2;
 /// How many consequences a brief report names.
 const CONSEQUENCES_MAX: usize = 3;
 
@@ -43,15 +32,15 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
     let servers = if servers.is_empty() { servers } else { format!(" with {servers}") };
     let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}\n");
     if !run.reason.is_empty() {
-        let _ = writeln!(text, "{}", run.reason);
+        text += &format!("{}\n", run.reason);
     }
     text.push_str(&findings(run, detail));
     text.extend(defect_lines(run).into_iter().map(|line| line + "\n"));
-    let _ = write!(text, "\nwhat happened\n{}", Story::of(run).text());
-    let _ = writeln!(text, " {:>9} s  the end\n", seconds(run.history.ended.0, 3));
+    text += &format!("\nwhat happened\n{}", Story::of(run).text());
+    text += &format!(" {:>9} s  the end\n\n", seconds(run.history.ended.0, 3));
     checks(&mut text, run, detail);
     let hash = run.trace_hash.map_or_else(String::new, |hash| format!(", trace {hash:016x}"));
-    let _ = writeln!(text, "{verdict} with {}{hash}", words::counted(run.operations, "operations"));
+    text += &format!("{verdict} with {}{hash}\n", words::counted(run.operations, "operations"));
     text
 }
 
@@ -66,31 +55,35 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
     let word = if run.findings.is_empty() { "expected" } else { "found" };
     let why = why_not_failed(run).map_or_else(String::new, |why| format!("{why}\n"));
     let mut text = format!("{why}{sentence}\n\n{word} {signature}{}\n", when(run, finding));
-    let (chars, operations) = detail.capacity();
+    let limit = |brief| if detail == Detail::Brief { brief } else { usize::MAX };
+    let operations = limit(OPERATIONS_MAX);
     let names = Names::of(run);
     let proof = cited(run, &finding.operations).take(operations);
     let proof = proof.map(|operation| names.replace_ids(&line(run, operation)).into_owned());
-    let evidence = evidence.lines().take(if detail == Detail::Brief { 1 } else { usize::MAX });
+    let evidence = evidence.lines().take(limit(1));
     for line in evidence.map(str::to_owned).chain(proof) {
-        let _ = writeln!(text, "  {}", words::cut(&line, chars));
+        text += &format!("  {}\n", words::cut(&line, limit(EVIDENCE_CHARS_MAX)));
     }
     if finding.operations.len() > operations {
         let more = words::counted(finding.operations.len() - operations, "more operations");
-        let _ = writeln!(text, "  and {more}");
+        text += &format!("  and {more}\n");
     }
     text.extend(also.iter().map(|other| format!("{word} {other}\n")));
     if detail == Detail::Verbose {
         for rule in &rules(run)[1..] {
             let (_, first) = rule.found[0];
-            let word = if first.is_assertion() { "also" } else { "consequence" };
-            let word = if rule.is_expected { "expected" } else { word };
+            let word = if rule.is_expected {
+                "expected"
+            } else if first.is_assertion() {
+                "also"
+            } else {
+                "consequence"
+            };
             let explanation = names.replace_ids(&first.explanation);
-            let _ =
-                writeln!(text, "{word} {}{}\n  {explanation}", first.signature(), when(run, first));
+            text += &format!("{word} {}{}\n  {explanation}\n", first.signature(), when(run, first));
         }
     } else if !consequences.is_empty() {
-        let _ =
-            writeln!(text, "consequences: {}", diagnosis::list(&consequences, CONSEQUENCES_MAX));
+        text += &format!("consequences: {}\n", diagnosis::list(&consequences, CONSEQUENCES_MAX));
     }
     text
 }
@@ -104,6 +97,7 @@ fn when(run: &RunRecord, finding: &Finding) -> String {
     }
 }
 
+/// Appends what was checked, what was accepted or avoided, and the run's remarks.
 fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
     if detail == Detail::Verbose {
         let exempted =
@@ -118,13 +112,12 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
         ];
         for (word, lines) in all {
             for line in lines {
-                let _ = writeln!(text, "{word:<12} {line}");
+                *text += &format!("{word:<12} {line}\n");
             }
         }
     } else if !run.checks.is_empty() {
-        let _ = writeln!(
-            text,
-            "{} made {} and skipped {}; --verbose lists them",
+        *text += &format!(
+            "{} made {} and skipped {}; --verbose lists them\n",
             words::counted(run.checks.len(), "checkers"),
             words::counted(run.checked.len(), "checks"),
             run.not_checked.len()
@@ -134,10 +127,11 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
         precautions(&run.policy.accepted, &run.avoided).into_iter().map(|line| line + "\n"),
     );
     for remark in &run.remarks {
-        let _ = writeln!(text, "{} {remark}", before_remark(run));
+        *text += &format!("{} {remark}\n", before_remark(run));
     }
 }
 
+/// Describes one operation of a finding's evidence.
 fn line(run: &RunRecord, operation: &Operation) -> String {
     let member = run.target(operation).map_or_else(String::new, |name| format!(" at {name}"));
     let invoked = match run.clock() {

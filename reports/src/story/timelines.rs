@@ -71,12 +71,12 @@ impl MemberTimelines {
         let indices = identities(run);
         let mut members = vec![Member::default(); run.history.members.len()];
         let mut raft = run.raft_states().iter().peekable();
-        for (at, host, is_start) in starts_and_ends(&run.history) {
-            while let Some(state) = raft.next_if(|state| state.at < at) {
-                see(&mut members, &indices, state);
+        for (at, host, state) in starts_and_ends(&run.history) {
+            while let Some(seen) = raft.next_if(|seen| seen.at < at) {
+                see(&mut members, &indices, seen);
             }
             match members.at_mut(host) {
-                Some(member) if is_start => member.come_up(at.0),
+                Some(member) if state == MemberState::Up => member.come_up(at.0),
                 Some(member) => member.go_down(at.0),
                 None => {}
             }
@@ -106,6 +106,7 @@ fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
     known.chain(seen).filter(|(identity, _)| *identity != 0).collect()
 }
 
+/// The timeline of one member while it is being built.
 #[derive(Clone, Debug, Default)]
 struct Member {
     segments: Vec<Segment>,
@@ -116,10 +117,7 @@ struct Member {
 }
 
 impl Member {
-    fn now(&self) -> MemberState {
-        self.segments.last().map_or(MemberState::Down, |segment| segment.state)
-    }
-
+    /// Begins a new segment at the time `at`, unless nothing has changed.
     fn become_at(&mut self, at: u64, state: MemberState, term: u64, leader: Option<MemberIndex>) {
         let same = |segment: &Segment| {
             (segment.state, segment.term, segment.leader) == (state, term, leader)
@@ -143,7 +141,7 @@ impl Member {
     }
 
     fn come_up(&mut self, at: u64) {
-        if self.now() == MemberState::Down {
+        if self.segments.last().is_none_or(|last| last.state == MemberState::Down) {
             self.become_at(at, MemberState::Up, 0, None);
         }
     }
@@ -160,13 +158,17 @@ impl Member {
     }
 }
 
-/// Lists the starts and exits of all processes in chronological order, as (time, host, is a start).
-fn starts_and_ends(history: &History) -> Vec<(Time, MemberIndex, bool)> {
+/// Lists the starts and exits of all processes in chronological order. A start has the state `Up`,
+/// and an exit `Down`.
+fn starts_and_ends(history: &History) -> Vec<(Time, MemberIndex, MemberState)> {
     let processes = &history.facts().processes;
-    let first_start = |host| Some((processes.starts(host).next()?, host, true));
+    let first_start = |host| Some((processes.starts(host).next()?, host, MemberState::Up));
     let mut all: Vec<_> = history.members.indices().filter_map(first_start).collect();
     for down in &processes.downtimes {
-        all.extend([(down.from, down.host, false), (down.to, down.host, true)]);
+        all.extend([
+            (down.from, down.host, MemberState::Down),
+            (down.to, down.host, MemberState::Up),
+        ]);
     }
     all.retain(|(at, ..)| *at != Time::NEVER);
     all.sort_by_key(|(at, ..)| *at);

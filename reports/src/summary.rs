@@ -2,7 +2,6 @@
 //! failures grouped by signature.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
 use crate::cells;
 use crate::render::html::{folded_list, list};
@@ -13,6 +12,11 @@ use detsim_record::words::{counted, seconds};
 use detsim_results::nights::GENERATED;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::{Counted, HEADING, Tally, precautions, remarks};
+
+/// How many reasons for skipped or undecided runs a row of a table shows.
+pub(crate) const REASONS_MAX: usize = 3;
+/// How many consequences of a failure a brief report names.
+pub(crate) const CONSEQUENCES_MAX: usize = 3;
 
 /// Whether the terminal shows colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,11 +69,13 @@ impl Totals {
     /// Describes the verdicts, the worst first: `2 safety, 98 passed`, or `passed` if all are
     /// equal.
     pub fn verdicts(&self) -> String {
-        let shown =
-            self.by_verdict.iter().rev().map(|(verdict, count)| match *count == self.runs {
-                true => verdict.name().to_owned(),
-                false => format!("{count} {}", verdict.name()),
-            });
+        let shown = self.by_verdict.iter().rev().map(|(verdict, count)| {
+            if *count == self.runs {
+                verdict.name().to_owned()
+            } else {
+                format!("{count} {}", verdict.name())
+            }
+        });
         Vec::from_iter(shown).join(", ")
     }
 
@@ -124,13 +130,13 @@ pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
         *counts.entry(directory).or_default() += 1;
     }
     let row = |run: &RunSummary| {
-        let counted =
-            directory(&run.scenario).map(|parent| format!("{parent} ({})", counts[&parent]));
         let mut row = run.clone();
-        row.remarks
-            .iter_mut()
-            .for_each(|remark| *remark = format!("in {}, {remark}", run.scenario));
-        row.scenario = counted.unwrap_or(row.scenario);
+        for remark in &mut row.remarks {
+            *remark = format!("in {}, {remark}", run.scenario);
+        }
+        if let Some(parent) = directory(&run.scenario) {
+            row.scenario = format!("{parent} ({})", counts[&parent]);
+        }
         if run.verdict == Verdict::Skipped {
             // The command prints the reasons for skipping once, instead of below each row.
             row.explanation.clear();
@@ -148,10 +154,10 @@ pub fn table(runs: &[RunSummary], colours: Colours) -> String {
 /// Like [`table`], but with a row for each directory if there are many scenarios. If a scenario was
 /// skipped, all rows are kept, because its row shows the reason.
 pub fn short_table(runs: &[RunSummary], colours: Colours) -> String {
-    match runs.iter().any(RunSummary::was_skipped) {
-        true => table(runs, colours),
-        false => renamed_table(&by_directory(runs), &Tally::of(runs), colours),
+    if runs.iter().any(RunSummary::was_skipped) {
+        return table(runs, colours);
     }
+    renamed_table(&by_directory(runs), &Tally::of(runs), colours)
 }
 
 /// Like [`table`], for runs that [`by_directory`] has renamed. `tally` must come from the original
@@ -168,7 +174,7 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
         let explained =
             runs.iter().filter(|run| run.signature.is_empty() && !run.explanation.is_empty());
         let reasons = BTreeSet::from_iter(explained.map(|run| &run.explanation));
-        reasons.into_iter().take(3).for_each(|reason| table.note(reason));
+        reasons.into_iter().take(REASONS_MAX).for_each(|reason| table.note(reason));
         runs.retain(|run| run.verdict.is_green());
         for Counted { item, runs, seed, .. } in remarks(&runs) {
             table.note(match totals.runs {
@@ -190,7 +196,7 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
     table.text()
 }
 
-/// The ANSI colour code of a verdict.
+/// The ANSI code of a verdict's colour: faint, green, cyan, yellow, red or magenta.
 const fn colour(verdict: Verdict) -> u8 {
     match verdict {
         Verdict::Skipped => 2,
@@ -210,7 +216,8 @@ pub struct Group<'a> {
     /// The worst verdict among them.
     pub verdict: Verdict,
     /// The runs, sorted by their number of operations, so that the easiest to debug comes first.
-    /// Runs that hit a known bug of etcd come last, so that they cannot hide a new bug.
+    /// Runs that hit a known bug of etcd come last, so that they cannot hide a new bug. There
+    /// is at least one run.
     pub runs: Vec<&'a RunSummary>,
 }
 
@@ -240,7 +247,7 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
 pub fn failures(runs: &[RunSummary], directory: &str) -> String {
     let mut text = String::new();
     for group in groups(runs) {
-        let Some(first) = group.runs.first() else { continue };
+        let first = group.runs[0];
         let scenarios: BTreeSet<&str> =
             group.runs.iter().map(|run| run.scenario.as_str()).collect();
         let count = counted(group.runs.len(), "runs");
@@ -249,45 +256,45 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
             count => format!("{count} scenarios"),
         };
         let name = format!("{} {}", group.verdict.name(), first.signature);
-        let _ = writeln!(text, "{} in {count} of {of}", name.trim_end());
+        text += &format!("{} in {count} of {of}\n", name.trim_end());
         if !first.explanation.is_empty() {
-            let _ = writeln!(text, "  {}", first.headline());
+            text += &format!("  {}\n", first.headline());
         }
         text.extend(first.last_output.iter().map(|line| format!("    {line}\n")));
         // Runs that the command made undecided share a group, but each scenario has its own reason.
         let mut listed = BTreeSet::from([&first.scenario]);
-        for run in
-            group.runs.iter().filter(|run| run.overruled.is_some() && listed.insert(&run.scenario))
-        {
-            let _ = writeln!(text, "  {}: {}", run.scenario, run.explanation);
+        for run in &group.runs {
+            if run.overruled.is_some() && listed.insert(&run.scenario) {
+                text += &format!("  {}: {}\n", run.scenario, run.explanation);
+            }
         }
         let consequences =
             first.small.as_ref().map_or(&first.consequences, |small| &small.consequences);
         if !consequences.is_empty() {
-            let _ = writeln!(text, "  consequences: {}", diagnosis::list(consequences, 3));
+            text +=
+                &format!("  consequences: {}\n", diagnosis::list(consequences, CONSEQUENCES_MAX));
         }
         let mut named = BTreeSet::new();
         for run in &group.runs {
             for other in run.also.iter().filter(|other| named.insert(*other)) {
-                let _ =
-                    writeln!(text, "  also {other}, in {} with seed {}", run.scenario, run.seed);
+                text += &format!("  also {other}, in {} with seed {}\n", run.scenario, run.seed);
             }
         }
         if let Some(html_report) =
             first.small.as_ref().map(|small| &small.html_report).or(first.html_report.as_ref())
         {
-            let _ = writeln!(text, "  {directory}/{html_report}");
+            text += &format!("  {directory}/{html_report}\n");
         }
         text.extend(evidence(first, directory).map(|line| format!("  {line}\n")));
         if let Some(small) = &first.small {
             let file = format!("{directory}/{}", small.scenario);
-            let _ = writeln!(text, "  {} {}: {file}", small.verb(), small.needs);
+            text += &format!("  {} {}: {file}\n", small.verb(), small.needs);
             if small.is_unfinished {
                 let command = detsim_results::command::line(["detsim", "shrink", &file]);
-                let _ = writeln!(text, "  shrinking is unfinished; to continue: {command}");
+                text += &format!("  shrinking is unfinished; to continue: {command}\n");
             }
         }
-        let _ = writeln!(text, "  {}", first.command);
+        text += &format!("  {}\n", first.command);
     }
     text
 }
@@ -325,6 +332,7 @@ pub(crate) fn tally_lines(tally: &Tally, limits: &[String]) -> [Vec<String>; 2] 
 /// Renders a tally as a section of an HTML report. The purely informative lines are collapsed.
 pub(crate) fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
     let [mut lines, limits] = tally_lines(tally, limits);
+    // The first line counts the verdicts.
     lines[0].insert_str(0, "runs: ");
     maud::html! { section {
         h2 { (HEADING) }

@@ -2,6 +2,7 @@
 //! and the checks.
 
 use super::{Story, cited, rules};
+use crate::summary::CONSEQUENCES_MAX;
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
 use detsim_record::words::{self, seconds};
@@ -21,8 +22,6 @@ pub enum Detail {
 /// A brief report shows this many characters of a line of evidence, and this many operations.
 const EVIDENCE_CHARS_MAX: usize = 200;
 const OPERATIONS_MAX: usize = 2;
-/// How many consequences a brief report names.
-const CONSEQUENCES_MAX: usize = 3;
 
 /// Renders a run for the terminal.
 pub fn render(run: &RunRecord, detail: Detail) -> String {

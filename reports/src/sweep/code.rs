@@ -2,7 +2,6 @@
 //! cover`.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use detsim_results::code::{CodeCoverage, Lines, Share, is_core, package};
 use maud::{Markup, html};
@@ -13,8 +12,9 @@ use crate::render::table::Table;
 /// The name of the Go coverage profile in a sweep's output directory.
 pub const PROFILE: &str = "cover.out";
 
+/// The coverage of the files that `has_file` selects.
 fn share(lines: &Lines<'_>, has_file: impl Fn(&str) -> bool) -> Share {
-    lines.iter().filter(|((file, _), _)| has_file(file)).map(|(_, was)| *was).collect()
+    lines.iter().filter(|((file, _), _)| has_file(file)).map(|(_, has_run)| *has_run).collect()
 }
 
 /// Formats a percentage. It is rounded down, so that 100% means that every line ran.
@@ -24,7 +24,9 @@ fn percent(share: Share) -> String {
 
 fn packages<'a>(lines: &Lines<'a>) -> BTreeMap<&'a str, Share> {
     let mut all: BTreeMap<&str, Vec<bool>> = BTreeMap::new();
-    lines.iter().for_each(|((file, _), was)| all.entry(package(file)).or_default().push(*was));
+    for ((file, _), has_run) in lines {
+        all.entry(package(file)).or_default().push(*has_run);
+    }
     all.into_iter().map(|(package, lines)| (package, lines.into_iter().collect())).collect()
 }
 
@@ -42,7 +44,9 @@ fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)>
             _ => span[0].to_string(),
         });
         let spans = Vec::from_iter(spans).join(",");
-        missed.extend((!never.is_empty()).then(|| format!("{file}:{spans}")));
+        if !never.is_empty() {
+            missed.push(format!("{file}:{spans}"));
+        }
     }
     Some((all.into_iter().collect(), missed))
 }
@@ -64,14 +68,15 @@ pub fn summary(code: &CodeCoverage) -> String {
             text += "no changed line was found in the server\n";
         }
         Some((Share { executed, lines }, missed)) => {
-            let _ = writeln!(text, "changed and guarded lines that ran: {executed} of {lines}");
-            missed.iter().for_each(|gap| _ = writeln!(text, "  never ran: {gap}"));
+            text += &format!("changed and guarded lines that ran: {executed} of {lines}\n");
+            for gap in missed {
+                text += &format!("  never ran: {gap}\n");
+            }
         }
         None => {}
     }
     for file in &code.unmatched {
-        let _ =
-            writeln!(text, "  the changed lines of {file} contain no measured code; try --base");
+        text += &format!("  the changed lines of {file} contain no measured code; try --base\n");
     }
     text
 }
@@ -92,10 +97,10 @@ pub fn json(code: &CodeCoverage) -> serde_json::Value {
 /// A profile for `go tool cover`, in which each line is a block of one statement.
 pub fn profile(code: &CodeCoverage) -> String {
     let mut text = "mode: set\n".to_owned();
-    for ((file, line), was) in code.lines() {
+    for ((file, line), has_run) in code.lines() {
         // Go's line table has no columns. Column 1000 makes the tool extend the block to the end of
         // the line.
-        let _ = writeln!(text, "{file}:{line}.1,{line}.1000 1 {}", u8::from(was));
+        text += &format!("{file}:{line}.1,{line}.1000 1 {}\n", u8::from(has_run));
     }
     text
 }

@@ -2,7 +2,6 @@
 //! generated features, the coverage goals that they reached, and their requests' outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
 use maud::Markup;
 
@@ -37,7 +36,7 @@ pub struct Correlation<'a> {
     pub failed: u64,
     /// How many runs of the sweep passed.
     pub passed: u64,
-    /// The distinguishing features, most significant first.
+    /// The distinguishing features, most significant first. There is at least one.
     pub common: Vec<CorrelatedFeature<'a>>,
 }
 
@@ -79,51 +78,56 @@ impl Traits {
 
 /// The statistically significant features of each failure.
 pub fn shared(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
-    let healthy = passed.runs;
-    let passed = &passed.traits;
     let names: BTreeSet<&String> =
         failed.values().flat_map(|sample| sample.traits.keys()).collect();
     // Bonferroni correction for comparing many features.
     let least = (SWEEPS_PER_FALSE_POSITIVE * names.len() as f64).ln();
-    let all = failed.iter().map(|(signature, &Sample { runs: count, ref traits })| {
-        let mut common: Vec<(f64, CorrelatedFeature<'_>)> = Vec::new();
-        for (name, &failed) in traits {
-            let passed = passed.get(name).copied().unwrap_or(0);
-            let evidence = evidence((failed, count), (passed, healthy));
-            // A failure with a single run proves nothing, because every run has some rare features.
-            if evidence > least && count > 1 {
-                common.push((evidence, CorrelatedFeature { name, failed, passed }));
+    let mut all = Vec::new();
+    // A failure with a single run proves nothing, because every run has some rare features.
+    for (signature, sample) in failed.iter().filter(|(_, sample)| sample.runs > 1) {
+        let mut common = Vec::new();
+        for (name, &failed) in &sample.traits {
+            let feature = CorrelatedFeature {
+                name,
+                failed,
+                passed: passed.traits.get(name).copied().unwrap_or(0),
+            };
+            let evidence = evidence(&feature, sample.runs, passed.runs);
+            if evidence > least {
+                common.push((evidence, feature));
             }
         }
-        common.sort_by(|(one, _), (other, _)| other.total_cmp(one));
-        let common = common.into_iter().take(SHOWN_MAX).map(|(_, common)| common).collect();
-        Correlation { signature, failed: count, passed: healthy, common }
-    });
-    all.filter(|shared| !shared.common.is_empty()).collect()
+        if !common.is_empty() {
+            common.sort_by(|(one, _), (other, _)| other.total_cmp(one));
+            let common = common.into_iter().take(SHOWN_MAX).map(|(_, feature)| feature).collect();
+            all.push(Correlation { signature, failed: sample.runs, passed: passed.runs, common });
+        }
+    }
+    all
 }
 
 /// The negative log of the probability that this many failing runs have a feature, given its rate
 /// in passing runs (Chernoff bound); 0 if the feature is no more common in failing runs.
-fn evidence((failed, of_failed): (u64, u64), (passed, of_passed): (u64, u64)) -> f64 {
-    let share = failed as f64 / of_failed as f64;
+fn evidence(feature: &CorrelatedFeature<'_>, failed_runs: u64, passed_runs: u64) -> f64 {
+    let share = feature.failed as f64 / failed_runs as f64;
     // Laplace smoothing: a feature never seen in passing runs still gets a nonzero rate.
-    let usual = (passed + 1) as f64 / (of_passed + 2) as f64;
+    let usual = (feature.passed + 1) as f64 / (passed_runs + 2) as f64;
     if share <= usual {
         return 0.0;
     }
-    let part = |is: f64, usual: f64| if is > 0.0 { is * (is / usual).ln() } else { 0.0 };
-    of_failed as f64 * (part(share, usual) + part(1.0 - share, 1.0 - usual))
+    // The two terms of the Kullback-Leibler divergence between the shares.
+    let term = |seen: f64, usual: f64| if seen > 0.0 { seen * (seen / usual).ln() } else { 0.0 };
+    failed_runs as f64 * (term(share, usual) + term(1.0 - share, 1.0 - usual))
 }
 
 /// One terminal line for each failure with a correlated feature.
 pub fn summary(runs: &Traits) -> String {
     let mut text = String::new();
     for Correlation { signature, failed, passed, common } in shared(runs) {
-        let Some(first) = common.first() else { continue };
-        let _ = writeln!(
-            text,
+        let first = &common[0];
+        text += &format!(
             "{signature}: `{}` occurs in {} of {} with this failure, and in {} of {passed} that \
-             passed",
+             passed\n",
             first.name,
             first.failed,
             counted(failed, "runs"),
@@ -190,7 +194,7 @@ mod tests {
         let runs = traits(runs);
         let shared = shared(&runs);
         assert_eq!(shared.len(), 1);
-        let names: Vec<&str> = shared[0].common.iter().map(|it| it.name).collect();
+        let names: Vec<&str> = shared[0].common.iter().map(|feature| feature.name).collect();
         assert_eq!(names, ["nemesis pause", "pre-vote false"]);
         assert_eq!(
             summary(&runs),

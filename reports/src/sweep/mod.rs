@@ -18,7 +18,7 @@ use self::catalog::Catalog;
 use crate::cells;
 use crate::render::html::{self, address, document, grouped, prose, script};
 use crate::render::table::{Cell, Table};
-use crate::summary::{Group, Totals, by_scenario_and_world, clock, groups};
+use crate::summary::{Group, REASONS_MAX, Totals, by_scenario_and_world, clock, groups};
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
 use detsim_results::nights::test_title;
@@ -36,6 +36,8 @@ const SCRIPT: &str = include_str!("sweep.js");
 const CELLS_MAX: usize = 240;
 /// Maximum number of runs listed per failure.
 const LISTED_MAX: usize = 25;
+/// Maximum number of further runs per failure, which get only a link.
+const LINKED_MAX: usize = 200;
 /// The number of slowest runs listed.
 const SLOWEST: usize = 10;
 
@@ -116,7 +118,7 @@ fn failures(runs: &[RunSummary]) -> Markup {
 }
 
 fn failure(group: &Group<'_>) -> Markup {
-    let Some(shortest) = group.runs.first() else { return Markup::default() };
+    let shortest = group.runs[0];
     let verdict = group.verdict.name();
     let count = group.runs.len();
     let (listed, rest) = group.runs.split_at(count.min(LISTED_MAX));
@@ -141,7 +143,7 @@ fn failure(group: &Group<'_>) -> Markup {
             @if !rest.is_empty() {
                 p.rest {
                     "and " (rest.len()) " more:"
-                    @for run in rest.iter().take(200) {
+                    @for run in rest.iter().take(LINKED_MAX) {
                         " " a href=[run.html_report.as_deref().map(address)] { (run.seed) }
                     }
                 }
@@ -194,7 +196,7 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
         reasons
             .into_iter()
             .filter(|reason| !reason.is_empty())
-            .take(3)
+            .take(REASONS_MAX)
             .for_each(|reason| table.note(reason));
     }
     html! {

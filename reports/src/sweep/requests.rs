@@ -17,32 +17,40 @@ pub struct Table<'a> {
     pub endings: Vec<&'a str>,
 }
 
-/// Maps each coverage goal or request outcome (such as `put lease: is refused`) to the number of
-/// runs that reached it, and the seed and scenario of the first such run.
+/// The runs that reached each coverage goal, or each request outcome such as `put lease: is
+/// refused`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reached(BTreeMap<String, (u64, (u64, String))>);
+pub struct Reached(BTreeMap<String, Runs>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Runs {
+    count: u64,
+    /// The seed and scenario of the first run, in the order of [`RunSummary::key`].
+    seed: u64,
+    scenario: String,
+}
 
 impl Reached {
     /// Adds what a run reached.
     pub fn add(&mut self, run: &RunSummary, cells: &[impl ToString]) {
         for cell in cells {
-            let this = || (run.seed, run.scenario.clone());
-            let (count, first) = self.0.entry(cell.to_string()).or_insert_with(|| (0, this()));
-            *count += 1;
-            if (run.seed, &run.scenario) < (first.0, &first.1) {
-                *first = this();
+            let runs = self.0.entry(cell.to_string()).or_default();
+            if runs.count == 0 || run.key() < (runs.seed, &runs.scenario) {
+                runs.seed = run.seed;
+                runs.scenario = run.scenario.clone();
             }
+            runs.count += 1;
         }
     }
 
-    /// For each combination of a request and its outcome, how many runs had it.
+    /// How many runs reached each goal or outcome.
     pub fn counts(&self) -> BTreeMap<&str, u64> {
-        self.0.iter().map(|(cell, (count, _))| (cell.as_str(), *count)).collect()
+        self.0.iter().map(|(cell, runs)| (cell.as_str(), runs.count)).collect()
     }
 
     /// The seed and scenario of the last run, in seed order, that reached something new.
     pub(super) fn newest(&self) -> Option<(u64, &str)> {
-        self.0.values().map(|(_, (seed, scenario))| (*seed, scenario.as_str())).max()
+        self.0.values().map(|runs| (runs.seed, runs.scenario.as_str())).max()
     }
 
     /// Says in one terminal line how many cells of the table were reached. The result is empty if
@@ -59,8 +67,8 @@ impl Reached {
     /// How many runs reached a cell, with the first of them as a tooltip.
     pub(super) fn cell(&self, name: &str) -> Cell {
         match self.0.get(name) {
-            Some((runs, (seed, scenario))) => {
-                Cell::from(*runs).tooltip(format!("{scenario} with seed {seed}"))
+            Some(Runs { count, seed, scenario }) => {
+                Cell::from(*count).tooltip(format!("{scenario} with seed {seed}"))
             }
             None => Cell::from("never").class("rest"),
         }

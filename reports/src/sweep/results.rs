@@ -69,7 +69,7 @@ pub struct Results {
     /// The lines of a real server that were executed, if that was measured.
     pub code: Option<CodeCoverage>,
     /// For each profile, the number of seeds that reached its subject, and its total number of
-    /// seeds.
+    /// seeds. The JSON export has these pairs as they are.
     pub(super) subjects: BTreeMap<String, (u64, u64)>,
     pub(super) features: BTreeMap<String, FeatureTally>,
     pub(super) obligations: Totals,
@@ -111,15 +111,15 @@ impl Results {
     /// Seeds per core-hour, based on CPU time so far; `None` if none was measured.
     pub(super) fn per_core_hour(&self) -> Option<u64> {
         let cost: u64 = self.runs.iter().map(|run| run.cpu_ns).sum();
-        let hour = 3_600_000_000_000_u128 * self.runs.len() as u128;
-        (cost > 0).then(|| (hour / u128::from(cost)) as u64)
+        const HOUR_NS: u128 = 3_600_000_000_000;
+        Some((HOUR_NS * self.runs.len() as u128).checked_div(cost.into())? as u64)
     }
 
     /// The 1-based position, in seed order, of the last run that reached a new coverage goal or
     /// request outcome. It is 0 if no run reached any.
     pub(super) fn last_new_coverage(&self) -> usize {
         let last = self.goals.newest().max(self.requests.newest());
-        self.runs.iter().filter(|run| Some((run.seed, run.scenario.as_str())) <= last).count()
+        self.runs.iter().filter(|run| Some(run.key()) <= last).count()
     }
 }
 

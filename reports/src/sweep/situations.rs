@@ -62,27 +62,28 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
             ]),
         }
     }
-    let mut notes =
-        Vec::from_iter((!never.is_empty() && !table.is_empty()).then(|| {
-            format!("The applications never met these situations: {}.", never.join(", "))
-        }));
-    let scenarios = |is_hit: bool| {
-        BTreeSet::from_iter(
-            runs.iter()
-                .filter(|run| {
-                    run.situations.as_ref().is_some_and(|met| met.is_empty() != is_hit)
-                        && (is_hit || run.verdict.is_green())
-                })
-                .map(|run| &run.scenario),
-        )
-    };
-    notes.extend(scenarios(false).difference(&scenarios(true)).map(|name| {
-        format!(
+    let mut notes = Vec::new();
+    if !never.is_empty() && !table.is_empty() {
+        notes.push(format!("The applications never met these situations: {}.", never.join(", ")));
+    }
+    // The scenarios in which some run had a fault, and those in which some run passed without one.
+    let mut disturbed = BTreeSet::new();
+    let mut undisturbed = BTreeSet::new();
+    for run in runs {
+        let Some(met) = &run.situations else { continue };
+        if !met.is_empty() {
+            disturbed.insert(&run.scenario);
+        } else if run.verdict.is_green() {
+            undisturbed.insert(&run.scenario);
+        }
+    }
+    for name in undisturbed.difference(&disturbed) {
+        notes.push(format!(
             "In {name}, no fault was injected while an application ran. A sweep chooses faults \
              only for `--app`, and for a `profile` with `app` before its `run`."
-        )
-    }));
-    for scenario in scenarios(true) {
+        ));
+    }
+    for scenario in disturbed {
         let own = Vec::from_iter(runs.iter().filter(|run| run.scenario == *scenario));
         let mut names = own[0].unreached_apps.clone();
         names.retain(|name| own.iter().all(|run| run.unreached_apps.contains(name)));
@@ -101,8 +102,9 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
 /// application.
 pub fn text(runs: &[RunSummary]) -> String {
     let (table, notes) = table(runs);
-    let table = (!table.is_empty()).then(|| format!("\n{}", table.text()));
-    table.into_iter().chain(notes.iter().map(|note| format!("{note}\n"))).collect()
+    let mut text = if table.is_empty() { String::new() } else { format!("\n{}", table.text()) };
+    text.extend(notes.iter().map(|note| format!("{note}\n")));
+    text
 }
 
 pub(super) fn section(runs: &[RunSummary]) -> Markup {

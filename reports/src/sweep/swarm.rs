@@ -3,19 +3,16 @@
 //! feature.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
 use maud::{Markup, html};
 
-use super::requests;
 use super::results::{FeatureTally, Results};
-use super::{body, code, correlation, overlaps};
+use super::{body, code, correlation, overlaps, requests};
 use crate::cells;
 use crate::render::html::{document, grouped, prose};
 use crate::render::table::{Cell, Table};
 use crate::summary::Totals;
-use detsim_record::words::counted;
-use detsim_record::words::seconds;
+use detsim_record::words::{counted, seconds};
 
 /// A condition that a sweep should reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,21 +56,21 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let mut text = String::new();
     let runs = counted(results.runs.len(), "runs");
     if let Some(rate) = results.per_core_hour() {
-        let _ = writeln!(text, "{rate} seeds per core-hour");
+        text += &format!("{rate} seeds per core-hour\n");
     }
     if results.repeated > 0 {
-        let _ = writeln!(text, "{} of {runs} repeated to check determinism", results.repeated);
+        text += &format!("{} of {runs} repeated to check determinism\n", results.repeated);
     }
     text.push_str(&overlaps::summary(&results.goals, &coverage.states));
     let reached = reached(results, &coverage.goals);
     let met = reached.iter().filter(|(_, count)| *count > 0).count();
-    let _ = writeln!(text, "{met} of {} coverage goals reached", coverage.goals.len());
+    text += &format!("{met} of {} coverage goals reached\n", coverage.goals.len());
     text.push_str(&results.requests.summary(&coverage.requested));
     text.push_str(&results.obligations.listing(&coverage.rules).summary());
     let learned = results.last_new_coverage();
     let seeds = results.runs.len();
     if learned < seeds {
-        let _ = writeln!(text, "no new coverage in the last {} of {seeds} seeds", seeds - learned);
+        text += &format!("no new coverage in the last {} of {seeds} seeds\n", seeds - learned);
     }
     text + &correlation::summary(&results.traits)
 }
@@ -110,11 +107,11 @@ pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
         .iter()
         .filter(|(_, (reached, seeds))| *seeds >= SEEDS_MIN && reached * 2 < *seeds);
     let lines = weak.map(|(profile, (reached, seeds))| {
-        let how = format!("in only {reached} of {seeds} seeds");
-        (
-            profile.as_str(),
-            format!("the profile {profile} reached the situation that it tests {how}"),
-        )
+        let line = format!(
+            "the profile {profile} reached the situation that it tests in only {reached} of \
+             {seeds} seeds"
+        );
+        (profile.as_str(), line)
     });
     lines.collect()
 }
@@ -170,7 +167,9 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
 pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let mut more = Vec::new();
     more.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
-    more.extend((results.repeated > 0).then(|| ("repeated", grouped(results.repeated))));
+    if results.repeated > 0 {
+        more.push(("repeated", grouped(results.repeated)));
+    }
     let own = html! {
         @if !results.warned.is_empty() {
             section {
@@ -208,11 +207,13 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
 fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
     let mut table = Table::new(["coverage goal", "meaning"]).numbers(["seeds", "per 1000"]);
     for (goal, count) in reached {
-        let never = (*count == 0).then_some("never");
-        let shown = never.map_or_else(|| Cell::from(*count), Cell::from);
+        let shown = if *count == 0 { Cell::from("never") } else { Cell::from(*count) };
         let share = count * 1_000 / (seeds.max(1) as u64);
         let name = Cell::from(goal.name).class("name");
-        table.row_with_class(never, cells![name, goal.meaning, shown, share]);
+        table.row_with_class(
+            (*count == 0).then_some("never"),
+            cells![name, goal.meaning, shown, share],
+        );
     }
     table.section(
         "Goals",
@@ -221,7 +222,8 @@ fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
     )
 }
 
-/// A feature's sort key: the text before its trailing number, then the number.
+/// A feature's sort key: the text before its trailing number, then the number, and then the whole
+/// name. The number may have a unit, so `delay 20ms` sorts before `delay 100ms`.
 fn by_number(feature: &str) -> (&str, u64, &str) {
     let end = feature.trim_end_matches(|character: char| character.is_ascii_alphabetic());
     let words = end.trim_end_matches(|character: char| character.is_ascii_digit());

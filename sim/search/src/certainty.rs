@@ -55,9 +55,14 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
     }
     let sources =
         Vec::from_iter(RandomSource::ALL.into_iter().filter(|(_, kind)| kinds.contains(kind)));
-    let of_kinds = decided.map(|(from, _)| search.of_kinds(from, &sources)).unwrap_or_default();
-    // The sources are tried in order, until time runs out.
-    let untried = sources.iter().skip(of_kinds.len()).filter(|_| decided.is_some());
+    let mut of_kinds = Vec::new();
+    let mut untried = Vec::new();
+    if let Some((from, _)) = decided {
+        // The sources are tried in order, until time runs out.
+        of_kinds = search.of_kinds(from, &sources);
+        untried.extend(sources[of_kinds.len()..].iter().map(|(name, _)| name.to_string()));
+    }
+    // Any remaining time makes the estimates at the initial sample times more precise.
     loop {
         let vague = moments.iter().filter(|odds| even.contains(&odds.at) && !is_precise(odds));
         let vague = Vec::from_iter(vague.map(|odds| odds.at));
@@ -70,7 +75,7 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
         at: at.0,
         moments,
         decided,
-        untried: untried.map(|(name, _)| name.to_string()).collect(),
+        untried,
         kinds: of_kinds,
     }
 }
@@ -78,6 +83,7 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
 /// Whether an estimate's 95 % confidence interval (Wilson, 1927) is at most as wide as the widest
 /// that `PRECISE_RUNS` branches can give.
 fn is_precise(odds: &BranchOutcomes) -> bool {
+    /// The square of 1.96, the normal quantile for 95 % confidence.
     const Z_SQUARED: f64 = 3.84;
     let width_squared = |failed: u32, runs: u32| {
         let variance = f64::from(failed * (runs - failed)) / f64::from(runs);
@@ -106,15 +112,16 @@ fn is_significant(before: &[BranchOutcomes], after: &[BranchOutcomes]) -> bool {
         let runs: u32 = odds.iter().map(|odds| odds.runs).sum();
         (i128::from(failed), i128::from(runs))
     };
-    let (early, before) = count(before);
-    let (late, after) = count(after);
-    let failed = early + late;
-    let runs = before + after;
-    let difference = late * before - early * after;
-    let spread = before * after * failed * (runs - failed);
+    let (failed_before, runs_before) = count(before);
+    let (failed_after, runs_after) = count(after);
+    let failed = failed_before + failed_after;
+    let runs = runs_before + runs_after;
+    let difference = failed_after * runs_before - failed_before * runs_after;
+    let spread = runs_before * runs_after * failed * (runs - failed);
     difference > 0 && difference * difference * runs >= CHI_SQUARED * spread
 }
 
+/// Creates branches with distinct numbers, and has them judged.
 struct Search<'a, 'b> {
     judge: &'a mut Judge<'b>,
     /// The next unused branch number.

@@ -2,7 +2,7 @@
 //! operations of its history.
 
 use detsim_language::ast::{Action, Statement};
-use detsim_language::{Vocabulary, parse};
+use detsim_language::{Script, Vocabulary, parse};
 use detsim_record::{RunRecord, Time};
 
 /// One statement of a run.
@@ -25,9 +25,17 @@ impl Step {
     }
 }
 
-/// The steps of a run in their order, without `seed`, `run` and `wait`.
+/// Parses the plan of a run. The runner writes only valid plans, so one that does not parse needs
+/// another vocabulary or another version of detsim. It then counts as having no statements.
+pub(crate) fn plan_of(record: &RunRecord, vocabulary: Vocabulary) -> Script {
+    parse("", &record.plan, vocabulary).unwrap_or_default()
+}
+
+/// The steps of a run in their order, without `seed`, `nemesis`, `run` and `wait`.
 pub fn steps(record: &RunRecord, vocabulary: Vocabulary) -> Vec<Step> {
-    let plan = parse("", &record.plan, vocabulary).unwrap_or_default();
+    let plan = plan_of(record, vocabulary);
+    // The record has a start time for each executed statement, except for those that the first
+    // `match` handles by name.
     let mut times = record.execution.statements.iter().copied().peekable();
     let mut scheduled = Vec::new();
     let mut steps = Vec::new();

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 /// An edit is abandoned when its risk reaches this value, provided that it has been tried alone.
+/// The value is a chosen margin: a higher one spends more runs on edits that probably cannot stay.
 const CERTAIN: f64 = 0.8;
 
 /// The assumptions about an edit before any run.
@@ -84,6 +85,7 @@ impl Beliefs {
         let mut group = BTreeSet::new();
         let mut gain = 0.0;
         for edit in open {
+            // Stop when one more edit would lower the expected gain of the group.
             let more = gain + self.priors[edit].gain;
             if more * (1.0 - risks[edit]) < gain {
                 break;

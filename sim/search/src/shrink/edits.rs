@@ -1,5 +1,8 @@
 //! The ways in which a script can become smaller. Any set of edits can be applied together, because
 //! each edit refers to the script before any of them.
+//!
+//! Each edit comes with a guess of its risk and its gain (see `Prior`). These numbers are heuristic.
+//! They decide which edits are tried together and how often, but only a failing run accepts an edit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -60,6 +63,9 @@ const OPPOSITES: [(&[&str], &[&str]); 2] =
 /// order.
 const GAP_MIN: Duration = Duration::from_millis(10);
 
+/// A divisor that reduces an amount to its smallest value.
+const TO_MINIMUM: u32 = u32::MAX;
+
 /// One way to make a script smaller. Lines and words are given by their indices.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Edit {
@@ -84,27 +90,41 @@ fn edit(edit: Edit, risk: f64, gain: f64) -> (Edit, Prior) {
     (edit, Prior { risk, gain })
 }
 
+/// Whether a script has been edited before.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Pass {
+    /// Nothing has been tried yet, so most of the script is probably unnecessary.
+    First,
+    /// What is left has survived an attempt to remove it.
+    Later,
+}
+
 /// The edits that make runs cheaper: they remove whole lines or members, or lower the load.
-/// `is_first` says that nothing has been tried yet, so that most lines are probably unnecessary.
-pub fn coarse(lines: &Lines, is_first: bool) -> Edits {
+pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
     let mut kinds: BTreeMap<&str, f64> = BTreeMap::new();
-    lines.all.iter().for_each(|line| *kinds.entry(line.keyword()).or_default() += 1.0);
+    for line in &lines.all {
+        *kinds.entry(line.keyword()).or_default() += 1.0;
+    }
     let first_start = lines.all.iter().position(|line| line.keyword() == "start");
     let mut edits = Vec::new();
     for (index, line) in free(lines) {
         let is_frame = FRAME.contains(&line.keyword()) || Some(index) == first_start;
         // Few failures need more than a handful of lines, however often a kind of line occurs.
         let share = 5.0 / kinds.len() as f64 / kinds[line.keyword()];
-        let usual = if is_first { share.min(0.25) } else { 0.6 };
+        let usual = if pass == Pass::First { share.min(0.25) } else { 0.6 };
         let risk = if is_frame || line.role == Role::Cited { 0.7 } else { usual };
         if line.keyword() != "workload" {
             edits.push(edit(Edit::Line(index), risk, 1.0));
             continue;
         }
+        // Workloads take most of a run's time, so removing or thinning one gains the most.
         edits.push(edit(Edit::Line(index), 0.5, 20.0));
         for (at, word) in line.words.iter().enumerate() {
-            let less = smaller(word, 4).filter(|_| ["rate=", "clients="].contains(&parts(word).0));
-            edits.extend(less.map(|less| edit(Edit::Replace(index, at, less), 0.4, 5.0)));
+            if ["rate=", "clients="].contains(&name_of(word))
+                && let Some(less) = smaller(word, 4)
+            {
+                edits.push(edit(Edit::Replace(index, at, less), 0.4, 5.0));
+            }
         }
     }
     let declared =
@@ -115,19 +135,21 @@ pub fn coarse(lines: &Lines, is_first: bool) -> Edits {
 }
 
 /// The edits of options, flags and the items of lists.
-pub fn settings(lines: &Lines, is_first: bool, keeps_deadlines: bool) -> Edits {
+pub fn settings(lines: &Lines, pass: Pass, keeps_deadlines: bool) -> Edits {
     let mut all = BTreeSet::new();
     for (_, line) in free(lines) {
         let is_setting = |word: &&String| line.keyword() == "option" || word.contains('=');
         for word in line.words[1..].iter().filter(is_setting) {
             let is_free = SETUP.contains(&line.keyword()) && !is_kept(word, keeps_deadlines);
             let items = items(word);
-            all.extend((is_free && items.is_empty()).then_some(word.as_str()));
+            if is_free && items.is_empty() {
+                all.insert(word.as_str());
+            }
             all.extend(items);
         }
     }
-    let usual = if is_first { (1.0 / all.len() as f64).min(0.3) } else { 0.4 };
-    let risk = |word| if TIMING.contains(&parts(word).0) { 0.4 } else { usual };
+    let usual = if pass == Pass::First { (1.0 / all.len() as f64).min(0.3) } else { 0.4 };
+    let risk = |word| if TIMING.contains(&name_of(word)) { 0.4 } else { usual };
     all.into_iter().map(|word| edit(Edit::Setting(word.to_owned()), risk(word), 0.3)).collect()
 }
 
@@ -144,27 +166,39 @@ pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
             }
             let is_amount = word.contains('=')
                 && !SETUP.contains(&line.keyword())
-                && !NO_AMOUNTS.contains(&parts(word).0);
-            let divisors = is_load.then_some(2).into_iter().chain([8, u32::MAX]);
-            let divisors = divisors.filter(|_| is_amount);
-            let mut less = Vec::from_iter(divisors.filter_map(|divisor| smaller(word, divisor)));
+                && !NO_AMOUNTS.contains(&name_of(word));
+            let divisors: &[u32] = match (is_amount, is_load) {
+                (false, _) => &[],
+                (true, true) => &[2, 8, TO_MINIMUM],
+                (true, false) => &[8, TO_MINIMUM],
+            };
+            let mut less = Vec::from_iter(divisors.iter().filter_map(|by| smaller(word, *by)));
             less.dedup();
             // Try to turn compactions off, because any that remains would be reported as a cause.
-            less.extend(word.starts_with("compactions=").then(|| NO_COMPACTIONS.to_owned()));
+            let is_compactions = word.starts_with("compactions=");
+            if is_compactions {
+                less.push(NO_COMPACTIONS.to_owned());
+            }
             let replace = |less| edit(Edit::Replace(index, span.start, less), 0.25, 0.3);
             edits.extend(less.into_iter().map(replace));
-            if !(SETUP.contains(&line.keyword()) || word.starts_with("compactions=")) {
+            if !SETUP.contains(&line.keyword()) && !is_compactions {
                 let risk = if word.starts_with("; expect any") { 0.1 } else { 0.2 };
                 edits.push(edit(Edit::Words(index, span), risk, 1.0));
             }
         }
     }
-    for (index, gap) in lines.gaps().into_iter().filter(|it| !lines.all[it.0].is_pinned()) {
-        let halved = lines.has("workload").then(|| (rounded(gap / 2, 1), 0.3));
-        let mut gaps = vec![(rounded(gap, 3), 0.02), (rounded(gap, 1), 0.1)];
-        gaps.extend(halved.into_iter().chain([(GAP_MIN, 0.4)]).filter(|it| it.0 < gap));
-        gaps.retain(|(other, _)| *other != gap);
-        edits.extend(gaps.into_iter().map(|(gap, risk)| edit(Edit::Gap(index, gap), risk, 0.5)));
+    for (index, gap) in lines.gaps().into_iter().filter(|(at, _)| !lines.all[*at].is_pinned()) {
+        let mut propose = |other, risk| {
+            if other != gap {
+                edits.push(edit(Edit::Gap(index, other), risk, 0.5));
+            }
+        };
+        propose(rounded(gap, 3), 0.02);
+        propose(rounded(gap, 1), 0.1);
+        if lines.has("workload") {
+            propose(rounded(gap / 2, 1).min(gap), 0.3);
+        }
+        propose(GAP_MIN.min(gap), 0.4);
     }
     // An edit that the parser rejects would invalidate every group that contains it.
     edits.retain(|(edit, _)| apply(lines, &[edit]).script(0).is_some());
@@ -177,8 +211,8 @@ fn free(lines: &Lines) -> impl Iterator<Item = (usize, &Line)> {
 }
 
 fn is_kept(word: &str, keeps_deadlines: bool) -> bool {
-    let mut kept = KEPT.iter().chain(DEADLINES.iter().filter(|_| keeps_deadlines));
-    is_unshrinkable(word) || kept.any(|kept| word.starts_with(kept))
+    let is_among = |settings: &[&str]| settings.iter().any(|setting| word.starts_with(setting));
+    is_unshrinkable(word) || is_among(&KEPT) || keeps_deadlines && is_among(&DEADLINES)
 }
 
 /// The spans of words that can be removed from a line: each word after the keyword, and each
@@ -220,7 +254,9 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
             Edit::Member(name) => _ = members.insert(name.as_str()),
         }
     }
-    gone.iter().for_each(|index| cancel_opposite(&mut lines, *index));
+    for index in &gone {
+        cancel_opposite(&mut lines, *index);
+    }
     for line in lines.all.iter_mut().filter(|line| !line.is_pinned()) {
         remove_words(line, &settings, &members);
     }
@@ -274,9 +310,10 @@ fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&
         let all = items(&word);
         let left = Vec::from_iter(all.iter().copied().filter(|item| !settings.contains(item)));
         if left.len() < all.len() {
-            let list =
-                (!left.is_empty()).then(|| format!("{}\"{}\"", parts(&word).0, left.join(",")));
-            word = list.unwrap_or_default();
+            if left.is_empty() {
+                continue;
+            }
+            word = format!("{}\"{}\"", name_of(&word), left.join(","));
         }
         let is_gone = word.is_empty()
             || is_setup && settings.contains(word.as_str())
@@ -317,6 +354,7 @@ fn remove_lines(lines: &mut Lines, gone: &BTreeSet<usize>) {
             let (setting, revision) = parts(&line.words[at]);
             let offset = &revision[old.len()..];
             line.words[at] = match new.parse::<i64>() {
+                // A number takes no offset, so add it here. The offset is empty if there is none.
                 Ok(first) => {
                     format!("{setting}{}", first.saturating_add(offset.parse().unwrap_or(0)))
                 }
@@ -334,10 +372,15 @@ fn parts(word: &str) -> (&str, &str) {
     word.split_at(at)
 }
 
+/// The `name=` of a setting. It is empty for any other word.
+fn name_of(word: &str) -> &str {
+    parts(word).0
+}
+
 /// The items of a setting that is one of the `LISTS`. Empty for any other word.
 fn items(word: &str) -> Vec<&str> {
     let (name, list) = parts(word);
-    list.trim_matches('"').split(',').filter(|_| LISTS.contains(&name)).collect()
+    if LISTS.contains(&name) { list.trim_matches('"').split(',').collect() } else { Vec::new() }
 }
 
 /// A setting with its number divided; `None` if it has no number that can become smaller.
@@ -350,12 +393,13 @@ fn smaller(word: &str, divisor: u32) -> Option<String> {
         Value::Rate(number) if number > 0 => Value::Rate(count(number)),
         Value::Size(number) => Value::Size(count(number)),
         Value::Percent(number) => Value::Percent(number / divisor),
-        Value::Span(low, high) if divisor < u32::MAX && high > GAP_MIN => {
+        Value::Span(low, high) if divisor != TO_MINIMUM && high > GAP_MIN => {
             Value::Span(rounded(low / divisor, 2), rounded(high / divisor, 2))
         }
         _ => return None,
     };
-    Some(format!("{name}{less}")).filter(|less| less != word)
+    let less = format!("{name}{less}");
+    (less != word).then_some(less)
 }
 
 /// Rounds a duration up to `digits` significant digits.

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
+use std::ops::Range;
 use std::time::Duration;
 
 use detsim_harness::run::is_for_judge;
@@ -124,16 +125,24 @@ impl<'a> Evidence<'a> {
         LEADS.into_iter().map(|lead| first.before(lead)).collect()
     }
 
+    /// A rough estimate of a guess' CPU time, in requests. It only decides the order of the guesses.
     fn cost(&self, lines: &Lines, from: Time) -> u64 {
+        const STARTUP: u64 = 40;
+        const RESTART: u64 = 15;
+        const IDLE_SECOND: u64 = 10;
         let starts = self.record.history.processes.iter();
         let restarts = starts.filter(|it| from < it.started && it.started <= self.end).count();
-        40 + lines.all.len() as u64 + 15 * restarts as u64 + self.end.since(from).as_secs() * 10
+        STARTUP
+            + lines.all.len() as u64
+            + RESTART * restarts as u64
+            + IDLE_SECOND * self.end.since(from).as_secs()
     }
 
     /// The steps that have an effect between `from` and the finding. Steps that began earlier are
     /// moved to `from`, except for the start of the cluster.
     fn steps_from(&self, from: Time) -> Vec<(Step, Role)> {
         let is_start = |step: &Step| matches!(step.statement, Statement::Do(Action::Start(_)));
+        // The setup ends with the first `start`, and the expectations that wait for the cluster.
         let start = self.steps.iter().position(is_start).unwrap_or_default();
         let waits = self.steps.iter().skip(start + 1);
         let waits = waits.take_while(|step| matches!(step.statement, Statement::Expect(_)));
@@ -197,8 +206,10 @@ impl<'a> Evidence<'a> {
     /// Another seed would elect another member, and the faults would then miss the leader.
     fn with_leaders(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Vec<(Step, Role)> {
         let history = &self.record.history;
-        let leaderships = history.facts().leaderships(&self.record.internals.raft);
-        for led in leaderships.iter().filter(|_| history.members.len() > 1) {
+        if history.members.len() < 2 {
+            return steps;
+        }
+        for led in history.facts().leaderships(&self.record.internals.raft) {
             let faults = steps.iter().filter(|(step, _)| is_fault(step)).map(|(step, _)| step.at);
             let first = faults.filter(|at| from <= *at && led.holds(*at)).min();
             let Some((at, name)) = first.zip(history.members.at(led.member)) else { continue };
@@ -227,32 +238,34 @@ impl<'a> Evidence<'a> {
         for operation in
             self.record.history.operations.iter().rev().filter(|it| it.invoked <= self.end)
         {
-            let overlaps = |(key, end): &(Blob, Blob)| {
-                cited_keys.iter().any(|cited| *key < cited.1 && cited.0 < *end)
+            let overlaps = |own: &Range<Blob>| {
+                cited_keys.iter().any(|cited| own.start < cited.end && cited.start < own.end)
             };
             let has_cited_key = key_ranges(operation).iter().any(overlaps);
             let is_like = |cited: &&Operation| {
                 cited.member == operation.member
                     && discriminant(&cited.call) == discriminant(&operation.call)
             };
-            let limit = match operation.call.is_read() {
-                // A call of the lock or election service blocks, and depends on earlier ones.
-                _ if matches!(operation.call, Call::Concurrency(_)) && !has_cited_lock => continue,
-                false => count.max(usize::from(has_cited_key)),
-                true if has_cited_key
-                    && from <= operation.invoked
-                    && self.cited.iter().any(is_like) =>
-                {
-                    count
-                }
-                true => continue,
+            // A call of the lock or election service blocks, and depends on earlier ones.
+            if matches!(operation.call, Call::Concurrency(_)) && !has_cited_lock {
+                continue;
+            }
+            let limit = if !operation.call.is_read() {
+                count.max(usize::from(has_cited_key))
+            } else if has_cited_key && from <= operation.invoked && self.cited.iter().any(is_like) {
+                count
+            } else {
+                continue;
             };
             let next = boundaries.range(Time(operation.invoked.0 + 1)..).next();
             let outcome = operation.outcome.as_ref().map(discriminant);
+            // A discriminant has no order, so a hash stands for the operation's kind.
             let kind = digest(&(next, discriminant(&operation.call), outcome, has_cited_key));
             let seen = counts.entry(kind).or_default();
             *seen += 1;
-            chosen.extend((*seen <= limit).then_some(operation.id));
+            if *seen <= limit {
+                chosen.insert(operation.id);
+            }
         }
         chosen
     }
@@ -296,7 +309,10 @@ impl<'a> Evidence<'a> {
                 Statement::Operation(operation) => Some(Action::Ask(Box::new(operation.clone()))),
                 _ => None,
             };
-            if let Some(action) = action.filter(|_| is_scheduled && clock <= at) {
+            if is_scheduled
+                && clock <= at
+                && let Some(action) = action
+            {
                 statements.push((Statement::At(at.since(clock), action), role));
                 last = Some(at);
             } else {
@@ -328,12 +344,16 @@ impl<'a> Evidence<'a> {
             clock = clock.max(step.until);
             follows_fault = is_fault(&step);
             // `heal` starts only the members that an `at` line has taken down.
-            let start = (step.statement == heal).then(|| (start_all.clone(), Role::Ordinary));
-            statements.extend([(step.statement, role)].into_iter().chain(start));
+            let is_heal = step.statement == heal;
+            statements.push((step.statement, role));
+            if is_heal {
+                statements.push((start_all.clone(), Role::Ordinary));
+            }
         }
-        let ending = [heal, start_all, Statement::Settle, Statement::Converge { within: None }];
-        let ending = ending.into_iter().filter(|_| from == Time::ZERO);
-        statements.extend(ending.map(|statement| (statement, Role::Ordinary)));
+        if from == Time::ZERO {
+            let ending = [heal, start_all, Statement::Settle, Statement::Converge { within: None }];
+            statements.extend(ending.map(|statement| (statement, Role::Ordinary)));
+        }
         self.checked(statements)
     }
 
@@ -370,11 +390,12 @@ fn time_of_effect(operation: &Operation) -> Time {
 }
 
 /// The keys of an operation, as ranges with an exclusive end.
-fn key_ranges(operation: &Operation) -> Vec<(Blob, Blob)> {
+fn key_ranges(operation: &Operation) -> Vec<Range<Blob>> {
     let range = |key: &Blob, end: &Blob| match &end.0[..] {
-        [] => (key.clone(), Blob([&key.0[..], &[0]].concat().into())),
-        [0] => (key.clone(), Blob::short(&[u8::MAX])),
-        _ => (key.clone(), end.clone()),
+        [] => key.clone()..Blob([&key.0[..], &[0]].concat().into()),
+        // This range has no end. Scripts have only UTF-8 keys, which all sort below this byte.
+        [0] => key.clone()..Blob::short(&[u8::MAX]),
+        _ => key.clone()..end.clone(),
     };
     if let Call::Watch(watch) = &operation.call {
         return vec![range(&watch.key, &watch.range_end)];

@@ -31,6 +31,7 @@ pub struct Line {
 }
 
 impl Line {
+    /// Splits a statement at the spaces outside quotes.
     pub fn new(statement: &str, role: Role) -> Line {
         let mut words = vec![String::new()];
         let mut is_quoted = false;
@@ -70,8 +71,11 @@ impl Line {
 
     /// The name that the line gives to the revision of its response, with `as=`.
     pub fn revision_name(&self) -> Option<&str> {
-        let name = self.words.iter().find_map(|word| word.strip_prefix("as="));
-        name.filter(|_| self.keyword() != "watch")
+        // On a watch, `as=` names the watch itself.
+        if self.keyword() == "watch" {
+            return None;
+        }
+        self.words.iter().find_map(|word| word.strip_prefix("as="))
     }
 
     /// The words of the line that refer to a revision. Each is given as its index and the revision
@@ -117,7 +121,10 @@ impl Lines {
                 Statement::Seed(_) | Statement::Needs(_) => return None,
                 Statement::Option(Settings(mut options)) => {
                     options.retain(|(name, value)| !is_default(name, value));
-                    (!options.is_empty()).then_some(Statement::Option(Settings(options)))?
+                    if options.is_empty() {
+                        return None;
+                    }
+                    Statement::Option(Settings(options))
                 }
                 other => other,
             };
@@ -205,7 +212,10 @@ impl Lines {
     pub fn stalling_at(&self, places: &[String]) -> Lines {
         let sorted = Vec::from_iter(BTreeSet::from_iter(places).into_iter().cloned());
         let mut lines = self.clone();
-        for words in lines.stalls().filter(|_| !places.is_empty()) {
+        if places.is_empty() {
+            return lines;
+        }
+        for words in lines.stalls() {
             words.retain(|word| !word.contains('=') || word.starts_with("longest="));
             words.push(format!("places=\"{}\"", sorted.join(",")));
         }
@@ -233,9 +243,11 @@ impl Lines {
     /// A copy whose last `check` line is taken from another script.
     pub fn with_checks_of(&self, other: &Lines) -> Lines {
         let mut lines = self.clone();
-        let own = lines.all.iter_mut().rfind(|line| line.keyword() == "check");
-        let others = other.all.iter().rfind(|line| line.keyword() == "check");
-        own.into_iter().zip(others).for_each(|(own, others)| own.clone_from(others));
+        if let Some(own) = lines.all.iter_mut().rfind(|line| line.keyword() == "check")
+            && let Some(check) = other.all.iter().rfind(|line| line.keyword() == "check")
+        {
+            own.clone_from(check);
+        }
         lines
     }
 
@@ -243,6 +255,7 @@ impl Lines {
     /// race gets several chances in one run.
     pub fn repeated(&self, rounds: u64) -> Lines {
         let keywords = || self.all.iter().map(Line::keyword);
+        // A script without `start` has its first line as its setup.
         let started = keywords().position(|keyword| keyword == "start").unwrap_or_default();
         let setup =
             keywords().skip(started + 1).take_while(|it| ["expect", "workload"].contains(it));

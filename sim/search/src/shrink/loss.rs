@@ -53,22 +53,24 @@ impl Loss {
         let writes = operations.filter(|it| it.reply().is_some() && !it.call.is_read());
         let Some(write) = writes.filter(|it| it.completed <= at).max_by_key(|it| it.completed)
         else {
+            // A member lost its data, but no write was acknowledged yet.
             return Loss::Minority;
         };
         let mut copies = reached_by(write, record);
         for (_, member) in losses.iter().filter(|(it, _)| (write.completed..=at).contains(it)) {
             copies.remove(member);
         }
-        let voters = voters(at, record, plan);
+        let size = cluster_size(at, record, plan);
         let is_intact = |member: MemberIndex, until: Time| {
-            let is_lost =
-                |(it, whose): &(Time, MemberIndex)| *whose == member && at < *it && *it <= until;
+            let is_lost = |&(when, whose): &(Time, MemberIndex)| {
+                whose == member && at < when && when <= until
+            };
             copies.contains(&member) && !losses.iter().any(is_lost)
         };
         let survivors = record.history.facts().processes.running(Time::NEVER);
         if copies.is_empty() {
             Loss::Everything
-        } else if voters.saturating_sub(copies.len()) <= voters / 2 {
+        } else if size.saturating_sub(copies.len()) <= size / 2 {
             Loss::Minority
         } else if in_quorum(record).any(|(when, member)| at < when && is_intact(member, when)) {
             Loss::Rejoined
@@ -126,10 +128,13 @@ fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
     members
 }
 
-/// The size of the cluster at a time.
-fn voters(at: Time, record: &RunRecord, plan: &Script) -> usize {
+/// The size of the cluster at a time. Learners count too, because they also hold copies of writes.
+fn cluster_size(at: Time, record: &RunRecord, plan: &Script) -> usize {
     let restored = record.history.restored.iter();
-    let restored = restored.filter_map(|it| Some((it.entered.first()?.1, it.founders as usize)));
+    let restored = restored.filter_map(|cluster| {
+        let (_, since) = cluster.entered.first()?;
+        Some((*since, cluster.founders as usize))
+    });
     let founders = plan.statements().find_map(|(_, statement)| match statement {
         Statement::Cluster { members, .. } => Some(members.len()),
         _ => None,
@@ -138,10 +143,10 @@ fn voters(at: Time, record: &RunRecord, plan: &Script) -> usize {
     let (since, founders) = restored.filter(|(since, _)| *since <= at).max().unwrap_or(first);
     let operations = record.history.operations.iter();
     let done = operations.filter(|it| it.reply().is_some() && (since..=at).contains(&it.completed));
-    done.fold(founders, |voters, operation| match operation.call {
-        Call::MemberAdd { .. } => voters + 1,
-        Call::MemberRemove { .. } => voters.saturating_sub(1),
-        _ => voters,
+    done.fold(founders, |size, operation| match operation.call {
+        Call::MemberAdd { .. } => size + 1,
+        Call::MemberRemove { .. } => size.saturating_sub(1),
+        _ => size,
     })
 }
 

@@ -26,20 +26,30 @@ mod unmet;
 use std::collections::BTreeSet;
 
 use beliefs::Beliefs;
-use detsim_language::{Script, Vocabulary, parse};
+use detsim_language::{Script, Vocabulary};
 use detsim_record::{RunRecord, Verdict};
-use edits::Edits;
+use edits::{Edits, Pass};
 use evidence::{Evidence, Guess};
 use lines::{Line, Lines, digest};
 pub use loss::Loss;
 pub use needs::needs;
 use unmet::Unmet;
 
+use crate::timeline::plan_of;
+
 /// The number of other seeds with which the result is run, to say how often it fails.
 pub const SAMPLE: u64 = 8;
 /// The additional seeds that are used during the search. They differ from the `SAMPLE` seeds, so
 /// that the reported failure rate is not biased.
 const SEEDS: [u64; 5] = [101, 102, 103, 104, 105];
+/// If this many of the `SEEDS` agree, the others are skipped.
+const FIRST_SEEDS: usize = 3;
+
+// The following limits are chosen margins. They trade the time of shrinking against the size and
+// the reliability of its result.
+
+/// The first guess that fails with more than this share of the `SEEDS` is taken.
+const PROMISING: f64 = 0.3;
 /// Edits are undone if the script then fails with less than this share of the `SEEDS`.
 const RELIABLE: f64 = 0.8;
 /// A script that fails with more than this share of the seeds is not lengthened to make it fail
@@ -116,15 +126,13 @@ impl Cause {
     /// has the same cause.
     pub fn is_kept_by(&self, record: &RunRecord) -> bool {
         let other = Cause::of(record, self.vocabulary);
-        let mut unmet = self.unmet.iter();
-        other.loss <= self.loss
-            && other.is_lapse_after_fault >= self.is_lapse_after_fault
-            && unmet.all(|unmet| other.unmet.as_ref().is_some_and(|it| unmet.is_kept_by(it)))
+        let keeps_unmet = match (&self.unmet, &other.unmet) {
+            (Some(own), Some(other)) => own.is_kept_by(other),
+            (own, _) => own.is_none(),
+        };
+        let keeps_fault = other.is_lapse_after_fault || !self.is_lapse_after_fault;
+        other.loss <= self.loss && keeps_fault && keeps_unmet
     }
-}
-
-fn plan_of(record: &RunRecord, vocabulary: Vocabulary) -> Script {
-    parse("", &record.plan, vocabulary).unwrap_or_default()
 }
 
 /// The result of shrinking.
@@ -151,8 +159,9 @@ pub fn shrink(
     record: RunRecord,
     judge: &mut dyn Judge,
 ) -> Shrunk {
-    let needed = (record.verdict == Verdict::Unmet).then(|| unmet::needed(script));
-    let lines = Lines::of(script, vocabulary, &needed.unwrap_or_default());
+    let needed =
+        if record.verdict == Verdict::Unmet { unmet::needed(script) } else { BTreeSet::new() };
+    let lines = Lines::of(script, vocabulary, &needed);
     let keeps_deadlines = record.verdict != Verdict::Safety;
     let original = lines.clone();
     let mut shrinker = Shrinker { judge, original, keeps_deadlines, passed: BTreeSet::new() };
@@ -163,7 +172,7 @@ pub fn shrink(
     let mut small = shrinker.reproduce(checked, small.record.seed).unwrap_or(small);
     let others =
         Vec::from_iter((1..).filter(|seed| *seed != small.record.seed).take(SAMPLE as usize));
-    small.fails = shrinker.run_with(&small.lines, &others).0;
+    (small.fails, _) = shrinker.run_with(&small.lines, &others);
     let small = shrinker.amplified(small, Lines::with_longer_stalls, &others);
     let Version { lines, record, fails } =
         shrinker.amplified(small, |it| it.repeated(ROUNDS), &others);
@@ -231,21 +240,23 @@ impl Shrinker<'_> {
         let first = self.guess(guesses, record.seed);
         let first = first.or_else(|| self.reproduce(evidence.until_finding(), record.seed));
         let small = self.reduce(first.unwrap_or(whole));
-        let Some(later) = Evidence::of(&small.record, vocabulary).filter(|_| has_guesses) else {
+        if !has_guesses {
             return small;
-        };
+        }
+        let Some(later) = Evidence::of(&small.record, vocabulary) else { return small };
         let guesses = if small.lines.has("workload") {
             let mut explicit = later.with_requests();
+            // A much longer guess is unlikely to end up shorter than the result.
             explicit.retain(|guess| guess.lines.all.len() < 5 * SHORT);
             explicit
         } else if small.is_rare() || small.length() > SHORT {
             evidence.with_workloads()
-        } else {
+        } else if small.lines.has("run") {
             // A sequence is easier to read and to repeat than requests at fixed times.
             let sequences = later.with_requests().into_iter().filter(|guess| !guess.is_concurrent);
-            Vec::from_iter(
-                sequences.max_by_key(|guess| guess.cost).filter(|_| small.lines.has("run")),
-            )
+            Vec::from_iter(sequences.max_by_key(|guess| guess.cost))
+        } else {
+            return small;
         };
         let Some(other) = self.guess(guesses, small.record.seed) else { return small };
         let other = self.reduce(other);
@@ -276,10 +287,12 @@ impl Shrinker<'_> {
         for (_, lines, seed) in tries {
             let Some(version) = self.reproduce(lines, seed) else { continue };
             let version = self.sampled(version);
-            if version.rate() > 0.3 {
+            if version.rate() > PROMISING {
                 return Some(version);
             }
-            best = best.filter(|best| best.rate() >= version.rate()).or(Some(version));
+            if best.as_ref().is_none_or(|best| version.rate() > best.rate()) {
+                best = Some(version);
+            }
         }
         best
     }
@@ -289,16 +302,16 @@ impl Shrinker<'_> {
         let keeps_deadlines = self.keeps_deadlines;
         version = self.sampled(version);
         version = self.amplified(version, Lines::with_longer_stalls, &SEEDS);
-        let mut first = edits::settings(&version.lines, true, keeps_deadlines);
-        first.extend(edits::coarse(&version.lines, true));
+        let mut first = edits::settings(&version.lines, Pass::First, keeps_deadlines);
+        first.extend(edits::coarse(&version.lines, Pass::First));
         version = self.edit(version, first);
         version = self.narrow_stalls(version);
         while self.judge.has_time() {
-            let mut fine = edits::settings(&version.lines, false, keeps_deadlines);
+            let mut fine = edits::settings(&version.lines, Pass::Later, keeps_deadlines);
             fine.extend(edits::fine(&version.lines, keeps_deadlines));
             version = self.edit(version, fine);
             let before = version.lines.all.clone();
-            let coarse = edits::coarse(&version.lines, false);
+            let coarse = edits::coarse(&version.lines, Pass::Later);
             version = self.edit(version, coarse);
             if version.lines.all == before {
                 break;
@@ -311,14 +324,18 @@ impl Shrinker<'_> {
     /// last.
     fn narrow_stalls(&mut self, version: Version) -> Version {
         let places = evidence::latest_places(&version.record);
-        let is_narrow = version.lines.text().contains("places=");
-        let counts = [3, 24, usize::MAX].into_iter().filter(|_| !places.is_empty() && !is_narrow);
-        let guesses = counts.map(|count| {
+        if places.is_empty() || version.lines.text().contains("places=") {
+            return version;
+        }
+        // Try the last few places, then more, and then all.
+        let guesses = [3, 24, usize::MAX].map(|count| {
             let lines = version.lines.stalling_at(&places[..places.len().min(count)]);
             Guess { lines, cost: 1, is_concurrent: true }
         });
-        let narrow = self.guess(guesses.collect(), version.record.seed);
-        narrow.filter(|narrow| narrow.is_rare() <= version.is_rare()).unwrap_or(version)
+        match self.guess(guesses.into(), version.record.seed) {
+            Some(narrow) if version.is_rare() || !narrow.is_rare() => narrow,
+            _ => version,
+        }
     }
 
     /// Applies `change` to a script that often passes, and keeps the result if it fails with more
@@ -334,20 +351,22 @@ impl Shrinker<'_> {
             return version;
         }
         let (fails, record) = self.run_with(&lines, seeds);
-        let changed = record.map(|record| Version { lines, record, fails });
-        changed.filter(|it| it.rate() > version.rate() && self.judge.has_time()).unwrap_or(version)
+        match record.map(|record| Version { lines, record, fails }) {
+            Some(changed) if changed.rate() > version.rate() && self.judge.has_time() => changed,
+            _ => version,
+        }
     }
 
     /// Applies as many edits as keep the failure. If the result then fails with fewer seeds, this
     /// undoes the edits on which one of the lost seeds depends.
     fn edit(&mut self, base: Version, edits: Edits) -> Version {
         // The first try uses the seed that has failed, so it is more likely to fail than other
-        // seeds.
+        // seeds. It counts as one more failure among three other seeds, and as at least even odds.
         let chance = (1.0 + 3.0 * base.rate()).max(2.0) / 4.0;
         let (mut small, mut applied) = self.search(&base, edits, base.record.seed, chance);
         while !base.is_rare() && small.rate() < RELIABLE.min(base.rate()) {
             let mut outcomes = base.fails.iter().zip(&small.fails);
-            let Some(lost) = outcomes.position(|(before, now)| before > now) else { break };
+            let Some(lost) = outcomes.position(|(before, now)| *before && !*now) else { break };
             // Scale the risks down, because probably only one edit is to blame.
             let total: f64 = applied.iter().map(|(_, prior)| prior.risk).sum();
             applied.iter_mut().for_each(|(_, prior)| prior.risk /= total.max(1.0));
@@ -364,10 +383,15 @@ impl Shrinker<'_> {
     /// Tries groups of edits with `seed`. If a passing run is inconclusive, the group is tried
     /// again with other seeds. `chance` is the probability that the run still fails after a
     /// harmless edit. Returns the smallest version, and the edits that lead to it.
-    fn search(&mut self, base: &Version, edits: Edits, seed: u64, chance: f64) -> (Version, Edits) {
+    fn search(
+        &mut self,
+        base: &Version,
+        edits: Edits,
+        mut seed: u64,
+        chance: f64,
+    ) -> (Version, Edits) {
         let mut beliefs = Beliefs::new(edits.iter().map(|(_, prior)| *prior).collect());
         let mut current = base.clone();
-        let mut seed = seed;
         while self.judge.has_time() {
             // A removed setting reverts to its default, which may ask for more requests.
             let operations_max = 2 * current.record.operations + 100;
@@ -404,6 +428,7 @@ impl Shrinker<'_> {
                 beliefs.accept(&group);
                 seed = version.record.seed;
                 current = version;
+                // The script also has a line for its seed.
                 self.judge.now_has(current.lines.all.len() + 1);
             }
         }
@@ -419,35 +444,33 @@ impl Shrinker<'_> {
     /// this seed.
     fn attempt(&self, lines: Lines, seed: u64) -> Option<(Attempt, Lines)> {
         let is_new = !self.passed.contains(&(digest(&lines.text()), seed));
-        (is_new && lines.keeps_pins_of(&self.original)).then_some(())?;
-        Some((
-            Attempt {
-                script: lines.script(seed)?,
-                seed,
-                operations_max: u64::MAX,
-                signature: None,
-            },
-            lines,
-        ))
+        if !is_new || !lines.keeps_pins_of(&self.original) {
+            return None;
+        }
+        let script = lines.script(seed)?;
+        Some((Attempt { script, seed, operations_max: u64::MAX, signature: None }, lines))
     }
 
     /// The first attempt that reproduces the failure, with its index.
     fn first(&mut self, attempts: Vec<(Attempt, Lines)>) -> Option<(usize, Version)> {
         let (attempts, mut lines): (Vec<Attempt>, Vec<Lines>) = attempts.into_iter().unzip();
         let found = self.judge.failing(&attempts, false).into_iter().next();
-        let passed = attempts.iter().zip(&lines).take(found.as_ref().map_or(usize::MAX, |it| it.0));
+        let passed = attempts
+            .iter()
+            .zip(&lines)
+            .take(found.as_ref().map_or(usize::MAX, |(index, _)| *index));
         self.passed.extend(passed.map(|(attempt, lines)| (digest(&lines.text()), attempt.seed)));
         let (index, record) = found?;
         Some((index, Version { lines: lines.swap_remove(index), record, fails: Vec::new() }))
     }
 
-    /// Runs a version with the `SEEDS`, unless that was done before. If the first three agree, the
-    /// rest are skipped.
+    /// Runs a version with the `SEEDS`, unless that was done before.
     fn sampled(&mut self, mut version: Version) -> Version {
         if version.fails.is_empty() {
-            version.fails = self.run_with(&version.lines, &SEEDS[..3]).0;
+            (version.fails, _) = self.run_with(&version.lines, &SEEDS[..FIRST_SEEDS]);
             if version.fails.contains(&true) && version.fails.contains(&false) {
-                version.fails.extend(self.run_with(&version.lines, &SEEDS[3..]).0);
+                let (more, _) = self.run_with(&version.lines, &SEEDS[FIRST_SEEDS..]);
+                version.fails.extend(more);
             }
         }
         version
@@ -458,7 +481,8 @@ impl Shrinker<'_> {
         let attempts = seeds.iter().filter_map(|seed| self.attempt(lines.clone(), *seed));
         let attempts = Vec::from_iter(attempts.map(|(attempt, _)| attempt));
         let failing = self.judge.failing(&attempts, true);
-        let fails = seeds.iter().map(|seed| failing.iter().any(|it| attempts[it.0].seed == *seed));
+        let fails =
+            seeds.iter().map(|seed| failing.iter().any(|(at, _)| attempts[*at].seed == *seed));
         (fails.collect(), failing.into_iter().next().map(|(_, record)| record))
     }
 }

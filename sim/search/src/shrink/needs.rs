@@ -9,40 +9,64 @@ use detsim_language::ast::{Action, Statement, Target};
 use detsim_record::RunRecord;
 use detsim_record::words::counted;
 
-use super::plan_of;
+use crate::timeline::plan_of;
+
+/// All faults of one kind in a plan.
+struct Faults {
+    /// The kind, as a singular noun.
+    noun: String,
+    count: usize,
+    /// The members that the faults have hit.
+    members: BTreeSet<String>,
+}
 
 /// Lists the ingredients of a run's plan, with the faults in the order of their first occurrence.
 /// For example: `3 members, 1 partition, 2 kills (n1 n2), 1 disk wipe (n1), 4 operations`.
 pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
     let plan = plan_of(record, vocabulary);
     let executed = plan.statements().take(stopped_at(&plan).unwrap_or(usize::MAX));
-    let mut kinds: Vec<(String, u64, BTreeSet<String>)> = Vec::new();
-    for (kind, targets) in executed.flat_map(|(_, statement)| faults(statement)) {
-        let at = kinds.iter().position(|(known, ..)| *known == kind).unwrap_or_else(|| {
-            kinds.push((kind, 0, BTreeSet::new()));
-            kinds.len() - 1
-        });
-        kinds[at].1 += targets.len().max(1) as u64;
-        kinds[at].2.extend(targets.iter().map(Target::to_string));
+    let mut kinds: Vec<Faults> = Vec::new();
+    for (noun, targets) in executed.flat_map(|(_, statement)| faults(statement)) {
+        // A fault without a target, such as a partition, counts once.
+        let count = targets.len().max(1);
+        let members = targets.iter().map(Target::to_string);
+        match kinds.iter_mut().find(|kind| kind.noun == noun) {
+            Some(kind) => {
+                kind.count += count;
+                kind.members.extend(members);
+            }
+            None => kinds.push(Faults { noun, count, members: members.collect() }),
+        }
     }
-    let faults = kinds.into_iter().map(|(kind, count, members)| {
-        let members = Vec::from_iter(members).join(" ");
-        let members = if members.is_empty() { members } else { format!(" ({members})") };
-        let ending = if kind.ends_with('s') { "es" } else { "s" };
-        counted(count, &(kind + ending)) + &members
-    });
     let apps = record.history.apps.iter().filter(|app| app.host.is_some()).count();
     let mut parts = vec![counted(record.history.members.len() - apps, "members")];
-    parts.extend((apps > 0).then(|| counted(apps, "applications")));
-    parts.extend(faults);
-    let count = |is_it: fn(&Statement) -> bool| plan.statements().filter(|it| is_it(it.1)).count();
-    let requests =
-        count(|it| matches!(it, Statement::Operation(_) | Statement::At(_, Action::Ask(_))));
-    let workloads = count(|it| matches!(it, Statement::Workload(_)));
+    if apps > 0 {
+        parts.push(counted(apps, "applications"));
+    }
+    for Faults { noun, count, members } in kinds {
+        let ending = if noun.ends_with('s') { "es" } else { "s" };
+        let mut text = counted(count, &(noun + ending));
+        if !members.is_empty() {
+            text += &format!(" ({})", Vec::from_iter(members).join(" "));
+        }
+        parts.push(text);
+    }
     // A workload is counted as a whole, because shrinking has not tested which of its requests
     // matter.
-    parts.extend((workloads > 0).then(|| counted(workloads, "workloads")));
-    parts.extend((requests > 0).then(|| counted(requests, "operations")));
+    let mut workloads = 0;
+    let mut requests = 0;
+    for (_, statement) in plan.statements() {
+        match statement {
+            Statement::Workload(_) => workloads += 1,
+            Statement::Operation(_) | Statement::At(_, Action::Ask(_)) => requests += 1,
+            _ => {}
+        }
+    }
+    for (count, plural) in [(workloads, "workloads"), (requests, "operations")] {
+        if count > 0 {
+            parts.push(counted(count, plural));
+        }
+    }
     parts.join(", ")
 }
 

@@ -15,7 +15,8 @@ use detsim_record::{
 
 /// A longer value is written as its beginning and its size.
 const VALUE_MAX: usize = 32;
-/// A request that took longer than this gets a timeout of its own.
+/// A request that took longer than this gets a timeout of its own. The value is a chosen margin,
+/// which keeps `timeout=` off the lines of ordinary requests.
 const SLOW: Duration = Duration::from_millis(250);
 
 /// Whether [`Writer`] recreates this kind of request from the history, so that the script's own
@@ -174,6 +175,7 @@ impl<'a> Writer<'a> {
         })
     }
 
+    /// The request for one of an operation's [`branches`], or `None` if it is not valid UTF-8.
     fn on_keys(&mut self, request: &TxnOp, operation: &Operation) -> Option<Request> {
         Some(match request {
             TxnOp::Range(range) => {
@@ -182,6 +184,7 @@ impl<'a> Writer<'a> {
                 Request::Get { key, extent, revision, how: options(range) }
             }
             TxnOp::Put(put) => {
+                // A script has no `ignore_value`, so such a put writes a fixed word instead.
                 let whole = if put.ignore_value { "same".to_owned() } else { text(&put.value)? };
                 let size = if whole.len() > VALUE_MAX { whole.len() as u64 } else { 0 };
                 let value = String::from_iter(whole.chars().take(VALUE_MAX));
@@ -200,7 +203,7 @@ impl<'a> Writer<'a> {
                 let (key, extent) = keys(&delete.key, &delete.range_end)?;
                 Request::Delete { key, extent, prev_kv: delete.prev_kv }
             }
-            TxnOp::Txn(_) => unreachable!("`branches` has replaced it"),
+            TxnOp::Txn(_) => unreachable!("`branches` flattens nested transactions"),
         })
     }
 
@@ -230,9 +233,11 @@ impl<'a> Writer<'a> {
         let earlier = self.history.operations[..operation.id.0 as usize].iter();
         let answered = earlier.filter(|it| it.reply().is_some() && it.precedes(operation));
         let is_compaction = |request: &Operation| matches!(request.call, Call::Compact { .. });
-        let compaction =
-            answered.clone().rfind(|it| is_compaction(it) && !is_compaction(operation));
-        self.referred.extend(compaction.into_iter().chain([*write]).map(|it| it.id));
+        self.referred.insert(write.id);
+        if !is_compaction(operation) {
+            self.referred.extend(answered.clone().rfind(|op| is_compaction(op)).map(|op| op.id));
+        }
+        // A revision that was still in the future must stay as far ahead.
         let newest = answered.filter_map(|it| Some(it.reply()?.header.revision)).max();
         let ahead = number - newest.unwrap_or(number).min(number);
         Revision { after: Some(format!("write{}", write.id.0)), offset: ahead }
@@ -269,7 +274,9 @@ fn options(range: &Range) -> Settings {
     ];
     let given = numbers.into_iter().filter(|(_, number)| *number != 0);
     let mut options = Vec::from_iter(given.map(|(name, number)| (name, Value::Integer(number))));
-    options.extend(switches.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, Value::Switch)));
+    options.extend(
+        switches.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (*name, Value::Switch)),
+    );
     if range.sort_order != SortOrder::None {
         options.push(("sort", Value::Words(vec![word_for(&SORTS, &range.sort_target).to_owned()])));
     }
@@ -281,6 +288,7 @@ fn keys(key: &Blob, end: &Blob) -> Option<(String, Extent)> {
     Some((text(key)?, extent))
 }
 
+/// A key or value as text. A script cannot express one that is not valid UTF-8.
 fn text(blob: &Blob) -> Option<String> {
     String::from_utf8(blob.0.to_vec()).ok()
 }

@@ -136,6 +136,7 @@ fn sees(operation: &Operation, write: &Statement) -> bool {
 /// A failed expectation, and the state of the cluster when it was checked.
 #[derive(Clone, Debug)]
 pub struct Unmet {
+    /// The statement that failed, or `None` if no single one did.
     statement: Option<Statement>,
     /// The response that was found, if the expectation was about a request.
     answer: Option<String>,
@@ -154,13 +155,17 @@ struct Strain {
     is_recovering: bool,
     /// The time since a fault or a process began or ended.
     undisturbed: Duration,
+    /// Whether some member has become ready.
     has_served: bool,
 }
 
 impl Unmet {
     /// Returns `None` unless the run has failed because of an expectation.
     pub fn of(record: &RunRecord, plan: &Script) -> Option<Unmet> {
-        let finding = record.findings.first().filter(|_| record.verdict == Verdict::Unmet)?;
+        if record.verdict != Verdict::Unmet {
+            return None;
+        }
+        let finding = record.findings.first()?;
         let statement = failed_at(plan).and_then(|at| plan.statements().nth(at));
         let statement = statement.map(|(_, statement)| statement.clone());
         let is_request = statement.as_ref().and_then(request).is_some();
@@ -171,9 +176,10 @@ impl Unmet {
             let may_lag = may_lag || matches!(operation.call, Call::Watch(_));
             is_request && !may_lag && matches!(operation.outcome, Some(Outcome::Ok(_)))
         });
-        let mut deviations = record.execution.deviations.iter().filter(|_| is_request);
         let deviation =
-            deviations.find(|own| own.at == finding.at && own.operations == finding.operations);
+            record.execution.deviations.iter().find(|own| {
+                is_request && own.at == finding.at && own.operations == finding.operations
+            });
         Some(Unmet {
             statement,
             answer: deviation.and_then(|own| own.response.clone()),
@@ -219,12 +225,13 @@ impl Strain {
         }
     }
 
+    /// Whether these conditions are no harder on a cluster than the `other` ones.
     fn is_at_most(&self, other: &Strain) -> bool {
         let is_healthy = self.faults.is_empty() && !self.is_recovering;
         // The same fault hits a greater share of a smaller cluster, so the sizes must be equal.
         (is_healthy || self.members == other.members)
             && self.faults.is_subset(&other.faults)
             && self.undisturbed + SLACK >= other.undisturbed.min(RECOVERED)
-            && self.has_served >= other.has_served
+            && (self.has_served || !other.has_served)
     }
 }

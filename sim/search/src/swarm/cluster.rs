@@ -10,9 +10,10 @@ use detsim_language::value::Value;
 use super::describe::{features, story};
 use super::fit::Stage;
 use super::lineup::{Lineup, Turn};
+use super::options::options;
 use super::profiles::{LOSSES, Part, ProfileLines};
 use super::timing::Timing;
-use super::{Drawn, Swarm, fault_phases, names, option, options, script};
+use super::{Drawn, Swarm, fault_phases, names, option, script};
 
 /// The fault phase lasts at least this many election timeouts, so that several leaders are
 /// replaced.
@@ -50,6 +51,7 @@ impl Swarm {
         let mut families = Lineup::families(&mut stream, self.scale, cluster.members);
         families.retain(|family| self.faults_of(family, seed, &given).is_some());
         for family in families.into_iter().take(*stream.pick(&[2, 3])) {
+            // An earlier family may exclude this one, which then adds nothing.
             given.combine(self.faults_of(family, seed, &given).unwrap_or_default());
             profiles.push(family);
         }

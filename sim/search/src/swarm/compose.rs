@@ -14,13 +14,15 @@ use super::profiles::{ProfileLines, add_flag};
 const ELECTION_MS: u64 = 500;
 /// The timeout of the requests that a procedure depends on, whatever the clients' timeout is.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The time that members get to apply a login. It is a chosen margin of several round trips.
+const LOGIN_WAIT: Duration = Duration::from_millis(100);
 
 impl Swarm {
     /// Fits combined parts to the cluster's size and timing, and limits their request rates.
     pub(super) fn adapt(&self, given: &mut ProfileLines, stage: &Stage, election_ms: u64) {
         let halves = (election_ms * 2).div_ceil(ELECTION_MS).min(4) as u32;
         for nemesis in &mut given.nemeses {
-            for (_, value) in nemesis.settings.0.iter_mut().filter(|it| it.0 == "for") {
+            for (_, value) in nemesis.settings.0.iter_mut().filter(|(name, _)| name == "for") {
                 if let Value::Span(low, high) = *value {
                     *value = Value::Span(low * halves / 2, high * halves / 2);
                 }
@@ -28,13 +30,12 @@ impl Swarm {
         }
         given.nemeses =
             given.nemeses.drain(..).filter_map(|it| self.fit_stage(it, stage)).collect();
+        // Every member handles every write, so a larger cluster gets fewer requests.
         let work = stage.members as u64 * stage.phase.as_millis() as u64;
         limit_rates(&mut given.workloads, self.scale.requests * 1_000 / work.max(1));
-        given
-            .procedure
-            .iter_mut()
-            .chain(&mut given.requests)
-            .for_each(|it| complete(it, stage.flags));
+        for statement in given.procedure.iter_mut().chain(&mut given.requests) {
+            complete(statement, stage.flags);
+        }
         await_logins(&mut given.procedure);
         if !given.procedure.is_empty() && given.has_fault_phase() {
             // Check the cluster first. The faults would otherwise excuse, or even fix, what the
@@ -52,7 +53,9 @@ fn limit_rates(workloads: &mut [Named], most: u64) {
         _ => None,
     }));
     let sum = rates.iter().map(|it| **it).sum::<u64>().max(most).max(1);
-    rates.into_iter().for_each(|rate| *rate = (*rate * most / sum).max(1));
+    for rate in rates {
+        *rate = (*rate * most / sum).max(1);
+    }
 }
 
 /// Adds a wait after each login. An etcd member that has not applied the login yet rejects its
@@ -64,18 +67,22 @@ fn await_logins(statements: &mut Vec<Statement>) {
             Statement::Operation(Operation { request: Request::Login { .. }, .. })
         );
         statements.push(statement);
-        statements.extend(is_login.then_some(Statement::Wait(Duration::from_millis(100))));
+        if is_login {
+            statements.push(Statement::Wait(LOGIN_WAIT));
+        }
     }
 }
 
 /// Gives a procedure's request a long timeout, and gives a new member the cluster's flags.
 fn complete(statement: &mut Statement, cluster: &[Flag]) {
     match statement {
-        Statement::Operation(it) if it.expect != [Answer::Any] => {
-            _ = it.timeout.get_or_insert(PATIENCE)
+        Statement::Operation(operation) if operation.expect != [Answer::Any] => {
+            operation.timeout.get_or_insert(PATIENCE);
         }
         Statement::Member { flags, .. } => {
-            cluster.iter().for_each(|it| add_flag(flags, it.clone()))
+            for flag in cluster {
+                add_flag(flags, flag.clone());
+            }
         }
         _ => {}
     }

@@ -16,10 +16,7 @@ fn listed(named: &[Named]) -> String {
     and(named.iter().map(|named| named.kind.clone()).collect())
 }
 
-pub fn members(size: usize) -> String {
-    counted(size, "members")
-}
-
+/// The header comment of a generated scenario, whose fault phase lasts for the time `faults`.
 pub fn story(
     seed: u64,
     size: usize,
@@ -30,7 +27,7 @@ pub fn story(
 ) -> String {
     let load = listed(workloads);
     let under = listed(nemeses);
-    let size = members(size);
+    let size = counted(size, "members");
     let lasts = show_duration(faults);
     let names = Vec::from_iter(profiles.iter().map(|it| it.name.replace(' ', "-"))).join(", ");
     let from = if names.is_empty() { names } else { format!(" Profiles: {names}.") };
@@ -41,6 +38,7 @@ pub fn story(
     }
 }
 
+/// The features by which a sweep groups its statistics, such as `nemesis kill`.
 pub fn features(
     size: usize,
     workloads: &[Named],
@@ -48,11 +46,13 @@ pub fn features(
     timing: &Timing,
     phases: u32,
 ) -> Vec<String> {
-    let mut features = vec![members(size)];
+    let mut features = vec![counted(size, "members")];
     features.extend(workloads.iter().map(|named| format!("workload {}", named.kind)));
     features.extend(nemeses.iter().map(|named| format!("nemesis {}", named.kind)));
     features.push(format!("election-timeout {}ms", timing.election_ms));
     features.push(format!("client-timeout {}ms", timing.timeout_ms));
-    features.extend((phases > 1).then(|| "two fault phases".to_owned()));
+    if phases > 1 {
+        features.push("two fault phases".to_owned());
+    }
     features
 }

@@ -34,6 +34,7 @@ pub(super) const OF_MEMBERS: [&str; 9] = [
 /// The flags and feature gates that make members compare hashes that they compute on demand.
 const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];
 
+/// The environment variable that turns on etcd's own checks.
 const VERIFY: &str = "ETCD_VERIFY";
 
 /// The cluster and the fault phase that nemeses must fit.
@@ -58,8 +59,12 @@ impl Swarm {
 
     /// Whether an option lowers one of the `LIMITS` that the servers do not have.
     fn lacks_limit(&self, option: &str, value: &Value) -> bool {
-        let mut lacking = LIMITS.iter().filter(|it| !self.limits.contains(&it.0));
-        option == "go-variables" && lacking.any(|it| value.to_string().contains(it.0))
+        option == "go-variables"
+            && self.lacking_limits().any(|name| value.to_string().contains(name))
+    }
+
+    fn lacking_limits(&self) -> impl Iterator<Item = &str> {
+        LIMITS.iter().map(|(name, _)| *name).filter(|name| !self.limits.contains(name))
     }
 
     /// Whether the servers accept a flag, and the checkers can allow for it. Automatic compaction
@@ -87,35 +92,44 @@ impl Swarm {
     /// servers. Each entry includes the reason.
     pub fn left_out(&self) -> Vec<String> {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut leave_out = |name, why| all.entry(why).or_default().push(name);
         let is_drawn =
             |profile: &SwarmProfile| self.scale.profiles().any(|it| it.name == profile.name);
         let long = built_in(|text| text.contains(" scale=long"));
         for profile in self.scale.profiles().chain(long.iter().filter(|it| !is_drawn(it))) {
-            // Several seeds are tried, because some choices of a profile may fit where others do
-            // not.
-            let fit = |seed| self.fit_profile(Turn::alone(profile, seed).expand()).err();
-            let why = Option::<Vec<_>>::from_iter((1..=8).map(fit)).and_then(|mut it| it.pop());
-            let why = why.or((!is_drawn(profile))
-                .then(|| "real servers would take too much CPU time".to_owned()));
             let name = format!("profile {}", profile.name.replace(' ', "-"));
-            if why.is_none() && self.lacks_code_of(profile) {
-                let why = "the server has no such Go function".to_owned();
-                all.entry(why).or_default().push(format!("some stalls of {name}"));
+            if let Err(why) = self.try_profile(profile) {
+                leave_out(name, why);
+            } else if !is_drawn(profile) {
+                leave_out(name, "real servers would take too much CPU time".to_owned());
+            } else if self.lacks_code_of(profile) {
+                leave_out(
+                    format!("some stalls of {name}"),
+                    "the server has no such Go function".to_owned(),
+                );
             }
-            why.into_iter().for_each(|why| all.entry(why).or_default().push(name.clone()));
         }
         for entry in VOCABULARY.nemeses.iter().filter(|it| !it.needs.contains(&Capability::Apps)) {
             if let Err(why) = self.require(entry.needs.iter().copied()) {
-                all.entry(why).or_default().push(format!("nemesis {}", entry.name));
+                leave_out(format!("nemesis {}", entry.name), why);
             }
         }
-        let lacking = LIMITS.iter().filter(|it| !self.limits.contains(&it.0));
-        for (name, _) in lacking.filter(|_| !self.has(Capability::Detcd)) {
-            let why = self.require([Capability::GoVariables]).err();
-            let why = why.unwrap_or("the server is stripped, or has no such variable".to_owned());
-            all.entry(why).or_default().push(format!("a lower {name}"));
+        if !self.has(Capability::Detcd) {
+            for name in self.lacking_limits() {
+                let why = self.require([Capability::GoVariables]).err();
+                let why =
+                    why.unwrap_or("the server is stripped, or has no such variable".to_owned());
+                leave_out(format!("a lower {name}"), why);
+            }
         }
         all.into_iter().map(|(why, names)| format!("{}, because {why}", and(names))).collect()
+    }
+
+    /// Succeeds if the world can run some variant of a profile. Several seeds are tried, because
+    /// some choices of a profile may fit where others do not.
+    fn try_profile(&self, profile: &SwarmProfile) -> Result<ProfileLines, String> {
+        let fit = |seed| self.fit_profile(Turn::alone(profile, seed).expand());
+        (2..=8).fold(fit(1), |earlier, seed| earlier.or_else(|_| fit(seed)))
     }
 
     /// Whether a profile may stall within code that the servers do not have.
@@ -139,10 +153,10 @@ impl Swarm {
     }
 
     fn require(&self, needs: impl IntoIterator<Item = Capability>) -> Result<(), String> {
-        let lacking = needs.into_iter().find(|need| !self.has(*need));
-        lacking.map_or(Ok(()), |capability| {
-            Err(format!("this world cannot {}", self.capabilities.explain(capability)))
-        })
+        match needs.into_iter().find(|need| !self.has(*need)) {
+            Some(need) => Err(format!("this world cannot {}", self.capabilities.explain(need))),
+            None => Ok(()),
+        }
     }
 
     /// Whether the world can run a workload or nemesis.
@@ -159,12 +173,11 @@ impl Swarm {
             Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
             _ => &[],
         });
-        let mut flags = given
-            .flags
-            .iter()
-            .chain(later)
-            .filter(|_| given.acts.len() + given.procedure.len() > 0);
-        if let Some(flag) = flags.find(|flag| !self.has_flag(flag)) {
+        let is_scripted = !given.acts.is_empty() || !given.procedure.is_empty();
+        if is_scripted
+            && let Some(flag) = given.flags.iter().chain(later).find(|flag| !self.has_flag(flag))
+        {
+            // A flag is displayed with a space before it.
             return Err(format!("the servers cannot be tested with{flag}"));
         }
         if given.members.len() > 1
@@ -202,6 +215,7 @@ impl Swarm {
         }
     }
 
+    /// Whether the members are real etcd binaries in the sandbox, the only world with the short scale.
     pub(super) fn has_sandboxed_etcd(&self) -> bool {
         self.scale.saves_requests && !self.has(Capability::Detcd)
     }
@@ -284,6 +298,7 @@ impl Swarm {
             nemesis::feasible(self.fit_nemesis(nemesis)?, stage.members, SPARE, stage.flags)?;
         let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind)?;
         let (low, high) = nemesis.settings.with_defaults(entry.parameters).span("every")?;
+        // Shorten the waits in proportion, so that the longest fits twice into the phase.
         if high > stage.phase / 2 {
             let share = |time: Duration| {
                 Duration::from_millis(

@@ -168,7 +168,7 @@ pub const GOALS: &[Goal] = &[
     }),
     goal("watch-leaderless", "a watch ended because its member had no leader", watch_leaderless),
     goal("large-value", "a value of more than a megabyte was written", |run| {
-        run.success(|it, _| matches!(&it.call, Call::Put(put) if put.value.0.len() > 1 << 20))
+        run.success(|op, _| matches!(&op.call, Call::Put(put) if put.value.0.len() > 1 << 20))
     }),
     goal("lease-expired", "a lease expired", |run| {
         run.commit(|entry| matches!(entry.command, Command::LeaseExpired { .. }))
@@ -309,9 +309,9 @@ pub const GOALS: &[Goal] = &[
 /// it was first reached.
 pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     let evidence = Evidence::new(run);
-    let is_opaque = run.internals.is_inferred
-        || run.environment.as_ref().is_some_and(|it| !it.servers.is_empty())
-            && run.internals.committed.is_empty();
+    // Without the members' internals, a goal such as `unknown-lost` would seem to be reached.
+    let has_servers = run.environment.as_ref().is_some_and(|known| !known.servers.is_empty());
+    let is_opaque = run.internals.is_inferred || has_servers && run.internals.committed.is_empty();
     let visible =
         GOALS.iter().filter(|it| !(is_opaque && it.needs.contains(&Capability::Internals)));
     visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()
@@ -338,7 +338,8 @@ fn split_vote(run: &Evidence<'_>) -> Option<Time> {
 fn power_loss_of_all(evidence: &Evidence<'_>) -> Option<Time> {
     let losses = &evidence.facts().processes.power_losses;
     let mut instants = losses.chunk_by(|(at, _), (next, _)| at == next);
-    Some(instants.find(|hosts| hosts.len() == evidence.record.history.members.len())?[0].0)
+    let (at, _) = instants.find(|hosts| hosts.len() == evidence.record.history.members.len())?[0];
+    Some(at)
 }
 
 fn lost_at_restart(run: &Evidence<'_>) -> Option<Time> {

@@ -24,12 +24,14 @@ pub const LIMITS: &[(&str, &[u64])] = &[
 ];
 
 /// Chooses a seed's value of `option go-variables` from the variables that are `present` in the
-/// servers. A third of the seeds lower none.
+/// servers. A third of the seeds lower none, and the others lower each variable with a probability
+/// of two thirds.
 pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
-    let drawn = LIMITS.iter().filter(|it| present.contains(&it.0)).filter_map(|(name, values)| {
-        let mut stream = streams.stream(&format!("swarm/limit/{name}"));
-        (stream.below(3) > 0).then(|| format!("{name}={}", stream.pick(values)))
-    });
+    let drawn =
+        LIMITS.iter().filter(|(name, _)| present.contains(name)).filter_map(|(name, values)| {
+            let mut stream = streams.stream(&format!("swarm/limit/{name}"));
+            (stream.below(3) > 0).then(|| format!("{name}={}", stream.pick(values)))
+        });
     let drawn = Vec::from_iter(drawn).join(",");
     (streams.stream("swarm/limits").below(3) > 0 && !drawn.is_empty()).then_some(drawn)
 }

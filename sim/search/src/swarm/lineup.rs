@@ -45,8 +45,11 @@ const FEATURE_TURNS: u64 = 40;
 #[derive(Clone, Copy, Debug)]
 pub struct Turn<'a> {
     pub profile: &'a SwarmProfile,
+    /// The number of the series of variants.
     pub series: u64,
+    /// The variant's position in its series.
     pub nth: u32,
+    /// The index of the cluster's size in the profile's `sizes`.
     pub size: usize,
 }
 
@@ -65,6 +68,7 @@ impl<'a> Turn<'a> {
 pub struct Lineup<'a> {
     /// The profiles other than families of faults. Earlier ones take precedence.
     pub turns: Vec<Turn<'a>>,
+    /// The size of the cluster. It is 0 until a choice has fixed it.
     pub members: usize,
     /// The families of faults, in the order in which they are tried. A world may not support all of
     /// them.
@@ -76,11 +80,13 @@ pub struct Lineup<'a> {
 impl<'a> Lineup<'a> {
     /// The lineup of a seed.
     pub fn of(seed: u64, scale: &'a Scale) -> Lineup<'a> {
+        // Sweeps begin with seed 1.
         let series = seed.wrapping_sub(1) / SERIES;
         let nth = seed.wrapping_sub(1) % SERIES;
         let kind = |row: u64| ROTATION[row as usize % ROTATION.len()];
         let pairs = Pairs::new(Streams::new(series).stream("swarm/lineup"));
         let mut rota = Rota { scale, pairs, series };
+        // A choice depends on the earlier ones of its series, so those are repeated first.
         let mut lineup = (0..=nth).fold(Lineup::default(), |_, row| rota.next(kind(row)));
 
         let streams = Streams::new(seed);
@@ -124,11 +130,11 @@ impl<'a> Lineup<'a> {
 
     /// Whether a profile is compatible with the cluster's size and with the profiles chosen so far.
     fn admits(&self, other: &SwarmProfile) -> bool {
-        (self.members == 0 || other.sizes[0] <= self.members)
-            && self
-                .turns
-                .iter()
-                .all(|turn| turn.profile.admits(other) && other.admits(turn.profile))
+        let fits = self.members == 0 || other.sizes[0] <= self.members;
+        fits && self
+            .turns
+            .iter()
+            .all(|turn| turn.profile.admits(other) && other.admits(turn.profile))
     }
 }
 

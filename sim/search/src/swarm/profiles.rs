@@ -94,7 +94,6 @@ pub struct SwarmProfile {
     /// The nemeses, the kinds of parts and the built-in profiles that must not be combined with
     /// this one.
     pub(super) without: Vec<&'static str>,
-
     /// What the profile's applications do without faults, once that is known. `None` if it has no
     /// applications.
     pub baseline: Option<OnceLock<Baseline>>,
@@ -151,7 +150,8 @@ pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
             .ok_or_else(|| invalid(&file, 1, NO_PROFILE))?;
         SwarmProfile::new(&file, template, &samples, VOCABULARY)
     };
-    let all: Result<Vec<_>, _> = FILES.iter().filter(|it| is_wanted(it.1)).map(read).collect();
+    let all: Result<Vec<_>, _> =
+        FILES.iter().filter(|(_, text)| is_wanted(text)).map(read).collect();
     let mut all = all.unwrap_or_else(|errors| panic!("invalid built-in profile: {}", errors[0]));
     // Shuffle the profiles. In the order of their directories, consecutive seeds would get similar
     // procedures.
@@ -197,7 +197,7 @@ impl SwarmProfile {
             for (name, value) in given.flags.iter().flat_map(values) {
                 profile.flags.entry(name.to_owned()).or_default().insert(value.to_owned());
             }
-            for (name, value) in given.settings().filter(|it| it.0 == "client-timeout") {
+            for (name, value) in given.settings().filter(|(name, _)| name == "client-timeout") {
                 profile.flags.entry(name.clone()).or_default().insert(value.to_string());
             }
             if !given.apps.is_empty() {
@@ -229,6 +229,7 @@ impl SwarmProfile {
             && !self.flags.iter().any(conflicts)
     }
 
+    /// Applies one word of the `profile` line, or says what is wrong with it.
     fn set(&mut self, setting: &str) -> Result<(), String> {
         let number = |text: &str| {
             let number = text.parse().ok().filter(|it| (1..=1_000).contains(it));
@@ -243,8 +244,8 @@ impl SwarmProfile {
             Some(("without", list)) => {
                 let parts = FILES
                     .iter()
-                    .filter_map(|it| it.0.rsplit('/').next())
-                    .chain(PARTS.map(|it| it.0));
+                    .filter_map(|(path, _)| path.rsplit('/').next())
+                    .chain(PARTS.map(|(word, _)| word));
                 let nemeses =
                     VOCABULARY.nemeses.iter().map(|it| it.name).chain([MEMBER_LOSS]).chain(parts);
                 for name in list.split(',').filter(|name| successor(name).is_none()) {
@@ -261,12 +262,14 @@ impl SwarmProfile {
             Some(("scale", "long" | "short")) => {}
             Some(("turns", turns)) => self.turns = number(turns)?,
             Some(("part", part)) => {
-                self.part = meant(&PARTS, known("part", part, PARTS.iter().map(|it| it.0))?)
+                self.part = meant(&PARTS, known("part", part, PARTS.iter().map(|(word, _)| *word))?)
             }
-            _ => Err(format!(
-                "expected goal=, enters=, without=, part=, turns=, scale=, restore or real-limits, \
+            _ => {
+                return Err(format!(
+                    "expected goal=, enters=, without=, part=, turns=, scale=, restore or real-limits, \
                  found `{setting}`"
-            ))?,
+                ));
+            }
         }
         Ok(())
     }
@@ -284,7 +287,9 @@ impl Turn<'_> {
             ..ProfileLines::default()
         };
         let script = template.of_series(&series, self.nth, self.size);
-        script.statements().for_each(|(_, statement)| given.add(statement.clone(), *part));
+        for (_, statement) in script.statements() {
+            given.add(statement.clone(), *part);
+        }
         given
     }
 }
@@ -301,10 +306,11 @@ fn values(flag: &Flag) -> Vec<(&str, &str)> {
 /// added.
 pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
     let Some(own) = flags.iter_mut().find(|it| it.name == flag.name) else {
-        return flags.push(flag);
+        flags.push(flag);
+        return;
     };
     for (gate, value) in values(&flag) {
-        if values(own).iter().all(|it| it.0 != gate) {
+        if values(own).iter().all(|(set, _)| *set != gate) {
             own.choices[0] += &format!(",{gate}={value}");
         }
     }
@@ -387,13 +393,15 @@ impl ProfileLines {
         self.faults.is_some() || !self.acts.is_empty()
     }
 
+    /// Files a statement under its place in the scenario, which depends on the earlier statements.
     fn add(&mut self, statement: Statement, part: Option<Part>) {
         match statement {
             _ if self.is_set_up() => self.acts.push(statement),
             Statement::Needs(needs) => self.needs.extend(needs),
             Statement::Option(_) => self.options.push(statement),
             Statement::Cluster { members, flags, .. } => {
-                (self.members, self.flags) = (members, flags);
+                self.members = members;
+                self.flags = flags;
             }
             Statement::Preload(_) => self.preload = Some(statement),
             _ if matches!(part, Some(Part::Start | Part::Procedure)) => {
@@ -456,7 +464,9 @@ fn validate(
             Statement::Run(Duration::ZERO) => "a `run` of a profile must be longer than 0s",
             _ => {
                 given.add(statement.clone(), part);
-                first_act = first_act.or(given.acts.first().map(|_| line));
+                if !given.acts.is_empty() {
+                    first_act.get_or_insert(line);
+                }
                 continue;
             }
         };
@@ -474,6 +484,7 @@ fn validate(
     refuse_idle(file, &whole, vocabulary).map(|()| given)
 }
 
+/// Finds a name among `all`, or suggests a similar one.
 fn known(
     what: &str,
     name: &str,

@@ -18,42 +18,42 @@ enum Range {
     /// A uniform choice among these values, in script syntax.
     OneOf(&'static [&'static str]),
     /// A random nonempty subset of the parameter's words.
-    Some,
-    /// Always the default.
-    Default,
+    Subset,
+    /// The parameter keeps its default.
+    Unset,
 }
 
-use Range::{Default, OneOf};
+use Range::{OneOf, Subset, Unset};
 
 /// Ranges by parameter name. A `kind.name` entry takes precedence for that workload or nemesis.
 const RANGES: &[(&str, Range)] = &[
     ("clients", OneOf(&["1", "2", "4", "8"])),
     ("keys", OneOf(&["1", "2", "4", "8", "16", "200"])),
-    ("prefix", Default),
+    ("prefix", Unset),
     ("power", OneOf(&["50%", "100%"])),
     ("service", OneOf(&["50%", "100%"])),
-    ("targets", Range::Some),
+    ("targets", Subset),
     ("zipf", OneOf(&["50%", "100%"])),
     ("half-open.clients", OneOf(&["25%", "100%"])),
     ("heavy-tail.clients", OneOf(&["25%", "100%"])),
     ("lossy.clients", OneOf(&["25%", "100%"])),
     ("narrow.clients", OneOf(&["25%", "100%"])),
-    ("reconfigure.flags", Range::Some),
+    ("reconfigure.flags", Subset),
     ("slow-link.clients", OneOf(&["25%", "100%"])),
     ("lease.ttl", OneOf(&["1s..2s", "2s..5s", "2s..10s", "5s..30s"])),
-    ("mixed.avoid", Default),
+    ("mixed.avoid", Unset),
     ("mixed.compactions", OneOf(&["0%", "0.5%", "3%"])),
     ("mixed.deletes", OneOf(&["0%", "10%", "40%"])),
     ("mixed.invalid", OneOf(&["0%", "1%", "5%"])),
     ("mixed.leases", OneOf(&["0%", "6%", "20%"])),
     ("mixed.reads", OneOf(&["5%", "45%", "90%"])),
     // etcd before 3.7 rejects streamed ranges, so a dedicated profile covers them.
-    ("mixed.streams", Default),
+    ("mixed.streams", Unset),
     ("mixed.value", OneOf(&["0", "16", "1KB"])),
     ("mixed.writes", OneOf(&["anywhere"])),
     ("power-loss.busy", OneOf(&["50%", "100%"])),
     ("stall.targets", OneOf(&["all", "one,all", "leader,all"])),
-    ("watch.avoid", Default),
+    ("watch.avoid", Unset),
     ("watch.compact", OneOf(&["200ms..1s", "1s..5s"])),
     ("watch.require-leader", OneOf(&["50%", "100%"])),
     ("watch.large", OneOf(&["16", "1KB", "8KB", "64KB"])),
@@ -74,8 +74,10 @@ pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> 
         let is_drawn = fixed.is_some() || stream.one_in(2);
         let value = fixed.or_else(|| value(entry.name, parameter, &mut stream));
         let is_default = value == parameter.kind.read(parameter.default);
-        let value = value.filter(|_| is_drawn && !is_default)?;
-        Some((parameter.name.to_owned(), value))
+        if !is_drawn || is_default {
+            return None;
+        }
+        Some((parameter.name.to_owned(), value?))
     });
     Settings(drawn.collect())
 }
@@ -94,11 +96,11 @@ fn value(entry: &str, parameter: &Parameter, stream: &mut Stream) -> Option<Valu
             // Another workload or nemesis may have a parameter of this name with a different type.
             parameter.kind.read(chosen).or_else(|| by_kind(parameter, stream))
         }
-        Some(Range::Some) => match parameter.kind {
-            ValueType::Words(words) => Some(some(&drawable(words), stream)),
+        Some(Subset) => match parameter.kind {
+            ValueType::Words(words) => Some(subset(&drawable(words), stream)),
             _ => by_kind(parameter, stream),
         },
-        Some(Default) => None,
+        Some(Unset) => None,
         None => by_kind(parameter, stream),
     }
 }
@@ -116,6 +118,7 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
         Value::Count(count) => Some(Value::Count(scaled(count).max(1.min(count)))),
         Value::Rate(rate) => Some(Value::Rate(scaled(rate).max(1))),
         Value::Size(bytes) => Some(Value::Size(scaled(bytes))),
+        // Percentages are in hundredths of a percent.
         // Scaling would never enable a feature that is off by default.
         Value::Percent(0) => Some(Value::Percent(*stream.pick(&[1_000, 5_000]))),
         Value::Percent(rate) => Some(Value::Percent((scaled(u64::from(rate)) as u32).min(10_000))),
@@ -126,7 +129,7 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
             ValueType::Words(all) if words.len() == 1 => {
                 Some(Value::Words(vec![(*stream.pick(&drawable(all))).to_owned()]))
             }
-            ValueType::Words(all) => Some(some(&drawable(all), stream)),
+            ValueType::Words(all) => Some(subset(&drawable(all), stream)),
             _ => None,
         },
         Value::Integer(_) | Value::Ramp(..) | Value::Text(_) | Value::Switch => None,
@@ -139,7 +142,7 @@ fn drawable<'a>(words: &[&'a str]) -> Vec<&'a str> {
 }
 
 /// A nonempty subset: one random word, and each other with probability one half.
-fn some(words: &[&str], stream: &mut Stream) -> Value {
+fn subset(words: &[&str], stream: &mut Stream) -> Value {
     let sure = stream.below(words.len() as u64) as usize;
     let drawn = words.iter().enumerate().filter(|(index, _)| {
         let is_on = stream.one_in(2);

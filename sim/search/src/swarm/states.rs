@@ -109,7 +109,9 @@ pub fn overlaps(run: &RunRecord) -> Vec<String> {
     let mut names = Vec::new();
     for State { name, periods, .. } in STATES {
         let own = Vec::from_iter(common(&united(periods(run)), &writes));
-        names.extend((!own.is_empty()).then(|| name.to_string()));
+        if !own.is_empty() {
+            names.push(name.to_string());
+        }
         let met = earlier.iter().filter(|(_, other)| common(&own, other).next().is_some());
         names.extend(met.map(|(other, _)| format!("{other}+{name}")));
         earlier.push((name, own));
@@ -206,8 +208,10 @@ fn minority_leaders(run: &RunRecord) -> Periods {
             let leader = Some(leadership.member);
             let links =
                 partition.fault.links.iter().flat_map(|&(from, to)| [(from, to), (to, from)]);
-            let unreached =
-                BTreeSet::from_iter(links.filter(|link| link.0 == leader).flat_map(|link| link.1));
+            let unreached = BTreeSet::from_iter(
+                links.filter(|(from, _)| *from == leader).flat_map(|(_, to)| to),
+            );
+            // A reachable learner counts as if it voted, which can only shorten the periods.
             if members.saturating_sub(unreached.len()) * 2 <= voters {
                 periods.push(from..partition.to.min(leadership.until));
             }
@@ -236,8 +240,12 @@ fn restarts(run: &RunRecord) -> Periods {
 fn uncommitted_tails(run: &RunRecord) -> Periods {
     let internals = &run.internals;
     // For a real server, the record has the last log entry after each sync of its WAL.
-    let terms = internals.committed.iter().filter(|_| internals.is_inferred);
-    let terms = BTreeMap::from_iter(terms.map(|entry| ((entry.cluster, entry.index), entry.term)));
+    let mut terms = BTreeMap::new();
+    if internals.is_inferred {
+        terms.extend(
+            internals.committed.iter().map(|entry| ((entry.cluster, entry.index), entry.term)),
+        );
+    }
     let syncs = internals.syncs.iter().map(|sync| {
         let (term, index) = sync.last;
         let is_lost = terms.get(&(sync.cluster, index)).is_some_and(|committed| *committed != term);

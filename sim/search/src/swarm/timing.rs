@@ -11,6 +11,8 @@ use super::Scale;
 /// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.
 const LATENCIES_US: [(u64, (u64, u64)); 4] =
     [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
+/// etcd's default heartbeat interval and election timeout.
+const DEFAULTS_MS: (u64, u64) = (100, 1_000);
 /// Longer timeouts only make runs longer.
 const ELECTION_MS_MAX: u64 = 2_000;
 /// The recovery deadline is this plus `RECOVERY_ELECTIONS` election timeouts. Many elections can be
@@ -21,12 +23,14 @@ const RECOVERY_ELECTIONS: u64 = 30;
 
 /// The link latency, and timeouts and bounds that fit it.
 pub struct Timing {
+    /// The lowest and the highest latency of a message.
     pub latency_us: (u64, u64),
     pub heartbeat_ms: u64,
     pub election_ms: u64,
     /// Whether the heartbeat interval and the election timeout are etcd's defaults, so that no
     /// flags are needed.
     is_usual: bool,
+    /// The clients' timeout.
     pub timeout_ms: u64,
 }
 
@@ -35,7 +39,10 @@ impl Timing {
     pub fn draw(streams: &Streams, scale: &Scale, given: &[Flag]) -> Timing {
         let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
         let fits = |heartbeat: u64, election: u64| {
-            let round_us = 2 * latency_us.1;
+            // etcd's tuning guide asks for a heartbeat interval of about one round trip, and for an
+            // election timeout of at least ten.
+            let (_, slowest_us) = latency_us;
+            let round_us = 2 * slowest_us;
             let is_calm = heartbeat * 1_000 >= round_us && election * 1_000 >= 10 * round_us;
             is_calm && election <= ELECTION_MS_MAX
         };
@@ -46,7 +53,8 @@ impl Timing {
         let mut stream = streams.stream("swarm/timeouts");
         let is_usual = stream.one_in(scale.usual_one_in);
         let drawn = *stream.pick(&pairs);
-        let (heartbeat_ms, election_ms) = if is_usual { (100, 1_000) } else { drawn };
+        let (heartbeat_ms, election_ms) = if is_usual { DEFAULTS_MS } else { drawn };
+        // A value that is not a number is left to the members, which refuse it.
         let set = |name: &str| given.iter().find(|it| it.name == name)?.choices[0].parse().ok();
         let heartbeat_ms = set("heartbeat-interval").unwrap_or(heartbeat_ms);
         let election_ms = set("election-timeout").unwrap_or(election_ms);
@@ -54,6 +62,7 @@ impl Timing {
         Timing { latency_us, heartbeat_ms, election_ms, is_usual, timeout_ms }
     }
 
+    /// The members' flags that set the timeouts.
     pub fn flags(&self) -> Vec<Flag> {
         if self.is_usual {
             return Vec::new();
@@ -64,6 +73,7 @@ impl Timing {
         ]
     }
 
+    /// How long the cluster may take to serve again after the faults.
     pub fn recovery(&self) -> Duration {
         RECOVERY + Duration::from_millis(RECOVERY_ELECTIONS * self.election_ms)
     }
@@ -71,10 +81,12 @@ impl Timing {
     /// Extra recovery time for the initial corruption check, in which a starting member waits for
     /// each unresponsive peer in turn.
     pub fn corruption_check_delay(&self, unresponsive: usize) -> Duration {
+        // This is etcd's request timeout.
         let each = Duration::from_secs(5) + Duration::from_millis(2 * self.election_ms);
         each * unresponsive as u32
     }
 
+    /// The options of the run that follow from the timing.
     pub fn options(&self) -> Settings {
         let micros = Duration::from_micros;
         let (low, high) = self.latency_us;

@@ -42,7 +42,7 @@ pub struct Baseline {
     pub failure: Option<Script>,
 }
 
-/// The longest lease TTL that a fault tries to outlast.
+/// The longest lease TTL that a fault tries to outlast. The limit keeps the runs short.
 const TTL_MAX: Duration = Duration::from_secs(600);
 /// Applications have usually settled after this time.
 pub(super) const SETTLED: Duration = Duration::from_secs(10);
@@ -79,6 +79,7 @@ impl Baseline {
         let all = Vec::from_iter(
             periods.iter().map(|(history, period)| baseline.habits_in(history, period)),
         );
+        // `None` sorts first, so a habit that some period lacks has no count.
         let fewest = |habit: &Habit| all.iter().map(|it| it.get(habit).copied()).min().flatten();
         let steady = BTreeMap::from_iter(
             all.iter().flat_map(BTreeMap::keys).filter_map(|it| Some((it.clone(), fewest(it)?))),
@@ -91,6 +92,7 @@ impl Baseline {
         baseline
     }
 
+    /// How many of the applications that keep running show each habit in a period.
     fn habits_in(&self, history: &History, period: &Range<Time>) -> BTreeMap<Habit, usize> {
         let names = Vec::from_iter(history.apps.iter().map(|it| history.app_name(it)));
         let mut counts = BTreeMap::new();
@@ -126,7 +128,7 @@ fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<St
         age(history, app, history.exits.iter().find(|it| it.member == host && !it.requested)?.at)
     };
     let longest = |command: &str| {
-        let copies = commands.iter().filter(|it| *it.1 == command);
+        let copies = commands.iter().filter(|(_, own)| **own == command);
         let mut all =
             copies.flat_map(|(name, _)| runs.iter().map(|run| lifetime(&run.history, name)));
         all.try_fold(Duration::ZERO, |longest, it| Some(longest.max(it?)))
@@ -153,13 +155,14 @@ pub(super) fn users(history: &History) -> BTreeMap<String, String> {
     }
 }
 
+/// Whether an application with the habit `one` always has the different habit `other` too.
 fn implies(one: &Habit, other: &Habit) -> bool {
     use Activity::{Calling, Registered, Renewing, Writing};
-    let [longer, shorter] = [one, other].map(|it| it.1.as_deref().unwrap_or_default());
-    one != other
-        && longer.starts_with(shorter)
-        && (one.0 == other.0
-            || matches!((one.0, other.0), (Registered, Renewing) | (Writing, Calling)))
+    let [(stronger, longer), (weaker, shorter)] =
+        [one, other].map(|(activity, prefix)| (*activity, prefix.as_deref().unwrap_or("")));
+    let covers = stronger == weaker
+        || matches!((stronger, weaker), (Registered, Renewing) | (Writing, Calling));
+    one != other && covers && longer.starts_with(shorter)
 }
 
 /// The prefixes of a key that would be the same in another process or run. The application's own
@@ -197,11 +200,15 @@ impl fmt::Display for Baseline {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.failure.is_some() {
             return write!(out, "the run fails, so no fault is tried");
-        } else if let Some(controller) = &self.controller {
+        }
+        if let Some(controller) = &self.controller {
             return controller.fmt(out);
         }
         let time = |duration: &Duration| words::duration(duration.as_nanos() as u64);
-        let mut what = Vec::from_iter((!self.users.is_empty()).then(|| "log in".to_owned()));
+        let mut what = Vec::new();
+        if !self.users.is_empty() {
+            what.push("log in".to_owned());
+        }
         what.extend(self.ttl.iter().map(|it| format!("get a TTL of {} s", it.as_secs())));
         what.extend(
             self.habits.keys().map(|(activity, prefix)| activity.describe(prefix.as_deref())),

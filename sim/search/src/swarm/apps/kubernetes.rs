@@ -31,6 +31,7 @@ pub struct Controller {
     lease: Option<Duration>,
 }
 
+/// One action of the user, and its result in runs without faults.
 #[derive(Clone, Debug, Default)]
 struct Step {
     /// What the user does, in words: `changes Widget default/small`.
@@ -104,6 +105,7 @@ impl AppSwarm<'_> {
         for step in 0..controller.steps.len() {
             let mut all = self.faults(&given, controller, step, stream);
             all.retain(|(nemesis, _)| !given.without.contains(nemesis));
+            // If the profile excludes every fault, the step gets an empty one.
             let turn = (seed as usize + step).checked_rem(all.len());
             let (nemesis, fault) = turn.map(|turn| all.swap_remove(turn)).unwrap_or_default();
             features.push(format!("nemesis {nemesis}"));
@@ -179,8 +181,9 @@ impl AppSwarm<'_> {
         let api = api_server(&given).expect("the profile has one").to_owned();
         let copies = copies(&given).join(" ");
         // Without faults, a controller has no reason to exit. A restart would hide a wrong flag.
-        for app in given.apps.iter_mut().filter(|_| faults.is_empty()) {
-            if let Statement::App { name, settings } = app
+        for app in &mut given.apps {
+            if faults.is_empty()
+                && let Statement::App { name, settings } = app
                 && copies.split(' ').any(|copy| copy == name)
             {
                 settings.0.retain(|(setting, _)| setting != "restart");
@@ -227,6 +230,7 @@ impl AppSwarm<'_> {
 }
 
 impl Step {
+    /// The statement that takes the step.
     fn lines(&self) -> String {
         let names = Vec::from_iter(self.commands.iter().map(|(name, _)| name.as_str())).join(" ");
         format!("start {names} # pin: the user {}", self.story)
@@ -238,7 +242,7 @@ impl Step {
 fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
     const SETUP: [&str; 4] = ["CustomResourceDefinition", "Namespace", "ServiceAccount", "Role"];
     let apply = commands(given).find(|(name, _)| *name == APPLY);
-    let Some((kubectl, _)) = apply.and_then(|(_, it)| it.split_once(" apply ")) else {
+    let Some((kubectl, _)) = apply.and_then(|(_, command)| command.split_once(" apply ")) else {
         return Vec::new();
     };
     let is_custom =
@@ -253,7 +257,9 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
     for (object, number) in own.into_iter().take(OBJECTS_MAX).zip(1..) {
         let text = |field| object.metadata(field).as_str().unwrap_or("default");
         let version = object.0["apiVersion"].as_str().unwrap_or_default();
-        let group = version.split_once('/').map(|it| format!(".{}", it.0)).unwrap_or_default();
+        // Kinds of the core group have the version `v1`, without a group.
+        let group =
+            version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
         let target = format!("{}{group}/{}", object.kind(), text("name"));
         let kubectl = format!("{kubectl} -n {}", text("namespace"));
         // Starting kubectl is expensive, so one command deletes all objects of a namespace.
@@ -292,7 +298,9 @@ fn common(one: &[Object], other: &[Object]) -> Vec<String> {
             None => random.entry(kind(&name)).or_default()[0].push(name),
         }
     }
-    others.into_keys().for_each(|name| random.entry(kind(&name)).or_default()[1].push(name));
+    for name in others.into_keys() {
+        random.entry(kind(&name)).or_default()[1].push(name);
+    }
     for (kind, [one, other]) in random {
         if one.len() != other.len() {
             entries.push(format!("{kind} **"));

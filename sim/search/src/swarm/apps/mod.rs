@@ -41,15 +41,17 @@ const INSTANT: [&str; 3] = ["reset", "restart", "silent-connection"];
 /// Whether a theme can have an effect on the applications.
 type Applies = fn(&Baseline) -> bool;
 const ALWAYS: Applies = |_| true;
-const CALLS: Applies =
-    |it| !it.lifetimes.is_empty() || it.habits.keys().any(|it| it.0 != Activity::Watching);
+const CALLS: Applies = |baseline| {
+    !baseline.lifetimes.is_empty()
+        || baseline.habits.keys().any(|(activity, _)| *activity != Activity::Watching)
+};
 const WRITES: Applies = |baseline| {
     baseline.calls.contains("write")
         && (!baseline.lifetimes.is_empty()
             || baseline
                 .habits
                 .keys()
-                .any(|habit| matches!(habit.0, Activity::Calling | Activity::Writing)))
+                .any(|(activity, _)| matches!(activity, Activity::Calling | Activity::Writing)))
 };
 /// Only a service is killed and restarted. A program that ends by itself may not be meant to run
 /// twice.
@@ -111,7 +113,8 @@ impl AppSwarm<'_> {
         let commands = BTreeMap::from_iter(commands(&given));
         let seen = Baseline::of(std::slice::from_ref(&first), &commands);
         if seen.ttl > Some(PHASE) || !seen.startup.is_zero() {
-            (known.ttl, known.startup) = (seen.ttl, seen.startup);
+            known.ttl = seen.ttl;
+            known.startup = seen.startup;
             first = run(&self.without_faults(&known, 1), 1);
         }
         let runs = [first, run(&self.without_faults(&known, 2), 2)];
@@ -119,14 +122,13 @@ impl AppSwarm<'_> {
             .iter()
             .find(|it| it.verdict > Verdict::Undecided)
             .map(|it| self.without_faults(&known, it.seed));
-        let mut baseline = Baseline::of(&runs, &commands);
-        (baseline.users, baseline.failure) = (known.users, failure);
-        baseline
+        Baseline { users: known.users, failure, ..Baseline::of(&runs, &commands) }
     }
 
+    /// The scenario from which the baseline is learned. `known` has what earlier runs have shown.
     fn without_faults(&self, known: &Baseline, seed: u64) -> Script {
         let given = Turn::alone(self.profile, seed).expand();
-        let tests = commands(&given).filter(|it| is_test(it.1));
+        let tests = commands(&given).filter(|(_, command)| is_test(command));
         let exits = Vec::from_iter(
             tests.map(|(name, _)| format!("expect {name} exits code=0 within={TEST_MAX}")),
         );
@@ -152,8 +154,9 @@ impl AppSwarm<'_> {
         let longest =
             baseline.lifetimes.values().max().map(|it| it.saturating_sub(baseline.startup));
         let life = longest.filter(|it| lasting.is_empty() && *it < PACE);
+        // Half of the seeds add one or two other themes, unless the program is too short for that.
         let more = if life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
-        let mut nemeses = self.nemeses(baseline, &given, (seed, more), stream);
+        let mut nemeses = self.nemeses(baseline, &given, seed, more, stream);
         let features = Vec::from_iter(nemeses.iter().map(|it| format!("nemesis {}", kind(it))));
         let story = format!("Generated from seed {seed}. Without faults, {baseline}.");
         let restores = nemeses.extract_if(.., |it| *it == RESTORE).count() > 0;
@@ -207,7 +210,8 @@ impl AppSwarm<'_> {
         &self,
         baseline: &Baseline,
         given: &ProfileLines,
-        (seed, more): (u64, usize),
+        seed: u64,
+        more: usize,
         stream: &mut Stream,
     ) -> Vec<&'static str> {
         let is_allowed = |nemesis: &&str| match kind(nemesis) {
@@ -216,7 +220,10 @@ impl AppSwarm<'_> {
             kind => !given.without.contains(&kind),
         };
         let themes = Vec::from_iter(
-            THEMES.iter().filter(|it| it.0(baseline) && it.1.iter().all(is_allowed)).map(|it| it.1),
+            THEMES
+                .iter()
+                .filter(|(applies, nemeses)| applies(baseline) && nemeses.iter().all(is_allowed))
+                .map(|(_, nemeses)| *nemeses),
         );
         let Some(turn) = seed.checked_rem(themes.len() as u64) else { return Vec::new() };
         let mut nemeses = themes[turn as usize].to_vec();
@@ -248,6 +255,7 @@ impl AppSwarm<'_> {
             }
         }
         if !baseline.users.is_empty() {
+            // This is bcrypt's lowest cost, which keeps logins cheap.
             add_flag(&mut given.flags, Flag::new("bcrypt-cost", "4"));
         }
         let is_started = |name: &&str| {
@@ -263,7 +271,9 @@ impl AppSwarm<'_> {
         let mut lines = self.declarations(given, seed, story);
         lines.extend(authentication(baseline));
         lines.extend(requests.iter().map(Statement::to_string));
-        lines.extend((!idle.is_empty()).then(|| format!("start {idle}")));
+        if !idle.is_empty() {
+            lines.push(format!("start {idle}"));
+        }
         // Faults begin just before the first call.
         let startup = baseline.startup.checked_sub(Duration::from_millis(10));
         lines.extend(startup.map(|it| Statement::Wait(it).to_string()));
@@ -296,6 +306,7 @@ impl AppSwarm<'_> {
     }
 }
 
+/// The name of a nemesis of `THEMES`, without its settings.
 fn kind(nemesis: &str) -> &str {
     nemesis.split(' ').next().unwrap_or_default()
 }
@@ -309,13 +320,13 @@ fn commands(given: &ProfileLines) -> impl Iterator<Item = (&str, &str)> {
 }
 
 fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
-    commands(given).map(|it| it.0)
+    commands(given).map(|(name, _)| name)
 }
 
 /// Whether a command runs Go or pytest tests. A test has no result until it exits, so it must never
 /// be treated as a service.
 fn is_test(command: &str) -> bool {
-    let words = split(command).unwrap_or_default().1;
+    let (_, words) = split(command).expect("the parser has checked the command line");
     words.first().is_some_and(|it| it.ends_with(".test") || it.ends_with("pytest"))
         || words.iter().any(|it| it == "pytest" || it.starts_with("-test."))
 }
@@ -352,14 +363,19 @@ fn restore(members: &[String], lost: Duration) -> String {
 fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<String> {
     let finite = app_names(given).filter_map(|it| baseline.lifetimes.get_key_value(it));
     let mut lines = Vec::from_iter(finite.map(|(name, life)| {
+        // A program gets five minutes more than it took without faults.
         format!("expect {name} exits code=0 within={}m", 5 + life.as_secs() / 60)
     }));
+    if lasting.is_empty() {
+        lines.extend(login(baseline));
+        return lines;
+    }
     // The applications' own assertions may need some time to notice what they have missed.
-    lines.extend((!lasting.is_empty()).then(|| Statement::Wait(PHASE).to_string()));
+    lines.push(Statement::Wait(PHASE).to_string());
     lines.extend(login(baseline));
-    for ((activity, prefix), count) in baseline.habits.iter().filter(|_| !lasting.is_empty()) {
+    for ((activity, prefix), count) in &baseline.habits {
         let targets = lasting.iter().map(|it| Target::Name((*it).to_owned())).collect();
-        let except = Some(lasting.len().saturating_sub(*count) as u64).filter(|it| *it > 0);
+        let except = (lasting.len() > *count).then(|| (lasting.len() - count) as u64);
         lines.push(
             Statement::Expect(Expect::Resumes {
                 targets,
@@ -370,6 +386,5 @@ fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<St
             .to_string(),
         );
     }
-
     lines
 }

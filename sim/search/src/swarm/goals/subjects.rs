@@ -1,4 +1,7 @@
 //! Coverage goals that random scenarios rarely reach. Profiles are written to reach them.
+//!
+//! Each function belongs to an entry of `GOALS`, which states its condition. It returns the time at
+//! which a run first reached that condition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,9 +24,12 @@ pub fn window_full(run: &Evidence<'_>) -> Option<Time> {
     run.sample(|sample| sample.appends_in_flight >= 512)
 }
 
+fn first_removal(run: &Evidence<'_>) -> Option<Time> {
+    run.success(|operation, _| matches!(operation.call, Call::MemberRemove { .. }))
+}
+
 pub fn member_replaced(run: &Evidence<'_>) -> Option<Time> {
-    let removed =
-        run.success(|operation, _| matches!(operation.call, Call::MemberRemove { .. }))?;
+    let removed = first_removal(run)?;
     run.success(|operation, _| {
         operation.invoked > removed && matches!(operation.call, Call::MemberAdd { .. })
     })
@@ -32,30 +38,26 @@ pub fn member_replaced(run: &Evidence<'_>) -> Option<Time> {
 pub fn changes_in_a_second(run: &Evidence<'_>) -> Option<Time> {
     let mut last: Option<Time> = None;
     run.success(|operation, _| {
-        matches!(
+        if !matches!(
             operation.call,
             Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
-        ) && last
-            .replace(operation.completed)
-            .is_some_and(|last| operation.completed.since(last) < Duration::from_secs(1))
+        ) {
+            return false;
+        }
+        let previous = last.replace(operation.completed);
+        previous
+            .is_some_and(|previous| operation.completed.since(previous) < Duration::from_secs(1))
     })
 }
 
 pub fn single_voter_left(run: &Evidence<'_>) -> Option<Time> {
-    let removed =
-        run.success(|operation, _| matches!(operation.call, Call::MemberRemove { .. }))?;
+    let removed = first_removal(run)?;
     let is_single = |event: &RaftEvent| match event {
         RaftEvent::Configured { voters, .. } => voters.len() == 1,
         _ => false,
     };
-    Some(
-        run.record
-            .internals
-            .facts
-            .iter()
-            .find(|fact| fact.at > removed && is_single(&fact.event))?
-            .at,
-    )
+    let mut facts = run.record.internals.facts.iter();
+    Some(facts.find(|fact| fact.at > removed && is_single(&fact.event))?.at)
 }
 
 pub fn messages_reordered(evidence: &Evidence<'_>) -> Option<Time> {

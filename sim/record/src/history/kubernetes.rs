@@ -92,10 +92,8 @@ impl Object {
             let is_gone = |owner: &Value| !uids.contains(&owner["uid"].to_string());
             let known = garbage.len();
             let found = live.extract_if(.., |(_, object)| {
-                object
-                    .metadata("ownerReferences")
-                    .as_array()
-                    .is_some_and(|it| it.iter().all(is_gone))
+                let owners = object.metadata("ownerReferences").as_array();
+                owners.is_some_and(|owners| !owners.is_empty() && owners.iter().all(is_gone))
             });
             garbage.extend(found.map(|(key, _)| key));
             if garbage.len() == known {
@@ -187,5 +185,20 @@ impl History {
             objects.filter(|it| it.kind() == "Lease" && !it.is_managed_by("kube-apiserver"));
         let seconds = leases.filter_map(|it| it.0["spec"]["leaseDurationSeconds"].as_u64());
         seconds.max().map(Duration::from_secs)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Blob;
+
+    #[test]
+    fn only_an_object_that_had_owners_can_be_garbage() {
+        let keys = ["[]", r#"[{"uid":"gone"}]"#].map(|owners| {
+            let json = format!(r#"{{"metadata":{{"uid":"own","ownerReferences":{owners}}}}}"#);
+            KeyValue { value: Blob::text(&json), ..KeyValue::default() }
+        });
+        assert_eq!(Object::garbage(&keys), [&keys[1]]);
     }
 }

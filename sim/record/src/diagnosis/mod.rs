@@ -102,24 +102,31 @@ pub fn rank(run: &mut RunRecord) {
     }
 }
 
-/// If a finding is about an application, the last three lines that it had printed by then, each
-/// after its name.
+/// If a finding is about an application, the last lines that it had printed by then, each after its
+/// name.
 pub fn last_output(run: &RunRecord, finding: &Finding) -> Vec<String> {
+    const LINES_MAX: usize = 3;
+    const CHARS_MAX: usize = 200;
     let host = finding.members.first().filter(|host| run.history.app_on(**host).is_some());
     let Some(&host) = host.filter(|host| host.0 < run.evidence.logs.len()) else {
         return Vec::new();
     };
-    let lines = &run.evidence.logs[host.0].lines;
+    let lines = &run.evidence.logs[host].lines;
     let earlier = &lines[..lines.partition_point(|line| line.at <= finding.at)];
-    let name = &run.history.members[host.0].0;
-    let last = earlier.iter().skip(earlier.len().saturating_sub(3));
-    // Escape sequences would change the user's terminal.
-    let plain = |text: &str| {
-        let mut parts = text.split('\x1b');
-        let first = parts.next().unwrap_or_default().to_owned();
-        parts.fold(first, |all, part| all + part.split_once('m').map_or(part, |(_, rest)| rest))
-    };
-    last.map(|line| format!("{name}| {}", words::cut(&plain(&line.message), 200))).collect()
+    let name = &run.history.members[host].0;
+    let last = earlier.iter().skip(earlier.len().saturating_sub(LINES_MAX));
+    last.map(|line| format!("{name}| {}", words::cut(&without_escapes(&line.message), CHARS_MAX)))
+        .collect()
+}
+
+/// Removes ANSI escape sequences, which would change the user's terminal. A sequence ends with its
+/// first letter.
+fn without_escapes(text: &str) -> String {
+    let mut parts = text.split('\x1b');
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |all, part| {
+        all + part.split_once(char::is_alphabetic).map_or(part, |(_, rest)| rest)
+    })
 }
 
 /// Consequences on one line, naming at most `capacity`: `log/lost-write ×2, watch/reliable and 3

@@ -194,3 +194,8 @@ fn a_rule_of_two_checkers_is_named_after_the_first() {
         vec![finding("app/wrong-reply", 1, &[]), finding("linearizability/wrong-reply", 2, &[])];
     assert_eq!(ranked(stale_read(), both).signature, "linearizability/wrong-reply");
 }
+
+#[test]
+fn an_escape_sequence_that_sets_no_colour_takes_no_text_with_it() {
+    assert_eq!(super::without_escapes("\x1b[2Ksome \x1b[1;31mtext\x1b[0m"), "some text");
+}

@@ -5,11 +5,11 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-/// Sentences about a place in a file. They are displayed, serialized and sorted as
+/// Sentences about a place in a file. They are displayed, serialized and compared as
 /// `etcd.service:3: Remove --debug.`
 ///
 /// The place is kept apart, so that the same sentences about different files can be merged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Located {
     /// The file's path. It is empty if the text refers to no file.
     pub file: String,
@@ -48,6 +48,12 @@ impl Serialize for Located {
     }
 }
 
+impl PartialEq for Located {
+    fn eq(&self, other: &Located) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
 impl Ord for Located {
     fn cmp(&self, other: &Located) -> Ordering {
         self.to_string().cmp(&other.to_string())
@@ -57,5 +63,16 @@ impl Ord for Located {
 impl PartialOrd for Located {
     fn partial_cmp(&self, other: &Located) -> Option<Ordering> {
         Some(self.cmp(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equality_agrees_with_the_order() {
+        let placed = Located { file: "a".to_owned(), line: 3, text: "b".to_owned() };
+        assert_eq!(placed, Located::from("a:3: b"));
     }
 }

@@ -169,7 +169,7 @@ impl Ord for SmallBytes {
     }
 }
 
-/// Out of line, so that the inlined comparison stays small.
+/// Compares values of any length. It is out of line, so that the common case in `cmp` stays small.
 #[inline(never)]
 fn compare(one: &SmallBytes, other: &SmallBytes) -> Ordering {
     one[..].cmp(&other[..])

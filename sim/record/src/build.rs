@@ -36,18 +36,19 @@ impl Build {
 
     /// Returns a warning if this build may not repeat a run that `recorder` has recorded.
     pub fn change_since(&self, recorder: &Build) -> Option<String> {
-        (self.simulation != recorder.simulation).then(|| {
-            format!(
-                "it was recorded with simulation version {}, but this detsim has version {}; to \
+        if self.simulation == recorder.simulation {
+            return None;
+        }
+        Some(format!(
+            "it was recorded with simulation version {}, but this detsim has version {}; to \
                  repeat it, use {}",
-                recorder.simulation,
-                self.simulation,
-                recorder.source()
-            )
-        })
+            recorder.simulation,
+            self.simulation,
+            recorder.source()
+        ))
     }
 
-    /// Unknown fields are ignored, so that a later build can add some.
+    /// Parses the text of a build. Unknown fields are ignored, so that a later build can add some.
     fn read(text: &str) -> Option<Build> {
         let (version, fields) = text.strip_prefix("detsim ")?.split_once(' ')?;
         let field = |name| fields.split_whitespace().find_map(|field| field.strip_prefix(name));

@@ -37,7 +37,10 @@ pub struct BranchOutcomes {
 impl BranchOutcomes {
     /// The failure rate in thousandths; 0 if no branch was run.
     pub const fn per_mille(self) -> u32 {
-        self.failed * 1_000 / if self.runs == 0 { 1 } else { self.runs }
+        match self.runs {
+            0 => 0,
+            runs => self.failed * 1_000 / runs,
+        }
     }
 }
 

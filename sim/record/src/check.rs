@@ -71,13 +71,15 @@ impl Finding {
     pub fn is_named(&self, name: &str) -> bool {
         let signature = self.signature();
         let former = former_names().filter(|(_, now)| *now == signature).map(|(former, _)| former);
-        name == self.checker
-            || former.chain([signature.as_str()]).any(|full| {
-                full == name
-                    || full.split_once('/').is_some_and(|(checker, rule)| {
-                        rule == name || checker == name && current_name(name) != name
-                    })
-            })
+        // A checker that still exists does not answer for the rules that have moved out of it.
+        let is_former_checker = current_name(name) != name;
+        let is_meant = |full: &str| match full.split_once('/') {
+            Some((checker, rule)) => {
+                full == name || rule == name || is_former_checker && checker == name
+            }
+            None => full == name,
+        };
+        name == self.checker || former.chain([signature.as_str()]).any(is_meant)
     }
 
     /// Whether this finding satisfies `expect finding NAME`. Earlier versions reported one wrong
@@ -185,6 +187,7 @@ impl CheckReport {
     /// Adds a finding. Only the earliest few of a rule are kept, and the others are counted.
     /// Applications' assertions are all kept.
     pub fn add(&mut self, finding: Finding) {
+        /// One bug can violate a rule thousands of times, and a few examples explain it.
         const KEPT_MAX: usize = 5;
         let alike = self.findings.iter_mut().filter(|it| it.rule == finding.rule);
         let alike: Vec<&mut Finding> = alike.collect();
@@ -194,14 +197,18 @@ impl CheckReport {
         }
         *self.omitted.entry(finding.rule.clone()).or_default() += 1;
         let latest = alike.into_iter().max_by_key(|it| it.at);
-        if let Some(latest) = latest.filter(|it| finding.at < it.at) {
+        if let Some(latest) = latest
+            && finding.at < latest.at
+        {
             *latest = finding;
         }
     }
 
     /// Keeps only the findings that `add` would have kept.
     pub fn abridge(&mut self) {
-        std::mem::take(&mut self.findings).into_iter().for_each(|finding| self.add(finding));
+        for finding in std::mem::take(&mut self.findings) {
+            self.add(finding);
+        }
     }
 
     /// Adds the same checker's report on another part of the run.

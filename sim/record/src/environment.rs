@@ -43,8 +43,12 @@ impl Environment {
         for server in &self.servers {
             arguments.extend(["--server".to_owned(), server.argument()]);
         }
-        arguments.extend(self.has_tls.then(|| "--tls".to_owned()));
-        arguments.extend(self.hashes_memory.then(|| "--hash-memory".to_owned()));
+        if self.has_tls {
+            arguments.push("--tls".to_owned());
+        }
+        if self.hashes_memory {
+            arguments.push("--hash-memory".to_owned());
+        }
         arguments
     }
 
@@ -70,13 +74,16 @@ impl Environment {
         };
         // A scenario that names only a minor version means any of its patches, and one that names
         // no server means any.
-        let is_other = |_: &String| {
-            !then.servers.is_empty()
-                && !self.releases().starts_with(&format!("{}.", then.releases()))
+        let is_covered = then.servers.is_empty()
+            || self.releases().starts_with(&format!("{}.", then.releases()));
+        let server = if is_covered {
+            None
+        } else {
+            change("the server", &then.releases(), &self.releases())
         };
         let switch = |is_on| if is_on { "on" } else { "off" };
         change("the world", &then.world, &self.world)
-            .or_else(|| change("the server", &then.releases(), &self.releases()).filter(is_other))
+            .or(server)
             .or_else(|| then.servers.iter().zip(&self.servers).find_map(binary))
             .or_else(|| known("the set of CPU features", &then.cpu, &self.cpu))
             .or_else(|| change("TLS", switch(then.has_tls), switch(self.has_tls)))

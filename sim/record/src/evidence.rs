@@ -161,6 +161,7 @@ impl MemberLog {
             let micros = line.at.0 / 1_000 % 1_000_000;
             let _ = write!(text, r#"{{"level":{level},"ts":{seconds}.{micros:06},"msg":{message}"#);
             for (name, value) in &line.fields {
+                // Fields are stored as text. Only a list gets its JSON type back.
                 let list = serde_json::from_str(value).ok().filter(Value::is_array);
                 let value = list.unwrap_or_else(|| Value::from(&**value));
                 let _ = write!(text, ",{}:{value}", Value::from(&**name));

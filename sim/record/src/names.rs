@@ -26,6 +26,7 @@ impl Names {
                 indices.entry(identity).or_insert(index);
             }
         }
+        // The ID 0 stands for one that is not known.
         indices.remove(&0);
         let name = |(&identity, &index): (&u64, &MemberIndex)| {
             let name = &run.history.members.at(index)?.0;
@@ -82,8 +83,8 @@ fn listed(run: &RunRecord) -> Vec<(u64, &str)> {
     for entry in &run.internals.committed {
         match &entry.command {
             Command::Attributes { member, name, .. } => found.push((*member, name.as_str())),
-            Command::ConfChange { change: Some(MembershipChange::Add(it)), .. } => {
-                found.push((it.id, &it.name));
+            Command::ConfChange { change: Some(MembershipChange::Add(added)), .. } => {
+                found.push((added.id, &added.name));
             }
             _ => {}
         }

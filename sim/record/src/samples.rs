@@ -66,12 +66,12 @@ impl History {
     }
 
     pub fn put(&mut self, client: u32, at: u64, key: &str, value: &str) -> OpId {
-        let put = Put { key: Blob::text(key), value: Blob::text(value), ..Put::default() };
+        let put = Put::new(Blob::text(key), Blob::text(value));
         self.send(client, at, Call::Put(put))
     }
 
     pub fn get(&mut self, client: u32, at: u64, key: &str) -> OpId {
-        let range = Range { key: Blob::text(key), ..Range::default() };
+        let range = Range::get(Blob::text(key));
         self.send(client, at, Call::Range(range))
     }
 

@@ -3,21 +3,26 @@
 use std::fmt::Display;
 
 use crate::{
-    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Clock, Compare, Effect, Event, FaultEvent,
-    KeyValue, NemesisEvent, Operation, Operator, Outcome, Range, RangeReply, Reply, RunRecord,
-    Target, Time, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Clock, Compare, ConcurrencyCall, DeleteRange,
+    Effect, Event, FaultEvent, KeyValue, NemesisEvent, Operation, Operator, Outcome, Range,
+    RangeReply, Reply, RunRecord, Target, Time, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 /// Maximum number of characters shown of a key or value.
 const BLOB_CHARS_MAX: usize = 60;
+/// Maximum number of bytes shown of a key or value that is not UTF-8.
+const HEX_BYTES_MAX: usize = 16;
+/// Maximum number of characters shown of a request that a finding cites.
+const CITED_CHARS_MAX: usize = 70;
 /// Maximum number of reply keys or transaction operations shown.
 const LISTED_MAX: usize = 6;
 
 /// Formats a key or value, quoting it if it would be ambiguous.
 pub fn blob(blob: &Blob) -> String {
     let Ok(text) = std::str::from_utf8(&blob.0) else {
-        let hex: String = blob.0.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        let rest = if blob.0.len() > 16 { "…" } else { "" };
+        let hex: String =
+            blob.0.iter().take(HEX_BYTES_MAX).map(|byte| format!("{byte:02x}")).collect();
+        let rest = if blob.0.len() > HEX_BYTES_MAX { "…" } else { "" };
         return format!("\\x{hex}{rest} ({})", counted(blob.0.len(), "bytes"));
     };
     let is_plain = |character: char| character.is_alphanumeric() || "/._-:+@#".contains(character);
@@ -44,10 +49,12 @@ pub fn counted<N: Display>(count: N, plural: &str) -> String {
     let count = count.to_string();
     let mut words: Vec<String> = plural.split(' ').map(str::to_owned).collect();
     let is_noun = |word: &&mut String| word.ends_with('s') && !word.ends_with("us");
-    if let Some(noun) = words.iter_mut().find(is_noun).filter(|_| count == "1") {
+    if count == "1"
+        && let Some(noun) = words.iter_mut().find(is_noun)
+    {
         let endings = [("ies", "y"), ("ches", "ch"), ("shes", "sh"), ("sses", "ss"), ("s", "")];
-        let singular = |(total, one)| Some(format!("{}{one}", noun.strip_suffix(total)?));
-        *noun = endings.into_iter().find_map(singular).unwrap_or_default();
+        let singular = |(many, one)| Some(format!("{}{one}", noun.strip_suffix(many)?));
+        *noun = endings.into_iter().find_map(singular).expect("the noun ends in s");
     }
     format!("{count} {}", words.join(" "))
 }
@@ -78,26 +85,27 @@ pub fn duration(nanos: u64) -> String {
 impl Display for Operation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // A long transaction is truncated, so that it does not bury the rest of the sentence.
-        write!(f, "op {} ({})", self.id.0, cut(&call(&self.call), 70))
+        write!(f, "op {} ({})", self.id.0, cut(&call(&self.call), CITED_CHARS_MAX))
     }
 }
 
 /// Describes a request.
 pub fn call(call: &Call) -> String {
     match call {
-        Call::Range(it) => range(it),
-        Call::Put(it) => {
-            let mut text = match it.ignore_value {
-                true => format!("put {} with ignore_value", blob(&it.key)),
-                false => format!("put {} = {}", blob(&it.key), blob(&it.value)),
+        Call::Range(read) => range(read),
+        Call::Put(put) => {
+            let mut text = if put.ignore_value {
+                format!("put {} with ignore_value", blob(&put.key))
+            } else {
+                format!("put {}", assignment(&put.key, &put.value))
             };
-            if it.lease != 0 {
-                text += &format!(" lease {}", it.lease);
+            if put.lease != 0 {
+                text += &format!(" lease {}", put.lease);
             }
             text
         }
-        Call::DeleteRange(it) => format!("delete {}", span(&it.key, &it.range_end)),
-        Call::Txn(it) => txn(it),
+        Call::DeleteRange(delete) => deletion(delete),
+        Call::Txn(request) => txn(request),
         Call::Compact { revision, physical } => {
             format!("compact {revision}{}", if *physical { " physically" } else { "" })
         }
@@ -107,12 +115,12 @@ pub fn call(call: &Call) -> String {
         Call::LeaseKeepAlive { id } => format!("keep lease {id} alive"),
         Call::LeaseTimeToLive { id, .. } => format!("time to live of lease {id}"),
         Call::LeaseLeases => "list leases".to_owned(),
-        Call::Watch(it) => {
-            let from = match it.start_revision {
+        Call::Watch(watch) => {
+            let from = match watch.start_revision {
                 0 => "now".to_owned(),
                 start => format!("revision {start}"),
             };
-            format!("watch {} from {from}", span(&it.key, &it.range_end))
+            format!("watch {} from {from}", span(&watch.key, &watch.range_end))
         }
         Call::MemberAdd { peer_urls, is_learner } => {
             let what = if *is_learner { "learner" } else { "member" };
@@ -131,13 +139,7 @@ pub fn call(call: &Call) -> String {
         Call::Snapshot { into } => format!("save snapshot {into}"),
         Call::Authenticate { user, .. } => format!("log in as {user}"),
         Call::Auth(requested) => auth(requested),
-        Call::Concurrency(requested) => {
-            let value = requested.value().map(|value| format!(" = {}", blob(value)));
-            let lease = requested.contender().map(|it| format!(" lease {}", it.lease));
-            let value = value.unwrap_or_default();
-            let lease = lease.unwrap_or_default();
-            format!("{} {}{value}{lease}", requested.word(), blob(requested.name()))
-        }
+        Call::Concurrency(requested) => concurrency(requested),
         Call::Foreign { what } => what.clone(),
         Call::Hash => "hash database".to_owned(),
         Call::HashKv { revision: 0 } => "hash".to_owned(),
@@ -168,6 +170,17 @@ pub const fn kind(call: &Call) -> char {
         | Call::LeaseLeases => 'l',
         _ => 'o',
     }
+}
+
+fn concurrency(call: &ConcurrencyCall) -> String {
+    let mut text = format!("{} {}", call.word(), blob(call.name()));
+    if let Some(value) = call.value() {
+        text += &format!(" = {}", blob(value));
+    }
+    if let Some(contender) = call.contender() {
+        text += &format!(" lease {}", contender.lease);
+    }
+    text
 }
 
 fn auth(requested: &AuthCall) -> String {
@@ -203,6 +216,15 @@ fn alarm(entry: &AlarmEntry) -> String {
     format!("{name} of {:x}", entry.member)
 }
 
+fn assignment(key: &Blob, value: &Blob) -> String {
+    format!("{} = {}", blob(key), blob(value))
+}
+
+fn deletion(delete: &DeleteRange) -> String {
+    format!("delete {}", span(&delete.key, &delete.range_end))
+}
+
+/// Describes the keys that a key and a `range_end` select.
 fn span(key: &Blob, end: &Blob) -> String {
     match end.0.as_ref() {
         [] => blob(key),
@@ -273,10 +295,10 @@ fn compare(compare: &Compare) -> String {
 
 fn txn_op(op: &TxnOp) -> String {
     match op {
-        TxnOp::Range(it) => range(it),
-        TxnOp::Put(it) => format!("put {} = {}", blob(&it.key), blob(&it.value)),
-        TxnOp::DeleteRange(it) => format!("delete {}", span(&it.key, &it.range_end)),
-        TxnOp::Txn(it) => format!("({})", txn(it)),
+        TxnOp::Range(read) => range(read),
+        TxnOp::Put(put) => format!("put {}", assignment(&put.key, &put.value)),
+        TxnOp::DeleteRange(delete) => deletion(delete),
+        TxnOp::Txn(nested) => format!("({})", txn(nested)),
     }
 }
 
@@ -343,10 +365,8 @@ pub fn body(body: &Body) -> String {
             format!("{}, revision {revision}", if *is_enabled { "enabled" } else { "disabled" })
         }
         Body::Acquired { key, .. } => format!("acquired as {}", blob(key)),
-        Body::Leader(kv) => format!("{} = {}", blob(&kv.key), blob(&kv.value)),
-        Body::Observed(all) => {
-            listed(all, |it| format!("{} = {}", blob(&it.kv.key), blob(&it.kv.value)))
-        }
+        Body::Leader(kv) => assignment(&kv.key, &kv.value),
+        Body::Observed(all) => listed(all, |seen| assignment(&seen.kv.key, &seen.kv.value)),
         Body::Names(names) => listed(names, String::clone),
         Body::Permissions(all) => {
             listed(all, |it| format!("{} {}", it.right.word(), span(&it.key, &it.range_end)))
@@ -409,9 +429,10 @@ fn value_at_revision(kv: &KeyValue) -> String {
 }
 
 fn event(event: &Event) -> String {
-    match event.is_delete {
-        true => format!("delete {} @{}", blob(&event.kv.key), event.kv.mod_revision),
-        false => format!("put {}", key_value(&event.kv)),
+    if event.is_delete {
+        format!("delete {} @{}", blob(&event.kv.key), event.kv.mod_revision)
+    } else {
+        format!("put {}", key_value(&event.kv))
     }
 }
 
@@ -480,14 +501,15 @@ pub fn moment(run: &RunRecord, at: Time) -> String {
     }
 }
 
-/// Nanoseconds as seconds, rounded to `digits` decimals: `12.345678`.
+/// Nanoseconds as seconds, rounded to `digits` decimals, but at most nine: `12.345678`.
 pub fn seconds(nanos: u64, digits: usize) -> String {
-    let scale = 10_u64.pow(9 - digits.min(9) as u32);
+    let digits = digits.min(9);
+    let scale = 10_u64.pow(9 - digits as u32);
     let rounded = nanos / scale + u64::from(nanos % scale >= scale.div_ceil(2));
     if digits == 0 {
         return rounded.to_string();
     }
-    let unit = 10_u64.pow(digits.min(9) as u32);
+    let unit = 10_u64.pow(digits as u32);
     format!("{}.{:0digits$}", rounded / unit, rounded % unit)
 }
 
@@ -497,15 +519,11 @@ pub fn measured(nanos: u64) -> String {
     if nanos == u64::MAX {
         return "no answer".to_owned();
     }
-    let digits = nanos.checked_ilog10().unwrap_or(0);
+    let Some(digits) = nanos.checked_ilog10() else { return "0s".to_owned() };
     let (unit, name) = [(1, "ns"), (1_000, "us"), (1_000_000, "ms"), (1_000_000_000, "s")]
         [(digits as usize / 3).min(3)];
     let step = 10_u64.pow(digits.saturating_sub(2));
-    if nanos == 0 {
-        "0s".to_owned()
-    } else {
-        format!("{}{name}", (nanos / step * step) as f64 / f64::from(unit))
-    }
+    format!("{}{name}", (nanos / step * step) as f64 / f64::from(unit))
 }
 
 #[cfg(test)]

@@ -50,13 +50,14 @@ pub enum Right {
 }
 
 impl Right {
-    /// All variants with their scenario keywords; etcd's names are these in upper case.
+    /// All variants in the order of their declaration, with their scenario keywords. etcd's names are
+    /// these in upper case.
     pub const WORDS: [(&'static str, Right); 3] =
         [("read", Right::Read), ("write", Right::Write), ("readwrite", Right::ReadWrite)];
 
     /// The scenario keyword.
     pub fn word(self) -> &'static str {
-        let known = Right::WORDS.iter().find(|(_, right)| *right == self);
-        known.map_or("", |(word, _)| word)
+        let (word, _) = Right::WORDS[self as usize];
+        word
     }
 }

@@ -34,13 +34,14 @@ pub enum Alarm {
 }
 
 impl Alarm {
-    /// All variants with their etcd names.
+    /// All variants in the order of their declaration, with their etcd names.
     pub const NAMES: [(Alarm, &'static str); 2] =
         [(Alarm::NoSpace, "NOSPACE"), (Alarm::Corrupt, "CORRUPT")];
 
     /// Its name in etcd.
     pub fn name(self) -> &'static str {
-        Alarm::NAMES.iter().find(|(alarm, _)| *alarm == self).map_or("", |(_, name)| name)
+        let (_, name) = Alarm::NAMES[self as usize];
+        name
     }
 }
 

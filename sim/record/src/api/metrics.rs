@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The count of a histogram is a counter. The hundreds of gRPC series that are zero are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Metrics {
+    /// The counters, by series.
     pub counters: BTreeMap<String, i64>,
+    /// The gauges, by series.
     pub gauges: BTreeMap<String, i64>,
     /// The buckets of the histograms that etcd's alerts read.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -35,17 +37,21 @@ impl Metrics {
         let mut kind = "";
         for line in page.lines().filter(|line| !line.is_empty()) {
             if line.starts_with('#') {
-                let declared = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' '));
-                kind = declared.map_or(kind, |(_, kind)| kind);
+                if let Some(rest) = line.strip_prefix("# TYPE ")
+                    && let Some((_, declared)) = rest.split_once(' ')
+                {
+                    kind = declared;
+                }
                 continue;
             }
             let (series, value) = line.rsplit_once(' ').ok_or(line)?;
             let value = value.parse::<f64>().map_err(|_| line)? as i64;
+            let (name, _) = split_series(series);
             let table = match kind {
                 "gauge" => &mut metrics.gauges,
                 "counter" => &mut metrics.counters,
-                _ if split_series(series).0.ends_with("_count") => &mut metrics.counters,
-                _ if BUCKETS.contains(&split_series(series).0) => &mut metrics.buckets,
+                _ if name.ends_with("_count") => &mut metrics.counters,
+                _ if BUCKETS.contains(&name) => &mut metrics.buckets,
                 _ => continue,
             };
             if series.starts_with("etcd_") || series.starts_with("grpc_") && value != 0 {

@@ -59,7 +59,9 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
             || event.at == finding.at && answered.is_some_and(|op| op.completed == event.at)
     };
     let earlier = || history.nemesis_events.iter().filter(|it| !is_later(it) && !is_own(it));
-    if let Some(causes) = run.is_shrunk.then(|| causes(run, finding, earlier())).flatten() {
+    if run.is_shrunk
+        && let Some(causes) = causes(run, finding, earlier())
+    {
         return format!(" after {causes}");
     }
     let faults: Vec<FaultPhrase<'_>> =
@@ -115,7 +117,9 @@ fn causes<'a>(
     let mut all = Vec::from_iter(faults.chain(requests));
     let mut seen = BTreeSet::new();
     all.sort_by_key(|(at, _)| *at);
-    let all = Vec::from_iter(all.into_iter().map(|it| it.1).filter(|it| seen.insert(it.clone())));
+    let all = Vec::from_iter(
+        all.into_iter().map(|(_, text)| text).filter(|text| seen.insert(text.clone())),
+    );
     (1..=CAUSES_MAX).contains(&all.len()).then(|| words::and(all))
 }
 
@@ -148,6 +152,7 @@ fn main_fault<'a>(
     let is_damaged = |member: &MemberIndex| {
         event.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))
     };
+    // The lower a grade is, the more serious the fault. Lost data outranks a lost process.
     let graded = event.fault_events.iter().filter_map(|fault_event| {
         Some(match fault_event {
             FaultEvent::Restored(member) => (0, one(RESTORED, member)),
@@ -179,6 +184,7 @@ fn main_fault<'a>(
     })
 }
 
+/// The phrase for a fault, or `None` if its kind is not described by itself.
 fn of_fault(fault: &Fault) -> Option<FaultPhrase<'_>> {
     let phrase = match fault.kind {
         FaultKind::Partition => ["links of # were blocked"; 2],
@@ -204,6 +210,7 @@ fn of_fault(fault: &Fault) -> Option<FaultPhrase<'_>> {
 }
 
 impl FaultPhrase<'_> {
+    /// Fills in the names. A partition that cuts off one member is described from that member's side.
     fn describe(&self, history: &History) -> String {
         let is_in_all = |member: &MemberIndex| {
             self.links.iter().all(|(from, to)| [*from, *to].contains(&Some(*member)))

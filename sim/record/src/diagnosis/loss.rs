@@ -16,7 +16,7 @@ pub fn ends<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operatio
 pub fn revision(history: &History, operation: &Operation, at: Time) -> Option<i64> {
     let messages = history.watched.iter().filter(|it| it.op == operation.id && it.at <= at);
     let watched = messages.map(|it| it.message.revision).max();
-    watched.or(operation.reply().map(|it| it.header.revision)).filter(|it| *it != UNRECORDED)
+    watched.or(operation.revision()).filter(|it| *it != UNRECORDED)
 }
 
 /// Acknowledged writes that are gone.
@@ -30,24 +30,26 @@ pub struct Lost {
 /// The acknowledged writes that a finding proves to be lost with disks; `None` if none.
 pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let [Some(earlier), Some(later)] = ends(history, finding) else { return None };
+    // The revision that the cluster had just before the later operation.
     let seen = || revision(history, later, finding.at).map(|it| it - i64::from(is_change(later)));
+    // A write is lost if it completed within `span`, with a revision above `kept`.
     let (span, kept) = match finding.known_rule()? {
         Rule::LostWrite if history.has_lost_quorum_data(earlier.invoked, later.completed) => {
             (Time::ZERO..=later.invoked, seen()?)
         }
         Rule::RevisionDecreased => {
+            // The writes of the replaced cluster are lost, unless they are in the snapshot.
             let begun = history.restored.iter().filter_map(|restored| {
                 Some((restored.entered.iter().map(|(_, at)| *at).min()?, restored.saved))
             });
             let mut begun = begun.filter(|(at, _)| *at <= finding.at).rev();
-            let (until, saved) = begun.next()?;
+            let (until, save) = begun.next()?;
             let since = begun.next().map_or(Time::ZERO, |(at, _)| at);
-            let saved = history.operations.get(saved.0 as usize).and_then(Operation::body);
-            let saved = saved.and_then(|body| match *body {
-                Body::Snapshot { revision, .. } if revision > 0 => Some(revision),
-                _ => None,
-            });
-            (since..=until, saved.or_else(seen)?)
+            let kept = match history.operations.get(save.0 as usize).and_then(Operation::body) {
+                Some(&Body::Snapshot { revision: revision @ 1.., .. }) => revision,
+                _ => seen()?,
+            };
+            (since..=until, kept)
         }
         _ => return None,
     };
@@ -63,10 +65,10 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
             && operation.id != later.id
             && is_change(operation)
             && (finding.is(Rule::RevisionDecreased) || clusters.contains(&cluster(operation)))
-            && operation.reply().is_some_and(|reply| reply.header.revision > kept)
+            && operation.revision() > Some(kept)
     };
-    let lost = history.operations.iter().filter(is_lost).filter_map(Operation::reply);
-    let revisions: Vec<i64> = lost.map(|reply| reply.header.revision).collect();
+    let lost = history.operations.iter().filter(is_lost);
+    let revisions: Vec<i64> = lost.filter_map(Operation::revision).collect();
     Some(Lost { count: revisions.len() as u64, revision: *revisions.iter().max()? })
 }
 

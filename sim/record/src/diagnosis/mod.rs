@@ -55,8 +55,8 @@ impl<'a> Diagnosis<'a> {
         let mut named = BTreeSet::from([finding.signature()]);
         for other in others {
             let is_new = named.insert(other.signature());
-            if other.is_assertion() || is_new && finding.is_expectation() && other.is_expectation()
-            {
+            let both_are_expectations = finding.is_expectation() && other.is_expectation();
+            if other.is_assertion() || is_new && both_are_expectations {
                 also.push(signature(run, other));
             } else if is_new {
                 consequences.push((other.signature(), run.count(other)));
@@ -136,7 +136,9 @@ pub fn list(consequences: &[(String, u64)], capacity: usize) -> String {
         1 => name.clone(),
         count => format!("{name} ×{count}"),
     });
-    let rest =
-        (consequences.len() > capacity).then(|| format!("{} more", consequences.len() - capacity));
-    words::and(shown.chain(rest).collect())
+    let mut parts = Vec::from_iter(shown);
+    if consequences.len() > capacity {
+        parts.push(format!("{} more", consequences.len() - capacity));
+    }
+    words::and(parts)
 }

@@ -13,7 +13,7 @@ const UNKNOWN: &str = "A check failed{after}: {why}";
 /// sentence.
 const HARMS: [Rule; 3] = [Rule::LostWrite, Rule::ReplicaDivergence, Rule::StaleRead];
 /// Maximum number of characters shown of a request.
-const CALL_CHARS_MAX: usize = 40;
+pub(super) const CALL_CHARS_MAX: usize = 40;
 /// Maximum number of characters shown of an explanation or a process's last words.
 const QUOTE_CHARS_MAX: usize = 240;
 
@@ -52,12 +52,10 @@ fn template(run: &RunRecord, finding: &Finding) -> String {
             (finding.known_rule().map_or(UNKNOWN, |rule| rule.entry().sentence), run.count(finding))
         }
     };
-    let forms = template.strip_prefix('[').and_then(|it| it.split_once(']'));
-    match forms.and_then(|(forms, rest)| Some((forms.split_once('|')?, rest))) {
-        Some(((one, _), rest)) if count == 1 => format!("{one}{rest}"),
-        Some(((_, total), rest)) => format!("{}{rest}", total.replace('#', &count.to_string())),
-        None => template.to_owned(),
-    }
+    let Some(forms) = template.strip_prefix('[') else { return template.to_owned() };
+    let (one, rest) = forms.split_once('|').expect("a choice has two forms");
+    let (many, rest) = rest.split_once(']').expect("a choice has an end");
+    if count == 1 { format!("{one}{rest}") } else { many.replace('#', &count.to_string()) + rest }
 }
 
 /// The highest revision before a finding, and the one that its last operation saw. The first
@@ -68,11 +66,14 @@ fn revisions(run: &RunRecord, finding: &Finding) -> [Option<i64>; 2] {
     [from.max(loss::lost_writes(&run.history, finding).map(|lost| lost.revision)), to]
 }
 
+/// The text that replaces a placeholder, which is given without its braces.
 fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
     let history = &run.history;
     let [first, last] = loss::ends(history, finding);
     let call = |operation: Option<&Operation>| match operation {
-        Some(it) => format!("`{}`", words::cut(&words::call(&it.call), CALL_CHARS_MAX)),
+        Some(operation) => {
+            format!("`{}`", words::cut(&words::call(&operation.call), CALL_CHARS_MAX))
+        }
         None => "a request".to_owned(),
     };
     let quote = |text: &str| words::cut(text.lines().next().unwrap_or_default(), QUOTE_CHARS_MAX);

@@ -19,23 +19,22 @@ pub fn signature(run: &RunRecord, finding: &Finding) -> String {
         _ if finding.detail.is_some() => finding.detail.clone(),
         _ => exit(&run.history, finding).map(|exit| stable_words(&exit.reason)),
     };
-    match detail.filter(|it| !it.is_empty()) {
-        Some(detail) => format!("{name} ({detail})"),
-        None => name,
+    match detail {
+        Some(detail) if !detail.is_empty() => format!("{name} ({detail})"),
+        _ => name,
     }
 }
 
 /// Says whether the member diverged just as it had loaded its state: `at a restart` or `at a
 /// snapshot`.
 fn divergence_point(internals: &Internals, finding: &Finding) -> Option<&'static str> {
-    let here = (finding.at, *finding.members.first()?);
-    let process = internals.applied.iter().find(|it| (it.at, it.member) == here)?.incarnation;
-    let first =
-        internals.applied.iter().find(|it| (it.member, it.incarnation) == (here.1, process));
-    if process > 0 && first?.at == finding.at {
+    let member = *finding.members.first()?;
+    let mut applied = internals.applied.iter().filter(|applied| applied.member == member);
+    let process = applied.clone().find(|applied| applied.at == finding.at)?.incarnation;
+    if process > 0 && applied.find(|applied| applied.incarnation == process)?.at == finding.at {
         return Some("at a restart");
     }
-    internals.loads().any(|(member, at)| (at, member) == here).then_some("at a snapshot")
+    internals.loads().any(|load| load == (member, finding.at)).then_some("at a snapshot")
 }
 
 /// etcd's name for the request of a finding, if it is one on keys or leases.
@@ -68,9 +67,10 @@ fn contested_resource(history: &History, finding: &Finding) -> Option<String> {
 
 /// The exit that a finding is about, if any.
 pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a ProcessExit> {
-    let is_found =
-        |exit: &&ProcessExit| exit.at == finding.at && finding.members.contains(&exit.member);
-    history.own_exits().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
+    if !matches!(&*finding.checker, "process" | "app") {
+        return None;
+    }
+    history.own_exits().find(|exit| exit.at == finding.at && finding.members.contains(&exit.member))
 }
 
 /// Reduces a message to its plain words, and the names of tests and source files. Numbers, IDs and

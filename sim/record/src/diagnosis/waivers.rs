@@ -1,5 +1,6 @@
 //! Explains which checks were waived by exemptions, and which event caused each exemption.
 
+use super::sentence::CALL_CHARS_MAX;
 use crate::{CheckReport, Exemption, History, RunRecord, Time, Waived, words};
 
 impl RunRecord {
@@ -11,15 +12,16 @@ impl RunRecord {
         all.sort_by_key(|(_, waived)| waived.since);
         let line = |(check, waived): (&CheckReport, &Waived)| {
             let Waived { rule, exemption, since, count } = waived;
-            let event = match exemption == Exemption::NoLeader.name()
-                && self.history.nemesis_events.iter().all(|it| it.at != *since)
-            {
-                true => "an election".to_owned(),
-                false => event_at(&self.history, *since),
-            };
-            let cause = match exemption == Exemption::Starting.name() {
-                true => "while members were starting".to_owned(),
-                false => format!("after {event} at {}", words::duration(since.0)),
+            let at = words::duration(since.0);
+            // The record has no event for an election that no fault has caused.
+            let is_election = exemption == Exemption::NoLeader.name()
+                && self.history.nemesis_events.iter().all(|event| event.at != *since);
+            let cause = if exemption == Exemption::Starting.name() {
+                "while members were starting".to_owned()
+            } else if is_election {
+                format!("after an election at {at}")
+            } else {
+                format!("after {} at {at}", event_at(&self.history, *since))
             };
             let count = words::counted(*count, "obligations");
             format!("{count} of {}/{rule} by the exemption {exemption}, {cause}", check.checker)
@@ -38,14 +40,18 @@ fn event_at(history: &History, at: Time) -> String {
     if at == Time::ZERO {
         return "the beginning of the run".to_owned();
     }
-    if history.harness_busy.iter().any(|it| it.0 == at) {
+    if history.harness_busy.iter().any(|(from, _)| *from == at) {
         return "detsim became short of processor time".to_owned();
     }
-    if history.tcp_timeouts.iter().any(|it| it.0 == at) {
+    if history.tcp_timeouts.iter().any(|(when, _)| *when == at) {
         return "a TCP connection timed out".to_owned();
     }
     let request = history.operations.iter().rfind(|it| it.invoked == at || it.completed == at);
     request.map_or("a change of raft state".to_owned(), |operation| {
-        format!("op {} ({})", operation.id.0, words::cut(&words::call(&operation.call), 40))
+        format!(
+            "op {} ({})",
+            operation.id.0,
+            words::cut(&words::call(&operation.call), CALL_CHARS_MAX)
+        )
     })
 }

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Rule;
-use crate::{ClientId, Finding, History, MemberIndex, Operation, ProcessExit, Time};
+use crate::{ClientId, Finding, History, MemberIndex, Operation, ProcessExit, Rule, Time};
 
 /// An application whose calls are in the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,10 +117,12 @@ pub struct Refused {
 
 /// A claim, and the interval in which it was printed. In a simulation the interval is an instant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct TimedClaim {
+    /// The claim was not printed before this time.
     pub earliest: Time,
+    /// The claim had been printed by this time.
     pub latest: Time,
+    /// What was claimed.
     pub claim: Claim,
 }
 
@@ -195,7 +196,9 @@ impl Assertion {
         let how = if self.kind == AssertionKind::Unreachable { "is reached" } else { "fails" };
         let mut text = format!("\"{}\" {how} in {app}", self.message);
         for (joint, part) in [(" at ", &self.location), (", with ", &self.details)] {
-            text.extend([joint, part].into_iter().filter(|_| !part.is_empty()));
+            if !part.is_empty() {
+                text.extend([joint, part]);
+            }
         }
         text
     }
@@ -226,12 +229,14 @@ impl Finding {
 
 /// An interval in which an application definitely held an exclusive resource.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub struct Tenure<'a> {
+    /// The time by which the application had acquired the resource.
     pub from: Time,
     /// The end. It precedes `from` if the timestamps are too inexact to prove any interval.
     pub until: Time,
+    /// The application.
     pub app: &'a App,
+    /// The resource, and its holder within the application.
     pub holding: &'a Holding,
 }
 
@@ -291,7 +296,7 @@ impl History {
 
     /// An application's name.
     pub fn app_name(&self, app: &App) -> &str {
-        app.host.map_or("the application", |host| &self.members[host.0].0)
+        app.host.map_or("the application", |host| &self.members[host].0)
     }
 
     /// A client's number, after the name of the application that it stands for: `a1/3`.
@@ -299,7 +304,7 @@ impl History {
         match self.app_of(client).map(|app| app.host) {
             None => client.0.to_string(),
             Some(None) => format!("app/{}", client.0),
-            Some(Some(host)) => format!("{}/{}", self.members[host.0].0, client.0),
+            Some(Some(host)) => format!("{}/{}", self.members[host].0, client.0),
         }
     }
 
@@ -317,7 +322,7 @@ impl History {
             .rev()
             .filter(|it| it.completed <= at)
             .find_map(Operation::renewal)
-            .map(|it| it.1)
+            .map(|(_, ttl)| ttl)
     }
 
     /// Finds an application that has tested nothing, because neither it nor an application that it
@@ -329,7 +334,7 @@ impl History {
                 || Some(operation.member) == app.host
         };
         let uses_etcd = |app: &App| {
-            let watches = self.watched.iter().map(|it| &self.operations[it.op.0 as usize]);
+            let watches = self.watched.iter().map(|it| self.operation(it.op));
             let mut answered =
                 self.operations.iter().filter(|it| it.reply().is_some()).chain(watches);
             app.unread.is_some() || !app.commands.is_empty() || answered.any(|it| is_own(it, app))
@@ -363,6 +368,7 @@ impl History {
                     is_reached;
             }
         }
+        // Assertions of different kinds can share a message, and must then all be satisfied.
         for ((message, _), is_reached) in by_kind {
             *goals.entry(message).or_insert(true) &= is_reached;
         }

@@ -31,8 +31,10 @@ pub struct ApiRequest {
 impl ApiRequest {
     /// Reads a line of the audit log (`audit.k8s.io/v1`); `None` for any other line.
     pub fn read(line: &str) -> Option<ApiRequest> {
-        let is_event = line.starts_with(r#"{"kind":"Event","apiVersion":"audit.k8s.io/"#);
-        let event: Value = is_event.then(|| serde_json::from_str(line).ok())??;
+        if !line.starts_with(r#"{"kind":"Event","apiVersion":"audit.k8s.io/"#) {
+            return None;
+        }
+        let event: Value = serde_json::from_str(line).ok()?;
         let parts = ["resource", "name", "subresource"].map(|it| event["objectRef"][it].as_str());
         Some(ApiRequest {
             user: event["user"]["username"].as_str()?.to_owned(),
@@ -113,7 +115,7 @@ impl Object {
         &self.0["metadata"][field]
     }
 
-    /// Its kind: `ConfigMap`.
+    /// Its kind, such as `ConfigMap`. It is empty if the object names none.
     pub fn kind(&self) -> &str {
         self.0["kind"].as_str().unwrap_or_default()
     }
@@ -130,13 +132,14 @@ impl Object {
     }
 
     /// The object's desired state as JSON. The status is left out, because it may record past
-    /// faults.
+    /// faults. The result is empty for an object with neither `spec` nor `data`.
     pub fn content(&self) -> String {
         self.0.get("spec").or(self.0.get("data")).map(Value::to_string).unwrap_or_default()
     }
 
     /// Six hexadecimal digits that depend on its content.
     pub fn digest(&self) -> String {
+        // A polynomial hash modulo the largest prime below 2^24. Scenarios store its results.
         let add = |sum: u32, byte: u8| (sum * 251 + u32::from(byte)) % 0xff_fffd;
         format!("{:06x}", self.content().bytes().fold(0, add))
     }

@@ -376,7 +376,6 @@ pub struct History {
     /// The shortest timeout of any request of the harness's own clients.
     #[serde(default)]
     pub shortest_timeout_ms: Option<u64>,
-
     /// The slowest speeds that links and disks had without a fault.
     #[serde(default)]
     pub hardware: Hardware,
@@ -448,7 +447,7 @@ impl History {
     /// recovery.
     pub fn recovery_within(&self, at: Time) -> Duration {
         let extended = self.recovery_extensions.iter().rfind(|(since, _)| *since <= at);
-        Duration::from_millis(extended.map_or(self.settings.recovery_within_ms, |it| it.1))
+        Duration::from_millis(extended.map_or(self.settings.recovery_within_ms, |(_, ms)| *ms))
     }
 
     /// The time by which the cluster must have recovered in a period without faults.
@@ -468,7 +467,7 @@ impl History {
 
     /// The number of the operation that is invoked next.
     pub fn next_op(&self) -> OpId {
-        OpId(u32::try_from(self.operations.len()).expect("fewer than four billion"))
+        OpId(u32::try_from(self.operations.len()).expect("a run has fewer than 2^32 operations"))
     }
 
     /// Records that a client invokes a call, and returns the operation's number.
@@ -497,7 +496,8 @@ impl History {
         let invoked_so_far = self.next_op().0;
         let operation = &mut self.operations[op.0 as usize];
         assert!(operation.outcome.is_none(), "operation {} ended twice", op.0);
-        (operation.completed, operation.outcome) = (at, Some(outcome));
+        operation.completed = at;
+        operation.outcome = Some(outcome);
         operation.sequence.1 = invoked_so_far;
         operation
     }
@@ -537,13 +537,13 @@ impl History {
                 || !self.restored.is_empty()
                 || self.operations.iter().any(is_addition)
         };
-        let clusters: (BTreeSet<_>, _) =
+        let (inside, outside): (BTreeSet<_>, _) =
             hosts.filter(|host| self.app_on(*host).is_none()).partition(is_inside);
         let lost = self.facts().lost_data(from, to);
-        processes.forced().any(|process| (from..=to).contains(&process.from))
-            || [clusters.0, clusters.1]
-                .iter()
-                .any(|hosts| 2 * lost.intersection(hosts).count() > hosts.len())
+        let has_lost_most =
+            |hosts: &BTreeSet<_>| 2 * lost.intersection(hosts).count() > hosts.len();
+        let is_forced = processes.forced().any(|process| (from..=to).contains(&process.from));
+        is_forced || has_lost_most(&inside) || has_lost_most(&outside)
     }
 }
 

@@ -69,9 +69,9 @@ impl ServerProcess {
 
     /// The value of a flag, if it was given under this name or its `experimental-` one.
     pub fn flag(&self, name: &str) -> Option<&str> {
-        let is_it =
+        let is_meant =
             |known: &str| known == name || known.strip_prefix("experimental-") == Some(name);
-        self.flags.iter().find(|(known, _)| is_it(known)).map(|(_, value)| value.as_str())
+        self.flags.iter().find(|(known, _)| is_meant(known)).map(|(_, value)| value.as_str())
     }
 
     /// The value of a flag, if it is a number other than 0, which stands for etcd's default.
@@ -82,6 +82,7 @@ impl ServerProcess {
     /// Whether it compacts the history of keys by itself when it leads.
     pub fn compacts_automatically(&self) -> bool {
         let retention = self.flag("auto-compaction-retention");
+        // The value is a number or a duration, and any form of zero turns compaction off.
         retention.is_some_and(|it| it.contains(|digit| matches!(digit, '1'..='9')))
     }
 }
@@ -101,8 +102,10 @@ impl History {
 
     /// The earliest time at which automatic compaction may have run; `None` if it is never enabled.
     pub fn automatic_compaction_since(&self) -> Option<Time> {
-        let own = self.processes.iter().find(|it| it.compacts_automatically());
         // Other clients may compact an external cluster at any time.
-        self.external.as_ref().map(|_| Time::ZERO).or(own.map(|it| it.started))
+        if self.external.is_some() {
+            return Some(Time::ZERO);
+        }
+        Some(self.processes.iter().find(|process| process.compacts_automatically())?.started)
     }
 }

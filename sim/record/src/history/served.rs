@@ -11,10 +11,12 @@ use super::{ClientId, History, Operation};
 use crate::OpId;
 
 impl History {
+    /// Serializes the history in the form of a saved record.
     pub(crate) fn save<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.with_served_apart().as_ref().unwrap_or(self).serialize(serializer)
     }
 
+    /// Reverses [`History::save`].
     pub(crate) fn load<'de, D: Deserializer<'de>>(deserializer: D) -> Result<History, D::Error> {
         let mut history = History::deserialize(deserializer)?;
         history.append_served();
@@ -43,11 +45,14 @@ impl History {
     pub fn set_all_apart(&mut self) {
         // In `between_apps`, the first client IDs stand for the applications.
         let first_own = self.apps.len() as u32;
-        self.operations.iter_mut().for_each(|it| it.client.0 += first_own);
+        for operation in &mut self.operations {
+            operation.client.0 += first_own;
+        }
         self.append_served();
         let first_caller = self.first_caller.take().map_or(u32::MAX, |it| it.0);
         let mut operations = std::mem::take(&mut self.operations);
         for Operation { client, .. } in &mut operations {
+            // The appended callers get their low IDs back. The other clients keep theirs.
             client.0 = client.0.checked_sub(first_caller).unwrap_or(client.0);
         }
         let watched = std::mem::take(&mut self.watched);
@@ -68,7 +73,9 @@ impl History {
             call.id.0 -= first;
             call.client.0 -= first_caller.0;
         }
-        served.watched.iter_mut().for_each(|watched| watched.op.0 -= first);
+        for watched in &mut served.watched {
+            watched.op.0 -= first;
+        }
         cluster.between_apps = Some(Box::new(served));
         Some(cluster)
     }

@@ -104,19 +104,17 @@ impl FromStr for Checker {
     type Err = UnknownChecker;
 
     fn from_str(name: &str) -> Result<Checker, UnknownChecker> {
-        Checker::ALL
-            .iter()
-            .copied()
-            .find(|checker| checker.name() == current_name(name))
-            .ok_or_else(|| {
-                let known: Vec<&str> = Checker::ALL.iter().map(|checker| checker.name()).collect();
-                UnknownChecker { name: name.to_owned(), known: known.join(", ") }
-            })
+        let found = Checker::ALL.iter().find(|checker| checker.name() == current_name(name));
+        found.copied().ok_or_else(|| {
+            let known: Vec<&str> = Checker::ALL.iter().map(|checker| checker.name()).collect();
+            UnknownChecker { name: name.to_owned(), known: known.join(", ") }
+        })
     }
 }
 
 /// Every built-in rule that a script can expect or allow, as `(checker, rule)`.
 pub fn nameable_rules() -> impl Iterator<Item = (&'static str, &'static str)> {
+    /// The groups of rules whose violations the runner observes, and no `Checker`.
     const OF_THE_RUNNER: [&str; 5] = ["expect", "converge", "disk", "restore", "application"];
     let checkers = Checker::ALL.iter().map(|checker| checker.name()).chain(OF_THE_RUNNER);
     let all = checkers.flat_map(|name| Rule::of_checker(name).map(move |rule| (name, rule)));

@@ -142,6 +142,7 @@ impl Rule {
 
     /// Whether the rule is checked only in the histories of other tools.
     pub fn is_foreign(self) -> bool {
+        // The table keeps Jepsen's anomalies together, between these two rules.
         self == Rule::NoOrder || (Rule::LostElement..=Rule::G2ItemRealtime).contains(&self)
     }
 

@@ -191,6 +191,10 @@ impl Deviation {
     }
 
     /// Converts the deviation to a finding of the matching rule.
+    ///
+    /// # Panics
+    ///
+    /// If the kind in an `Observed::Unmet` is not a rule of `expect`.
     pub fn finding(&self) -> Finding {
         let Deviation { at, event, what, operations, .. } = self;
         let (rule, members) = match event {

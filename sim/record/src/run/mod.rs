@@ -52,7 +52,7 @@ impl Verdict {
         matches!(self, Verdict::Passed | Verdict::Accepted)
     }
 
-    /// The exit code of the command line.
+    /// The exit code of the command line. The code 2 is left for errors of usage.
     pub const fn exit_code(self) -> u8 {
         match self {
             Verdict::Skipped | Verdict::Passed | Verdict::Accepted => 0,
@@ -197,7 +197,7 @@ impl RunRecord {
     /// The member that an operation was sent to. An imported history may not say.
     pub fn target(&self, operation: &Operation) -> Option<&str> {
         let name = self.history.members.at(operation.member)?;
-        Some(name.0.as_str()).filter(|name| !name.is_empty())
+        (!name.0.is_empty()).then_some(name.0.as_str())
     }
 
     /// The unit of the history's times.

@@ -15,13 +15,13 @@ pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
     });
     let written: BTreeMap<i64, Time> = written.collect();
     let mut created = BTreeMap::new();
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     for watched in history.watched.iter().filter(|it| it.at < period.end) {
         let since = *created.entry(watched.op).or_insert(watched.at);
-        let requested = watched.message.events.iter();
-        let requested = requested.filter_map(|event| written.get(&event.kv.mod_revision));
-        let requested = requested.filter(|requested| **requested > since);
-        took.extend(requested.map(|requested| watched.at.since(*requested).as_nanos() as u64));
+        let due_times = watched.message.events.iter();
+        let due_times = due_times.filter_map(|event| written.get(&event.kv.mod_revision));
+        let due_times = due_times.filter(|due| **due > since);
+        latencies.extend(due_times.map(|due| watched.at.since(*due).as_nanos() as u64));
     }
-    took
+    latencies
 }

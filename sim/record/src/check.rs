@@ -189,14 +189,14 @@ impl CheckReport {
     pub fn add(&mut self, finding: Finding) {
         /// One bug can violate a rule thousands of times, and a few examples explain it.
         const KEPT_MAX: usize = 5;
-        let alike = self.findings.iter_mut().filter(|it| it.rule == finding.rule);
+        let alike = self.findings.iter_mut().filter(|kept| kept.rule == finding.rule);
         let alike: Vec<&mut Finding> = alike.collect();
         if alike.len() < KEPT_MAX || finding.is_assertion() {
             self.findings.push(finding);
             return;
         }
         *self.omitted.entry(finding.rule.clone()).or_default() += 1;
-        let latest = alike.into_iter().max_by_key(|it| it.at);
+        let latest = alike.into_iter().max_by_key(|kept| kept.at);
         if let Some(latest) = latest
             && finding.at < latest.at
         {

@@ -121,7 +121,7 @@ pub fn file_stem(name: &MemberName, member: MemberIndex) -> String {
     if name.0.chars().all(is_plain) {
         return name.0.clone();
     }
-    format!("{}.{member}", name.0.replace(|it| !is_plain(it), "_"))
+    format!("{}.{member}", name.0.replace(|character| !is_plain(character), "_"))
 }
 
 impl Directory {

@@ -553,7 +553,7 @@ impl Internals {
 
     /// When simulated members loaded a state, from a snapshot or at a start, in order.
     pub fn loads(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
-        let all = self.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
-        all.map(|it| (it.member, it.at))
+        let all = self.facts.iter().filter(|fact| matches!(fact.event, RaftEvent::Loaded { .. }));
+        all.map(|fact| (fact.member, fact.at))
     }
 }

@@ -18,7 +18,7 @@ impl Names {
     /// Collects the names from a run's white-box observations and member lists.
     pub fn of(run: &RunRecord) -> Names {
         let mut indices: BTreeMap<u64, MemberIndex> = BTreeMap::new();
-        let inside = run.internals.identities.indexed().map(|(index, it)| (*it, index));
+        let inside = run.internals.identities.indexed().map(|(index, identity)| (*identity, index));
         let raft = run.raft_states().iter().map(|state| (state.identity, state.member));
         indices.extend(inside.chain(raft));
         for (identity, name) in listed(run) {
@@ -91,7 +91,7 @@ fn listed(run: &RunRecord) -> Vec<(u64, &str)> {
     }
     for operation in &run.history.operations {
         if let Some(Body::Members { members, .. }) = operation.body() {
-            found.extend(members.iter().map(|it| (it.id, it.name.as_str())));
+            found.extend(members.iter().map(|member| (member.id, member.name.as_str())));
         }
     }
     found

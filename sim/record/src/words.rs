@@ -348,7 +348,9 @@ pub fn body(body: &Body) -> String {
             format!("{ttl_s} of {granted_ttl_s} s")
         }
         Body::LeaseLeases { ids } => counted(ids.len(), "leases"),
-        Body::Members { members, .. } => listed(members, |it| format!("{} {:x}", it.name, it.id)),
+        Body::Members { members, .. } => {
+            listed(members, |member| format!("{} {:x}", member.name, member.id))
+        }
         Body::Status { leader, raft_index, raft_applied_index, .. } => {
             format!("leader {leader:x} index {raft_index} applied {raft_applied_index}")
         }
@@ -368,9 +370,9 @@ pub fn body(body: &Body) -> String {
         Body::Leader(kv) => assignment(&kv.key, &kv.value),
         Body::Observed(all) => listed(all, |seen| assignment(&seen.kv.key, &seen.kv.value)),
         Body::Names(names) => listed(names, String::clone),
-        Body::Permissions(all) => {
-            listed(all, |it| format!("{} {}", it.right.word(), span(&it.key, &it.range_end)))
-        }
+        Body::Permissions(all) => listed(all, |granted| {
+            format!("{} {}", granted.right.word(), span(&granted.key, &granted.range_end))
+        }),
         Body::WatchClosed => "closed".to_owned(),
         Body::Alarms(alarms) if alarms.is_empty() => "no alarm".to_owned(),
         Body::Alarms(alarms) => listed(alarms, alarm),
@@ -405,7 +407,7 @@ fn txn_reply(reply: &TxnReply) -> String {
     let shown: Vec<&TxnOpReply> = reply
         .responses
         .iter()
-        .filter(|it| !matches!(it, TxnOpReply::Put { prev_kv: None, .. }))
+        .filter(|response| !matches!(response, TxnOpReply::Put { prev_kv: None, .. }))
         .collect();
     if shown.is_empty() {
         return what.to_owned();
@@ -540,10 +542,10 @@ mod tests {
     fn counts_agree_with_their_nouns() {
         let one = ["runs", "more entries", "branches", "messages held", "spurious elections"];
         assert_eq!(
-            one.map(|it| counted(1, it)),
+            one.map(|plural| counted(1, plural)),
             ["1 run", "1 more entry", "1 branch", "1 message held", "1 spurious election"]
         );
-        assert_eq!([0, 11].map(|it| counted(it, "runs")), ["0 runs", "11 runs"]);
+        assert_eq!([0, 11].map(|count| counted(count, "runs")), ["0 runs", "11 runs"]);
         assert_eq!([4_758_713_372, 206_372_570].map(duration), ["4.759 s", "206.373 ms"]);
     }
 

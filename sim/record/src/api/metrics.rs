@@ -67,7 +67,7 @@ impl Metrics {
         let (name, wanted) = split_series(selector);
         let is_selected = |series: &str| {
             let (own, labels) = split_series(series);
-            own == name && wanted.clone().all(|it| labels.clone().any(|label| label == it))
+            own == name && wanted.clone().all(|asked| labels.clone().any(|label| label == asked))
         };
         let all = self.counters.iter().chain(&self.gauges);
         all.filter(|(series, _)| is_selected(series))

@@ -53,19 +53,20 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     // A script continues at the very instant at which a response arrives. So a fault with the same
     // time as that response came after it.
     let [_, last] = super::loss::ends(history, finding);
-    let answered = last.filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))));
+    let answered = last.filter(|operation| matches!(operation.outcome, Some(Outcome::Ok(_))));
     let is_later = |event: &NemesisEvent| {
         event.at > finding.at
             || event.at == finding.at && answered.is_some_and(|op| op.completed == event.at)
     };
-    let earlier = || history.nemesis_events.iter().filter(|it| !is_later(it) && !is_own(it));
+    let earlier =
+        || history.nemesis_events.iter().filter(|event| !is_later(event) && !is_own(event));
     if run.is_shrunk
         && let Some(causes) = causes(run, finding, earlier())
     {
         return format!(" after {causes}");
     }
     let faults: Vec<FaultPhrase<'_>> =
-        earlier().filter_map(|it| main_fault(history, it, finding.at)).collect();
+        earlier().filter_map(|event| main_fault(history, event, finding.at)).collect();
     let Some(latest) = faults.last() else {
         let is_start = |event: &NemesisEvent| {
             matches!(event.fault_events.first(), Some(FaultEvent::Started(_)))
@@ -75,14 +76,14 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
             is_quiet && history.external.is_none() && finding.severity != Severity::Unmet;
         return if is_notable { ", without any fault".to_owned() } else { String::new() };
     };
-    let Some(permanent) = faults.iter().rfind(|it| PERMANENT.contains(&it.phrase)) else {
+    let Some(permanent) = faults.iter().rfind(|fault| PERMANENT.contains(&fault.phrase)) else {
         return match faults.len() {
             1 => format!(" after {}", latest.describe(history)),
             all => format!(" after {} (the last of {all} faults)", latest.describe(history)),
         };
     };
-    let alike = faults.iter().filter(|it| it.phrase == permanent.phrase);
-    let members = alike.flat_map(|it| it.members.iter().copied()).collect();
+    let alike = faults.iter().filter(|fault| fault.phrase == permanent.phrase);
+    let members = alike.flat_map(|fault| fault.members.iter().copied()).collect();
     let text = FaultPhrase { phrase: permanent.phrase, members, links: &[] }.describe(history);
     if latest.phrase == permanent.phrase {
         return format!(" after {text}");
@@ -98,8 +99,8 @@ fn causes<'a>(
     events: impl Iterator<Item = &'a NemesisEvent>,
 ) -> Option<String> {
     let history = &run.history;
-    let stalls = run.evidence.stalls.iter().filter(|it| it.at <= finding.at);
-    let places = BTreeSet::from_iter(stalls.map(|it| it.place.clone()));
+    let stalls = run.evidence.stalls.iter().filter(|stall| stall.at <= finding.at);
+    let places = BTreeSet::from_iter(stalls.map(|stall| stall.place.clone()));
     let faults = events.filter_map(|event| {
         let fault = main_fault(history, event, finding.at)?;
         let mut text = fault.describe(history);
@@ -108,12 +109,12 @@ fn causes<'a>(
         }
         Some((event.at, text))
     });
-    let sent = history
-        .operations
-        .iter()
-        .filter(|it| it.invoked < finding.at && !matches!(it.outcome, Some(Outcome::Fail(_))));
-    let requests = sent
-        .filter_map(|it| Some((it.invoked, format!("{} was requested", it.call.maintenance()?))));
+    let sent = history.operations.iter().filter(|request| {
+        request.invoked < finding.at && !matches!(request.outcome, Some(Outcome::Fail(_)))
+    });
+    let requests = sent.filter_map(|request| {
+        Some((request.invoked, format!("{} was requested", request.call.maintenance()?)))
+    });
     let mut all = Vec::from_iter(faults.chain(requests));
     let mut seen = BTreeSet::new();
     all.sort_by_key(|(at, _)| *at);
@@ -126,7 +127,7 @@ fn causes<'a>(
 /// Members by name: `n1, n2 and n3`.
 pub fn members(history: &History, members: impl Iterator<Item = MemberIndex>) -> String {
     let members: BTreeSet<MemberIndex> = members.collect();
-    let names = members.iter().filter_map(|it| Some(history.members.at(*it)?.0.clone()));
+    let names = members.iter().filter_map(|member| Some(history.members.at(*member)?.0.clone()));
     let names: Vec<String> = names.filter(|name| !name.is_empty()).collect();
     if names.is_empty() { "a member".to_owned() } else { words::and(names) }
 }
@@ -147,10 +148,12 @@ fn main_fault<'a>(
         links: &[],
     };
     let has_exited = |member: &MemberIndex| {
-        history.own_exits().any(|it| (it.at, it.member) == (event.at, *member))
+        history.own_exits().any(|exit| (exit.at, exit.member) == (event.at, *member))
     };
     let is_damaged = |member: &MemberIndex| {
-        event.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))
+        event
+            .faults()
+            .any(|fault| fault.kind == FaultKind::Damage && fault.members.contains(member))
     };
     // The lower a grade is, the more serious the fault. Lost data outranks a lost process.
     let graded = event.fault_events.iter().filter_map(|fault_event| {
@@ -176,7 +179,7 @@ fn main_fault<'a>(
     });
     let mut graded: Vec<(u8, FaultPhrase<'a>)> = graded.collect();
     graded.sort_by_key(|(grade, _)| *grade);
-    graded.into_iter().map(|(_, it)| it).reduce(|mut gravest, other| {
+    graded.into_iter().map(|(_, fault)| fault).reduce(|mut gravest, other| {
         if other.phrase == gravest.phrase {
             gravest.members.extend(other.members);
         }
@@ -220,7 +223,7 @@ impl FaultPhrase<'_> {
         match self.members.iter().copied().find(is_in_all) {
             Some(alone) if is_partition => {
                 let ends = self.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
-                let others = members(history, ends.filter(|it| *it != alone));
+                let others = members(history, ends.filter(|end| *end != alone));
                 format!("{} was partitioned from {others}", members(history, [alone].into_iter()))
             }
             None if is_partition => "the network was partitioned".to_owned(),

@@ -14,9 +14,10 @@ pub fn ends<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operatio
 
 /// The revision that an operation had shown to its client by the time `at`.
 pub fn revision(history: &History, operation: &Operation, at: Time) -> Option<i64> {
-    let messages = history.watched.iter().filter(|it| it.op == operation.id && it.at <= at);
-    let watched = messages.map(|it| it.message.revision).max();
-    watched.or(operation.revision()).filter(|it| *it != UNRECORDED)
+    let messages =
+        history.watched.iter().filter(|watched| watched.op == operation.id && watched.at <= at);
+    let watched = messages.map(|watched| watched.message.revision).max();
+    watched.or(operation.revision()).filter(|revision| *revision != UNRECORDED)
 }
 
 /// Acknowledged writes that are gone.
@@ -31,7 +32,8 @@ pub struct Lost {
 pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let [Some(earlier), Some(later)] = ends(history, finding) else { return None };
     // The revision that the cluster had just before the later operation.
-    let seen = || revision(history, later, finding.at).map(|it| it - i64::from(is_change(later)));
+    let seen =
+        || revision(history, later, finding.at).map(|shown| shown - i64::from(is_change(later)));
     // A write is lost if it completed within `span`, with a revision above `kept`.
     let (span, kept) = match finding.known_rule()? {
         Rule::LostWrite if history.has_lost_quorum_data(earlier.invoked, later.completed) => {
@@ -56,9 +58,10 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let cluster = |operation: &Operation| operation.reply().map(|reply| reply.header.cluster_id);
     // Writes to an independent cluster are not lost. A restore changes the cluster ID, but not
     // the hosts.
-    let in_cluster = history.operations.iter().filter(|it| cluster(it) == cluster(earlier));
+    let in_cluster =
+        history.operations.iter().filter(|operation| cluster(operation) == cluster(earlier));
     let hosts = BTreeSet::from_iter(in_cluster.map(|operation| operation.member));
-    let on_hosts = history.operations.iter().filter(|it| hosts.contains(&it.member));
+    let on_hosts = history.operations.iter().filter(|operation| hosts.contains(&operation.member));
     let clusters = BTreeSet::from_iter(on_hosts.map(cluster));
     let is_lost = |operation: &&Operation| {
         span.contains(&operation.completed)

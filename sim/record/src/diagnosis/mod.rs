@@ -97,7 +97,7 @@ pub fn rank(run: &mut RunRecord) {
         });
     }
     run.signature = run.primary().map(Finding::signature).unwrap_or_default();
-    if let Some(severity) = run.primary().map(|it| it.severity) {
+    if let Some(severity) = run.primary().map(|finding| finding.severity) {
         run.verdict = run.verdict.max(severity.into());
     }
 }

@@ -58,7 +58,8 @@ fn request(history: &History, finding: &Finding) -> Option<&'static str> {
 /// The name of the exclusive resource that has two holders.
 fn contested_resource(history: &History, finding: &Finding) -> Option<String> {
     let claims = &history.app_on(*finding.members.first()?)?.claims;
-    let mut then = claims.iter().filter(|it| it.latest == finding.at).map(|it| &it.claim);
+    let mut then =
+        claims.iter().filter(|timed| timed.latest == finding.at).map(|timed| &timed.claim);
     then.find_map(|claim| match claim {
         Claim::Acquire(holding) => Some(holding.name.clone()),
         _ => None,

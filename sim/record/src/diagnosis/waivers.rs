@@ -6,8 +6,10 @@ use crate::{CheckReport, Exemption, History, RunRecord, Time, Waived, words};
 impl RunRecord {
     /// A line for each event that has waived obligations of a rule, in the order of the events.
     pub fn waivers(&self) -> Vec<String> {
-        let all =
-            self.checks.iter().flat_map(|check| check.waived.iter().map(move |it| (check, it)));
+        let all = self
+            .checks
+            .iter()
+            .flat_map(|check| check.waived.iter().map(move |waived| (check, waived)));
         let mut all = Vec::from_iter(all);
         all.sort_by_key(|(_, waived)| waived.since);
         let line = |(check, waived): (&CheckReport, &Waived)| {
@@ -32,8 +34,8 @@ impl RunRecord {
 
 /// Describes what happened at exactly this time: nemesis events, or else a request.
 fn event_at(history: &History, at: Time) -> String {
-    let events = history.nemesis_events.iter().filter(|it| it.at == at);
-    let events = Vec::from_iter(events.map(|it| format!("`{}`", it.what)));
+    let events = history.nemesis_events.iter().filter(|event| event.at == at);
+    let events = Vec::from_iter(events.map(|event| format!("`{}`", event.what)));
     if !events.is_empty() {
         return words::and(events);
     }
@@ -46,7 +48,8 @@ fn event_at(history: &History, at: Time) -> String {
     if history.tcp_timeouts.iter().any(|(when, _)| *when == at) {
         return "a TCP connection timed out".to_owned();
     }
-    let request = history.operations.iter().rfind(|it| it.invoked == at || it.completed == at);
+    let request =
+        history.operations.iter().rfind(|request| request.invoked == at || request.completed == at);
     request.map_or("a change of raft state".to_owned(), |operation| {
         format!(
             "op {} ({})",

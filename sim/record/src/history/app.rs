@@ -67,7 +67,7 @@ impl Activity {
 
     /// Describes the activity as a verb phrase, with the prefix of its keys: `watch "/jobs/"`.
     pub fn describe(self, prefix: Option<&str>) -> String {
-        let keys = prefix.map_or("a key".to_owned(), |it| format!("{it:?}"));
+        let keys = prefix.map_or("a key".to_owned(), |prefix| format!("{prefix:?}"));
         match self {
             Activity::Registered => format!("hold {keys} with a lease"),
             Activity::Renewing => "renew a lease".to_owned(),
@@ -267,8 +267,8 @@ impl App {
 
     /// Its assertions, in order.
     pub fn assertions(&self) -> impl Iterator<Item = (Time, &Assertion)> {
-        self.claims.iter().filter_map(|it| match &it.claim {
-            Claim::Assertion(assertion) => Some((it.latest, &**assertion)),
+        self.claims.iter().filter_map(|timed| match &timed.claim {
+            Claim::Assertion(assertion) => Some((timed.latest, &**assertion)),
             _ => None,
         })
     }
@@ -313,14 +313,14 @@ impl History {
         &'a self,
         app: &'a App,
     ) -> impl DoubleEndedIterator<Item = &'a Operation> + Clone {
-        self.operations.iter().filter(|it| app.clients.contains(&it.client))
+        self.operations.iter().filter(|operation| app.clients.contains(&operation.client))
     }
 
     /// The TTL of the last lease that an application was granted or has renewed, up to `at`.
     pub fn ttl_of(&self, app: &App, at: Time) -> Option<Duration> {
         self.calls_of(app)
             .rev()
-            .filter(|it| it.completed <= at)
+            .filter(|operation| operation.completed <= at)
             .find_map(Operation::renewal)
             .map(|(_, ttl)| ttl)
     }
@@ -330,14 +330,19 @@ impl History {
     /// since it may work on files alone.
     pub fn unconnected_app(&self) -> Option<&App> {
         let is_own = |operation: &Operation, app: &App| {
-            self.app_of(operation.client).is_some_and(|it| it.host == app.host)
+            self.app_of(operation.client).is_some_and(|owner| owner.host == app.host)
                 || Some(operation.member) == app.host
         };
         let uses_etcd = |app: &App| {
-            let watches = self.watched.iter().map(|it| self.operation(it.op));
-            let mut answered =
-                self.operations.iter().filter(|it| it.reply().is_some()).chain(watches);
-            app.unread.is_some() || !app.commands.is_empty() || answered.any(|it| is_own(it, app))
+            let watches = self.watched.iter().map(|watched| self.operation(watched.op));
+            let mut answered = self
+                .operations
+                .iter()
+                .filter(|operation| operation.reply().is_some())
+                .chain(watches);
+            app.unread.is_some()
+                || !app.commands.is_empty()
+                || answered.any(|operation| is_own(operation, app))
         };
         let api_server = self.api_server().and_then(|server| server.host);
         let is_linked = |app: &App| {
@@ -346,7 +351,11 @@ impl History {
                 return self.api_requests_of(app).any(|(_, request)| request.has_succeeded());
             }
             !app.callees.is_empty()
-                || self.apps.iter().flat_map(|it| &it.callees).any(|it| Some(*it) == app.host)
+                || self
+                    .apps
+                    .iter()
+                    .flat_map(|other| &other.callees)
+                    .any(|callee| Some(*callee) == app.host)
         };
         let is_used = self.apps.iter().any(uses_etcd);
         self.apps.iter().find(|app| !(uses_etcd(app) || is_used && is_linked(app)))
@@ -354,7 +363,7 @@ impl History {
 
     /// The operations of the harness's own clients, whose deadlines, links and logins are known.
     pub fn own_operations(&self) -> impl Iterator<Item = &Operation> + Clone {
-        self.operations.iter().filter(|it| self.app_of(it.client).is_none())
+        self.operations.iter().filter(|operation| self.app_of(operation.client).is_none())
     }
 
     /// The applications' coverage goals: each assertion that some run must satisfy, by message, and

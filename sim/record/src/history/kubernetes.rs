@@ -35,7 +35,8 @@ impl ApiRequest {
             return None;
         }
         let event: Value = serde_json::from_str(line).ok()?;
-        let parts = ["resource", "name", "subresource"].map(|it| event["objectRef"][it].as_str());
+        let parts =
+            ["resource", "name", "subresource"].map(|field| event["objectRef"][field].as_str());
         Some(ApiRequest {
             user: event["user"]["username"].as_str()?.to_owned(),
             verb: event["verb"].as_str()?.to_owned(),
@@ -43,7 +44,7 @@ impl ApiRequest {
             code: event["responseStatus"]["code"].as_u64(),
             is_from_kubectl: event["userAgent"]
                 .as_str()
-                .is_some_and(|it| it.starts_with("kubectl")),
+                .is_some_and(|agent| agent.starts_with("kubectl")),
         })
     }
 
@@ -89,8 +90,9 @@ impl Object {
             Vec::from_iter(keys.iter().filter_map(|key| Some((key, Object::read(key)?))));
         let mut garbage = Vec::new();
         loop {
-            let uids =
-                BTreeSet::from_iter(live.iter().map(|(_, it)| it.metadata("uid").to_string()));
+            let uids = BTreeSet::from_iter(
+                live.iter().map(|(_, object)| object.metadata("uid").to_string()),
+            );
             let is_gone = |owner: &Value| !uids.contains(&owner["uid"].to_string());
             let known = garbage.len();
             let found = live.extract_if(.., |(_, object)| {
@@ -122,7 +124,7 @@ impl Object {
 
     /// Its kind, its namespace if it has one, and its name: `ConfigMap default/settings`.
     pub fn name(&self) -> String {
-        let parts = ["namespace", "name"].map(|it| self.metadata(it).as_str());
+        let parts = ["namespace", "name"].map(|field| self.metadata(field).as_str());
         format!("{} {}", self.kind(), Vec::from_iter(parts.into_iter().flatten()).join("/"))
     }
 
@@ -148,8 +150,8 @@ impl Object {
 impl App {
     /// If it is an API server, the requests in its audit log.
     pub fn api_requests(&self) -> impl DoubleEndedIterator<Item = (Time, &ApiRequest)> + Clone {
-        self.claims.iter().filter_map(|it| match &it.claim {
-            Claim::Request(request) => Some((it.latest, request)),
+        self.claims.iter().filter_map(|timed| match &timed.claim {
+            Claim::Request(request) => Some((timed.latest, request)),
             _ => None,
         })
     }
@@ -172,7 +174,7 @@ impl History {
 
     /// The results of the scenario's own reads of all objects, in order.
     pub fn registry_reads(&self) -> impl Iterator<Item = &[KeyValue]> {
-        self.own_operations().filter_map(|it| match (&it.call, &it.reply()?.body) {
+        self.own_operations().filter_map(|read| match (&read.call, &read.reply()?.body) {
             (Call::Range(range), Body::Range(reply)) if *range.key.0 == *REGISTRY.as_bytes() => {
                 Some(&reply.kvs[..])
             }
@@ -184,9 +186,9 @@ impl History {
     /// that the scenario has read.
     pub fn election_lease(&self) -> Option<Duration> {
         let objects = self.registry_reads().flatten().filter_map(Object::read);
-        let leases =
-            objects.filter(|it| it.kind() == "Lease" && !it.is_managed_by("kube-apiserver"));
-        let seconds = leases.filter_map(|it| it.0["spec"]["leaseDurationSeconds"].as_u64());
+        let leases = objects
+            .filter(|object| object.kind() == "Lease" && !object.is_managed_by("kube-apiserver"));
+        let seconds = leases.filter_map(|lease| lease.0["spec"]["leaseDurationSeconds"].as_u64());
         seconds.max().map(Duration::from_secs)
     }
 }

@@ -271,7 +271,7 @@ pub struct Restored {
 }
 
 fn is_absent_or_private(content: &Option<Imported>) -> bool {
-    content.as_ref().is_none_or(|it| it.is_private)
+    content.as_ref().is_none_or(|content| content.is_private)
 }
 
 /// A fault-free period within a run, by the end of which the cluster had converged.
@@ -440,7 +440,7 @@ impl History {
 
     /// The last revision whose write is not among the operations; 0 for none.
     pub fn preexisting(&self) -> i64 {
-        self.initial().map_or(self.imported, |it| it.revision)
+        self.initial().map_or(self.imported, |initial| initial.revision)
     }
 
     /// How long recovery may take, as of this time. A later extension does not apply to an earlier
@@ -506,7 +506,9 @@ impl History {
     pub fn waits_in(&self, period: &QuietPeriod, what: Awaited) -> impl Iterator<Item = &Wait> {
         let from = period.healed;
         let until = period.until;
-        self.waits.iter().filter(move |it| it.what == what && from <= it.from && it.until <= until)
+        self.waits
+            .iter()
+            .filter(move |wait| wait.what == what && from <= wait.from && wait.until <= until)
     }
 
     /// The exits other than orderly stops, in order.
@@ -519,7 +521,7 @@ impl History {
     pub fn imposed_restarts(&self) -> impl Iterator<Item = &Downtime> {
         self.facts().processes.downtimes.iter().filter(|down| {
             down.to != Time::NEVER
-                && self.own_exits().all(|it| (it.member, it.at) != (down.host, down.from))
+                && self.own_exits().all(|exit| (exit.member, exit.at) != (down.host, down.from))
         })
     }
 

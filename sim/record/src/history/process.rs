@@ -64,7 +64,7 @@ impl ServerProcess {
     /// The minor version of etcd 3 that the server is or imitates, if the record shows it.
     pub fn minor(&self) -> Option<u32> {
         let imitated = || Release::minor_of(self.flag("compat-version")?);
-        self.release.map(|it| it.minor).or_else(imitated)
+        self.release.map(|release| release.minor).or_else(imitated)
     }
 
     /// The value of a flag, if it was given under this name or its `experimental-` one.
@@ -83,21 +83,21 @@ impl ServerProcess {
     pub fn compacts_automatically(&self) -> bool {
         let retention = self.flag("auto-compaction-retention");
         // The value is a number or a duration, and any form of zero turns compaction off.
-        retention.is_some_and(|it| it.contains(|digit| matches!(digit, '1'..='9')))
+        retention.is_some_and(|value| value.contains(|digit| matches!(digit, '1'..='9')))
     }
 }
 
 impl History {
     /// The last process that a member had started by a time.
     pub fn process_at(&self, member: MemberIndex, at: Time) -> Option<&ServerProcess> {
-        self.processes.iter().rfind(|it| it.member == member && it.started <= at)
+        self.processes.iter().rfind(|process| process.member == member && process.started <= at)
     }
 
     /// The process that answered an operation. A process that started at the instant of completion
     /// is excluded, because a response takes time to arrive.
     pub fn process_of(&self, operation: &Operation) -> Option<&ServerProcess> {
-        let mut own = self.processes.iter().filter(|it| it.member == operation.member);
-        own.rfind(|it| it.started < operation.completed)
+        let mut own = self.processes.iter().filter(|process| process.member == operation.member);
+        own.rfind(|process| process.started < operation.completed)
     }
 
     /// The earliest time at which automatic compaction may have run; `None` if it is never enabled.

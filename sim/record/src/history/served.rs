@@ -27,7 +27,8 @@ impl History {
     pub fn append_served(&mut self) {
         let Some(served) = self.between_apps.take() else { return };
         let first = self.next_op().0;
-        let first_caller = self.operations.iter().map(|it| it.client.0 + 1).max().unwrap_or(0);
+        let first_caller =
+            self.operations.iter().map(|operation| operation.client.0 + 1).max().unwrap_or(0);
         self.first_caller = Some(ClientId(first_caller));
         for call in served.operations {
             let client = ClientId(first_caller + call.client.0);
@@ -49,7 +50,7 @@ impl History {
             operation.client.0 += first_own;
         }
         self.append_served();
-        let first_caller = self.first_caller.take().map_or(u32::MAX, |it| it.0);
+        let first_caller = self.first_caller.take().map_or(u32::MAX, |client| client.0);
         let mut operations = std::mem::take(&mut self.operations);
         for Operation { client, .. } in &mut operations {
             // The appended callers get their low IDs back. The other clients keep theirs.
@@ -63,7 +64,8 @@ impl History {
     pub fn with_served_apart(&self) -> Option<History> {
         let first_caller = self.first_caller?;
         let mut cluster = History { first_caller: None, ..self.clone() };
-        let first = self.operations.partition_point(|it| it.client < first_caller) as u32;
+        let first =
+            self.operations.partition_point(|operation| operation.client < first_caller) as u32;
         let mut served = History {
             operations: cluster.operations.split_off(first as usize),
             watched: cluster.watched.extract_if(.., |watched| watched.op.0 >= first).collect(),

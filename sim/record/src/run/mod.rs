@@ -190,7 +190,7 @@ pub struct RunRecord {
 impl RunRecord {
     /// How reports name an operation: `#78`, or where it stands in an imported file: `line 79`.
     pub fn label(&self, op: OpId) -> String {
-        let location = self.source.as_ref().and_then(|it| it.locations.get(op.0 as usize));
+        let location = self.source.as_ref().and_then(|source| source.locations.get(op.0 as usize));
         location.cloned().unwrap_or_else(|| format!("#{}", op.0))
     }
 
@@ -234,14 +234,17 @@ impl RunRecord {
         let is_alike =
             |other: &&Finding| (&other.checker, &other.rule) == (&finding.checker, &finding.rule);
         let kept = self.findings.iter().chain(&self.expected).filter(is_alike).count();
-        let reports = self.checks.iter().filter(|it| it.checker == finding.checker);
-        kept as u64 + reports.filter_map(|it| it.omitted.get(&finding.rule)).sum::<u64>()
+        let reports = self.checks.iter().filter(|report| report.checker == finding.checker);
+        kept as u64 + reports.filter_map(|report| report.omitted.get(&finding.rule)).sum::<u64>()
     }
 
     /// The obligations of all checkers, by `checker/rule`.
     pub fn obligations(&self) -> BTreeMap<String, &Obligations> {
         let rules = self.checks.iter().flat_map(|check| {
-            check.obligations.iter().map(|(rule, it)| (format!("{}/{rule}", check.checker), it))
+            check
+                .obligations
+                .iter()
+                .map(|(rule, counts)| (format!("{}/{rule}", check.checker), counts))
         });
         rules.collect()
     }

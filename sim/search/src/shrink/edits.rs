@@ -128,8 +128,8 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
         }
     }
     let declared =
-        free(lines).filter(|(_, it)| ["cluster", "member", "app"].contains(&it.keyword()));
-    let names = declared.flat_map(|(_, line)| &line.words[1..]).filter(|it| !it.contains('='));
+        free(lines).filter(|(_, line)| ["cluster", "member", "app"].contains(&line.keyword()));
+    let names = declared.flat_map(|(_, line)| &line.words[1..]).filter(|word| !word.contains('='));
     edits.extend(names.map(|name| edit(Edit::Member(name.clone()), 0.6, 3.0)));
     edits
 }
@@ -232,7 +232,8 @@ fn removable(line: &Line) -> Vec<Range<usize>> {
         };
         let ends = words.clone().filter(|at| ends_clause(&line.words[*at]));
         let ends = Vec::from_iter(ends.chain([words.end]));
-        spans.extend(ends.windows(2).map(|pair| pair[0] + 1..pair[1]).filter(|it| it.len() > 1));
+        spans
+            .extend(ends.windows(2).map(|pair| pair[0] + 1..pair[1]).filter(|span| span.len() > 1));
         spans.retain(|span| line.words[span.start] != "and");
     }
     spans
@@ -263,7 +264,8 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
     let is_bare = |line: &Line| {
         let has_arguments = line.words.len() > line.keyword_index() + 1;
         let mut needs_some = OPPOSITES.iter().flat_map(|(down, up)| down.iter().chain(*up));
-        !has_arguments && (line.keyword() == "option" || needs_some.any(|it| *it == line.keyword()))
+        !has_arguments
+            && (line.keyword() == "option" || needs_some.any(|keyword| *keyword == line.keyword()))
     };
     gone.extend((0..lines.all.len()).filter(|index| is_bare(&lines.all[*index])));
     remove_lines(&mut lines, &gone);
@@ -272,7 +274,10 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
         && let Err(errors) = parse("", &lines.text(), lines.vocabulary)
     {
         let before = lines.all.len();
-        remove_lines(&mut lines, &errors.iter().map(|it| it.line.max(1) as usize - 1).collect());
+        remove_lines(
+            &mut lines,
+            &errors.iter().map(|error| error.line.max(1) as usize - 1).collect(),
+        );
         if lines.all.len() == before {
             break;
         }
@@ -289,7 +294,9 @@ fn cancel_opposite(lines: &mut Lines, index: usize) {
     let Some((_, opposites)) = pairs.find(|(own, _)| own.contains(&removed.keyword())) else {
         return;
     };
-    for member in removed.words[removed.keyword_index() + 1..].iter().filter(|it| !it.is_empty()) {
+    for member in
+        removed.words[removed.keyword_index() + 1..].iter().filter(|word| !word.is_empty())
+    {
         let is_opposite =
             |line: &Line| opposites.contains(&line.keyword()) && line.words.contains(member);
         let Some(next) = (index..lines.all.len()).find(|at| is_opposite(&lines.all[*at])) else {
@@ -319,7 +326,8 @@ fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&
             || is_setup && settings.contains(word.as_str())
             || members.contains(word.strip_prefix("via=").unwrap_or(&word));
         // Removing a request from a transaction leaves a superfluous `and`.
-        let follows = |words: &[&str]| kept.last().is_some_and(|it| words.contains(&it.as_str()));
+        let follows =
+            |words: &[&str]| kept.last().is_some_and(|last| words.contains(&last.as_str()));
         if is_gone || word == "and" && follows(&["if", "then", "else", "and"]) {
             continue;
         }

@@ -55,7 +55,7 @@ impl<'a> Evidence<'a> {
     /// The evidence of a run; `None` if it has no finding.
     pub fn of(record: &'a RunRecord, vocabulary: Vocabulary) -> Option<Evidence<'a>> {
         let primary = record.primary()?;
-        let alike = record.findings.iter().filter(|it| it.severity == primary.severity);
+        let alike = record.findings.iter().filter(|finding| finding.severity == primary.severity);
         let earliest = alike.min_by_key(|finding| finding.at)?;
         let ids = BTreeSet::from_iter(primary.operations.iter().chain(&earliest.operations));
         let cited = ids.iter().filter_map(|op| record.history.operations.get(op.0 as usize));
@@ -86,7 +86,8 @@ impl<'a> Evidence<'a> {
         let mut writer = Writer::new(&self.record.history);
         let mut guesses = Vec::new();
         for from in self.beginnings() {
-            let faults = self.steps_from(from).into_iter().filter_map(|it| self.without_load(it));
+            let faults =
+                self.steps_from(from).into_iter().filter_map(|step| self.without_load(step));
             let faults = self.with_leaders(faults.collect(), from);
             for sample in SAMPLES {
                 let chosen = self.sample(&faults, from, sample);
@@ -131,7 +132,8 @@ impl<'a> Evidence<'a> {
         const RESTART: u64 = 15;
         const IDLE_SECOND: u64 = 10;
         let starts = self.record.history.processes.iter();
-        let restarts = starts.filter(|it| from < it.started && it.started <= self.end).count();
+        let restarts =
+            starts.filter(|process| from < process.started && process.started <= self.end).count();
         STARTUP
             + lines.all.len() as u64
             + RESTART * restarts as u64
@@ -191,8 +193,9 @@ impl<'a> Evidence<'a> {
             // crash that it caused.
             Statement::Do(Action::KillAt(targets, point)) => {
                 let mut faults = self.record.history.facts().faults.lasting.iter();
-                let crashed =
-                    faults.find(|it| it.ended_in_crash && it.from <= step.at && step.at <= it.to);
+                let crashed = faults.find(|fault| {
+                    fault.ended_in_crash && fault.from <= step.at && step.at <= fault.to
+                });
                 let at = crashed.map(|fault| fault.to).filter(|at| *at <= self.end)?;
                 let crash = if (*point)?.power { Action::PowerLoss } else { Action::Kill };
                 step = Step::scheduled(at, Statement::Do(crash(targets.clone())));
@@ -231,12 +234,19 @@ impl<'a> Evidence<'a> {
         let faults = faults.iter().filter(|(step, _)| is_fault(step)).map(|(step, _)| step.at);
         let cited = self.cited.iter().map(|operation| operation.invoked);
         let boundaries = BTreeSet::from_iter(faults.chain(cited).chain([from]));
-        let cited_keys = Vec::from_iter(self.cited.iter().flat_map(|it| key_ranges(it)));
-        let has_cited_lock = self.cited.iter().any(|it| matches!(it.call, Call::Concurrency(_)));
+        let cited_keys =
+            Vec::from_iter(self.cited.iter().flat_map(|operation| key_ranges(operation)));
+        let has_cited_lock =
+            self.cited.iter().any(|cited| matches!(cited.call, Call::Concurrency(_)));
         let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
         let mut chosen = BTreeSet::from_iter(self.cited.iter().map(|operation| operation.id));
-        for operation in
-            self.record.history.operations.iter().rev().filter(|it| it.invoked <= self.end)
+        for operation in self
+            .record
+            .history
+            .operations
+            .iter()
+            .rev()
+            .filter(|operation| operation.invoked <= self.end)
         {
             let overlaps = |own: &Range<Blob>| {
                 cited_keys.iter().any(|cited| own.start < cited.end && cited.start < own.end)
@@ -286,7 +296,7 @@ impl<'a> Evidence<'a> {
             }
         }
         let each = |(operation, requests): (_, Vec<_>)| {
-            requests.into_iter().map(move |it| (operation, it))
+            requests.into_iter().map(move |request| (operation, request))
         };
         written.into_values().flat_map(each).collect()
     }
@@ -361,12 +371,18 @@ impl<'a> Evidence<'a> {
     /// found something are kept. A run then ends with its last line, and does not wait for the
     /// cluster to recover.
     fn checked(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
-        let found = self.record.findings.iter().filter(|it| it.severity == Severity::Safety);
+        let found =
+            self.record.findings.iter().filter(|finding| finding.severity == Severity::Safety);
         let found = BTreeSet::from_iter(found.map(|finding| &finding.checker));
-        let found = found.into_iter().filter(|it| self.vocabulary.checkers.contains(&it.as_str()));
+        let found =
+            found.into_iter().filter(|name| self.vocabulary.checkers.contains(&name.as_str()));
         let checkers = Vec::from_iter(found.cloned());
         statements.retain(|(statement, _)| !is_for_judge(statement));
-        let checks = self.steps.iter().map(|step| &step.statement).filter(|it| is_for_judge(it));
+        let checks = self
+            .steps
+            .iter()
+            .map(|step| &step.statement)
+            .filter(|statement| is_for_judge(statement));
         statements.extend(checks.map(|check| match check {
             Statement::Check { checkers: all } if all.is_empty() => {
                 (Statement::Check { checkers: checkers.clone() }, Role::Ordinary)
@@ -412,10 +428,11 @@ fn key_ranges(operation: &Operation) -> Vec<Range<Blob>> {
 /// The source lines at which threads stalled before a run's finding, with the most recent stall
 /// first.
 pub fn latest_places(record: &RunRecord) -> Vec<String> {
-    let found = record.primary().map_or(Time::NEVER, |it| it.at);
+    let found = record.primary().map_or(Time::NEVER, |finding| finding.at);
     let mut seen = BTreeSet::new();
-    let mut stalls = Vec::from_iter(record.evidence.stalls.iter().filter(|it| it.at <= found));
-    stalls.sort_by_key(|it| it.until);
-    let latest = stalls.into_iter().rev().filter(|it| seen.insert(&it.place));
-    latest.map(|it| it.place.clone()).collect()
+    let mut stalls =
+        Vec::from_iter(record.evidence.stalls.iter().filter(|stall| stall.at <= found));
+    stalls.sort_by_key(|stall| stall.until);
+    let latest = stalls.into_iter().rev().filter(|stall| seen.insert(&stall.place));
+    latest.map(|stall| stall.place.clone()).collect()
 }

@@ -154,7 +154,8 @@ impl Lines {
         let asked = self.all.iter().flat_map(Line::revisions);
         let asked = BTreeSet::from_iter(asked.map(|(_, name)| name));
         let text = |line: &Line| {
-            let unused = line.revision_name().filter(|it| !asked.contains(it) && !line.is_pinned());
+            let unused =
+                line.revision_name().filter(|name| !asked.contains(name) && !line.is_pinned());
             let unused = unused.map(|name| format!("as={name}"));
             let words = line.words.iter().filter(|word| Some(*word) != unused.as_ref());
             let words = Vec::from_iter(words.map(String::as_str));
@@ -226,7 +227,8 @@ impl Lines {
     pub fn with_longer_stalls(&self) -> Lines {
         let mut lines = self.clone();
         for word in lines.stalls().flatten() {
-            let longest = word.strip_prefix("longest=").and_then(|it| ValueType::Duration.read(it));
+            let longest =
+                word.strip_prefix("longest=").and_then(|time| ValueType::Duration.read(time));
             if let Some(Value::Duration(longest)) = longest {
                 *word = format!("longest={}", show_duration(longest * 4));
             }
@@ -236,8 +238,9 @@ impl Lines {
 
     /// The words of the lines that begin stalls.
     fn stalls(&mut self) -> impl Iterator<Item = &mut Vec<String>> {
-        let stalls = self.all.iter_mut().filter(|it| it.keyword() == "stall" && !it.is_pinned());
-        stalls.map(|line| &mut line.words).filter(|words| words.iter().all(|it| it != "never"))
+        let stalls =
+            self.all.iter_mut().filter(|line| line.keyword() == "stall" && !line.is_pinned());
+        stalls.map(|line| &mut line.words).filter(|words| words.iter().all(|word| word != "never"))
     }
 
     /// A copy whose last `check` line is taken from another script.
@@ -257,8 +260,9 @@ impl Lines {
         let keywords = || self.all.iter().map(Line::keyword);
         // A script without `start` has its first line as its setup.
         let started = keywords().position(|keyword| keyword == "start").unwrap_or_default();
-        let setup =
-            keywords().skip(started + 1).take_while(|it| ["expect", "workload"].contains(it));
+        let setup = keywords()
+            .skip(started + 1)
+            .take_while(|keyword| ["expect", "workload"].contains(keyword));
         let body = started + 1 + setup.count();
         let checks = keywords().skip(body).take_while(|keyword| *keyword != "check").count() + body;
         let line = |text: &str| Line::new(text, Role::Ordinary);

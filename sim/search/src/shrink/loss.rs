@@ -50,14 +50,16 @@ impl Loss {
     /// What is left, at the time `at`, of the last write that was acknowledged before then.
     fn at(at: Time, losses: &[(Time, MemberIndex)], record: &RunRecord, plan: &Script) -> Loss {
         let operations = record.history.operations.iter();
-        let writes = operations.filter(|it| it.reply().is_some() && !it.call.is_read());
-        let Some(write) = writes.filter(|it| it.completed <= at).max_by_key(|it| it.completed)
+        let writes =
+            operations.filter(|operation| operation.reply().is_some() && !operation.call.is_read());
+        let Some(write) =
+            writes.filter(|write| write.completed <= at).max_by_key(|write| write.completed)
         else {
             // A member lost its data, but no write was acknowledged yet.
             return Loss::Minority;
         };
         let mut copies = reached_by(write, record);
-        for (_, member) in losses.iter().filter(|(it, _)| (write.completed..=at).contains(it)) {
+        for (_, member) in losses.iter().filter(|(when, _)| (write.completed..=at).contains(when)) {
             copies.remove(member);
         }
         let size = cluster_size(at, record, plan);
@@ -142,7 +144,8 @@ fn cluster_size(at: Time, record: &RunRecord, plan: &Script) -> usize {
     let first = (Time::ZERO, founders.unwrap_or_default());
     let (since, founders) = restored.filter(|(since, _)| *since <= at).max().unwrap_or(first);
     let operations = record.history.operations.iter();
-    let done = operations.filter(|it| it.reply().is_some() && (since..=at).contains(&it.completed));
+    let done = operations
+        .filter(|change| change.reply().is_some() && (since..=at).contains(&change.completed));
     done.fold(founders, |size, operation| match operation.call {
         Call::MemberAdd { .. } => size + 1,
         Call::MemberRemove { .. } => size.saturating_sub(1),
@@ -158,6 +161,6 @@ fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
         .operations
         .iter()
         .filter(|request| request.call.is_linearizable() && request.reply().is_some());
-    let ready = record.internals.ready.iter().map(|it| (it.at, it.member));
-    served.map(|it| (it.invoked, it.member)).chain(ready)
+    let ready = record.internals.ready.iter().map(|ready| (ready.at, ready.member));
+    served.map(|request| (request.invoked, request.member)).chain(ready)
 }

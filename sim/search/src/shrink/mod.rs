@@ -108,7 +108,7 @@ impl Cause {
         let plan = plan_of(record, vocabulary);
         let is_lapse_after_fault = record.verdict == Verdict::Liveness
             && !record.situations.is_empty()
-            && record.primary().is_some_and(|it| it.checker == "app");
+            && record.primary().is_some_and(|finding| finding.checker == "app");
         Cause {
             loss: Loss::of(record, &plan),
             is_lapse_after_fault,
@@ -175,7 +175,7 @@ pub fn shrink(
     (small.fails, _) = shrinker.run_with(&small.lines, &others);
     let small = shrinker.amplified(small, Lines::with_longer_stalls, &others);
     let Version { lines, record, fails } =
-        shrinker.amplified(small, |it| it.repeated(ROUNDS), &others);
+        shrinker.amplified(small, |lines| lines.repeated(ROUNDS), &others);
     let often = fails.into_iter().map(u64::from).sum();
     Shrunk {
         script: lines.script(record.seed).unwrap_or_else(|| script.clone()),
@@ -262,7 +262,9 @@ impl Shrinker<'_> {
         let other = self.reduce(other);
         // If time has run out, other seeds were not tried, so the failure rates mean nothing.
         let has_time = self.judge.has_time();
-        std::cmp::min_by_key(other, small, |it| (it.is_rare() && has_time, it.length()))
+        std::cmp::min_by_key(other, small, |version| {
+            (version.is_rare() && has_time, version.length())
+        })
     }
 
     /// The version with these lines, if they fail with this seed.

@@ -57,7 +57,7 @@ pub fn branches(operation: &Operation) -> Vec<Vec<TxnOp>> {
         (Call::Txn(txn), Some(Body::Txn(reply))) => vec![taken(txn, reply)],
         (Call::Txn(txn), _) => {
             let both = [true, false].map(|succeeded| TxnReply { succeeded, responses: Vec::new() });
-            let possible = both.iter().filter(|it| it.succeeded || !txn.compare.is_empty());
+            let possible = both.iter().filter(|reply| reply.succeeded || !txn.compare.is_empty());
             possible.map(|reply| taken(txn, reply)).collect()
         }
         _ => Vec::new(),
@@ -117,14 +117,16 @@ impl<'a> Writer<'a> {
     pub fn write(&mut self, operation: &Operation) -> Vec<ast::Operation> {
         let mut requests = Vec::from_iter(self.without_keys(operation));
         for branch in branches(operation) {
-            let mut success =
-                Vec::from_iter(branch.iter().filter_map(|it| self.on_keys(it, operation)));
+            let mut success = Vec::from_iter(
+                branch.iter().filter_map(|request| self.on_keys(request, operation)),
+            );
             if success.len() > 1 {
                 success = vec![Request::Txn { compare: Vec::new(), success, failure: Vec::new() }];
             }
             requests.extend(success);
         }
-        let via = self.history.members.at(operation.member).map(|it| Target::Name(it.0.clone()));
+        let via =
+            self.history.members.at(operation.member).map(|name| Target::Name(name.0.clone()));
         let took = operation.completed.min(self.history.ended).since(operation.invoked);
         let took = Duration::from_millis(took.as_millis() as u64 + 1);
         let timeout = match operation.outcome {
@@ -231,14 +233,14 @@ impl<'a> Writer<'a> {
             return number.into();
         };
         let earlier = self.history.operations[..operation.id.0 as usize].iter();
-        let answered = earlier.filter(|it| it.reply().is_some() && it.precedes(operation));
+        let answered = earlier.filter(|other| other.reply().is_some() && other.precedes(operation));
         let is_compaction = |request: &Operation| matches!(request.call, Call::Compact { .. });
         self.referred.insert(write.id);
         if !is_compaction(operation) {
             self.referred.extend(answered.clone().rfind(|op| is_compaction(op)).map(|op| op.id));
         }
         // A revision that was still in the future must stay as far ahead.
-        let newest = answered.filter_map(|it| Some(it.reply()?.header.revision)).max();
+        let newest = answered.filter_map(|other| Some(other.reply()?.header.revision)).max();
         let ahead = number - newest.unwrap_or(number).min(number);
         Revision { after: Some(format!("write{}", write.id.0)), offset: ahead }
     }

@@ -109,10 +109,12 @@ fn is_trouble(answer: &Answer) -> bool {
 /// Whether what an operation expects may depend on an earlier write.
 fn sees(operation: &Operation, write: &Statement) -> bool {
     let (key, extent) = match &operation.request {
-        _ if operation.expect.iter().any(|it| matches!(it, Answer::Revision(_))) => return true,
+        _ if operation.expect.iter().any(|answer| matches!(answer, Answer::Revision(_))) => {
+            return true;
+        }
         Request::Get { revision, .. } if *revision != 0.into() => return true,
         Request::Get { .. } | Request::Put { .. } | Request::Delete { .. }
-            if operation.expect.iter().all(|it| *it == Answer::Ok) =>
+            if operation.expect.iter().all(|answer| *answer == Answer::Ok) =>
         {
             return false;
         }
@@ -206,7 +208,8 @@ impl Strain {
         let facts = history.facts();
         let up = facts.processes.running(at);
         let down = history.members.indices().filter(|member| !up.contains(member));
-        let mut faults: BTreeSet<_> = down.map(|it| (None, name(Some(it)).to_owned())).collect();
+        let mut faults: BTreeSet<_> =
+            down.map(|member| (None, name(Some(member)).to_owned())).collect();
         let active = facts.faults.lasting.iter().filter(|fault| fault.from < at && at <= fault.to);
         for LastingFault { fault, .. } in active {
             let members = fault.members.iter().map(|member| name(Some(*member)).to_owned());

@@ -64,11 +64,14 @@ impl Swarm {
         let ProfileLines { workloads, nemeses, without, .. } = &given;
         let mut settings = options(streams, &timing, self.scale);
         settings.0.retain(|(name, _)| !["latency", "recovery"].contains(&name.as_str()));
-        settings.0.extend(self.accept.clone().map(|it| ("accept".to_owned(), Value::Text(it))));
+        settings
+            .0
+            .extend(self.accept.clone().map(|names| ("accept".to_owned(), Value::Text(names))));
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(settings)));
         statements.push(option("recovery", Value::Duration(cluster.recovery + timing.recovery())));
-        statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
+        statements
+            .extend(self.reproduce.clone().map(|names| option("reproduce", Value::Text(names))));
         statements.extend(cluster.setup.iter().cloned());
         statements.extend(self.anchor(true));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));

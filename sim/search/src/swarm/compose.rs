@@ -29,7 +29,7 @@ impl Swarm {
             }
         }
         given.nemeses =
-            given.nemeses.drain(..).filter_map(|it| self.fit_stage(it, stage)).collect();
+            given.nemeses.drain(..).filter_map(|nemesis| self.fit_stage(nemesis, stage)).collect();
         // Every member handles every write, so a larger cluster gets fewer requests.
         let work = stage.members as u64 * stage.phase.as_millis() as u64;
         limit_rates(&mut given.workloads, self.scale.requests * 1_000 / work.max(1));
@@ -47,12 +47,12 @@ impl Swarm {
 
 /// Lowers all rates in proportion, until they add up to at most `most` requests per second.
 fn limit_rates(workloads: &mut [Named], most: u64) {
-    let values = workloads.iter_mut().flat_map(|it| &mut it.settings.0);
+    let values = workloads.iter_mut().flat_map(|load| &mut load.settings.0);
     let rates = Vec::from_iter(values.filter_map(|(_, value)| match value {
         Value::Rate(rate) => Some(rate),
         _ => None,
     }));
-    let sum = rates.iter().map(|it| **it).sum::<u64>().max(most).max(1);
+    let sum = rates.iter().map(|rate| **rate).sum::<u64>().max(most).max(1);
     for rate in rates {
         *rate = (*rate * most / sum).max(1);
     }

@@ -29,7 +29,8 @@ pub fn story(
     let under = listed(nemeses);
     let size = counted(size, "members");
     let lasts = show_duration(faults);
-    let names = Vec::from_iter(profiles.iter().map(|it| it.name.replace(' ', "-"))).join(", ");
+    let names =
+        Vec::from_iter(profiles.iter().map(|profile| profile.name.replace(' ', "-"))).join(", ");
     let from = if names.is_empty() { names } else { format!(" Profiles: {names}.") };
     if workloads.is_empty() && nemeses.is_empty() {
         format!("Generated from seed {seed}: {size}.{from}")

@@ -26,7 +26,7 @@ impl Swarm {
         }
         statements.push(Statement::Converge { within: None });
         let restart = final_restart(streams, self.scale, without);
-        statements.extend(restart.into_iter().filter_map(|it| self.fit(it)));
+        statements.extend(restart.into_iter().filter_map(|statement| self.fit(statement)));
         statements.push(Statement::Converge { within: None });
         statements.extend(read_all());
         statements.push(Statement::Check { checkers: Vec::new() });

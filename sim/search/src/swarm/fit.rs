@@ -94,9 +94,10 @@ impl Swarm {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut leave_out = |name, why| all.entry(why).or_default().push(name);
         let is_drawn =
-            |profile: &SwarmProfile| self.scale.profiles().any(|it| it.name == profile.name);
+            |profile: &SwarmProfile| self.scale.profiles().any(|drawn| drawn.name == profile.name);
         let long = built_in(|text| text.contains(" scale=long"));
-        for profile in self.scale.profiles().chain(long.iter().filter(|it| !is_drawn(it))) {
+        for profile in self.scale.profiles().chain(long.iter().filter(|profile| !is_drawn(profile)))
+        {
             let name = format!("profile {}", profile.name.replace(' ', "-"));
             if let Err(why) = self.try_profile(profile) {
                 leave_out(name, why);
@@ -109,7 +110,9 @@ impl Swarm {
                 );
             }
         }
-        for entry in VOCABULARY.nemeses.iter().filter(|it| !it.needs.contains(&Capability::Apps)) {
+        for entry in
+            VOCABULARY.nemeses.iter().filter(|entry| !entry.needs.contains(&Capability::Apps))
+        {
             if let Err(why) = self.require(entry.needs.iter().copied()) {
                 leave_out(format!("nemesis {}", entry.name), why);
             }
@@ -149,7 +152,7 @@ impl Swarm {
 
     fn lacks_code(&self, nemesis: &Named) -> bool {
         nemesis.kind == "stall"
-            && nemesis.settings.text("within").is_some_and(|it| !(self.has_code)(it))
+            && nemesis.settings.text("within").is_some_and(|code| !(self.has_code)(code))
     }
 
     fn require(&self, needs: impl IntoIterator<Item = Capability>) -> Result<(), String> {
@@ -168,11 +171,12 @@ impl Swarm {
     /// if the profile cannot run at all. Its scripted lines depend on each other and on its flags,
     /// so they must all be possible.
     pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Result<ProfileLines, String> {
-        given.flags.retain(|it| self.has(Capability::RealProcesses) || it.name != VERIFY);
-        let later = given.procedure.iter().chain(&given.acts).flat_map(|it| match it {
-            Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
-            _ => &[],
-        });
+        given.flags.retain(|flag| self.has(Capability::RealProcesses) || flag.name != VERIFY);
+        let later =
+            given.procedure.iter().chain(&given.acts).flat_map(|statement| match statement {
+                Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
+                _ => &[],
+            });
         let is_scripted = !given.acts.is_empty() || !given.procedure.is_empty();
         if is_scripted
             && let Some(flag) = given.flags.iter().chain(later).find(|flag| !self.has_flag(flag))
@@ -187,14 +191,15 @@ impl Swarm {
             return Err(format!("the server has the known bug {}", defect.name));
         }
         given.flags.retain(|flag| self.has_flag(flag));
-        given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();
-        given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
-        given.options = given.options.into_iter().filter_map(|it| self.fit(it)).collect();
-        given.procedure = given.procedure.into_iter().filter_map(|it| self.fit(it)).collect();
-        given.acts = given.acts.into_iter().filter_map(|it| self.fit(it)).collect();
+        given.workloads = given.workloads.into_iter().map(|load| self.fit_workload(load)).collect();
+        given.nemeses =
+            given.nemeses.into_iter().filter_map(|nemesis| self.fit_nemesis(nemesis)).collect();
+        given.options = given.options.into_iter().filter_map(|line| self.fit(line)).collect();
+        given.procedure = given.procedure.into_iter().filter_map(|line| self.fit(line)).collect();
+        given.acts = given.acts.into_iter().filter_map(|line| self.fit(line)).collect();
         let all = given.options.iter().chain(&given.preload).chain(given.scripted());
         self.require(
-            all.flat_map(|it| statement_needs(it, VOCABULARY)).chain(given.needs.clone()),
+            all.flat_map(|line| statement_needs(line, VOCABULARY)).chain(given.needs.clone()),
         )?;
         Ok(given)
     }
@@ -229,21 +234,22 @@ impl Swarm {
         given: &ProfileLines,
         streams: &Streams,
     ) -> Option<Flag> {
-        let has = |name: &str| flags.iter().any(|it| it.name == name);
+        let has = |name: &str| flags.iter().any(|flag| flag.name == name);
         if !self.has_sandboxed_etcd() || has(VERIFY) {
             return None;
         }
         let all = nemeses.iter().cloned().map(Statement::Nemesis).chain(given.scripted().cloned());
-        let mut needs = all.flat_map(|it| statement_needs(&it, VOCABULARY));
+        let mut needs = all.flat_map(|line| statement_needs(&line, VOCABULARY));
         let breaks_disks =
-            needs.any(|it| matches!(it, Capability::DiskFaults | Capability::FullDisks));
+            needs.any(|need| matches!(need, Capability::DiskFaults | Capability::FullDisks));
         let adds = |statement: &Statement| {
             matches!(
                 statement,
                 Statement::Operation(Operation { request: Request::MemberAdd { .. }, .. })
             )
         };
-        let grows = given.scripted().any(adds) || nemeses.iter().any(|it| it.kind == "membership");
+        let grows = given.scripted().any(adds)
+            || nemeses.iter().any(|nemesis| nemesis.kind == "membership");
         let checks_wal = !breaks_disks && !grows && !has("wal-dir");
         let asserts = !flags.contains(&Flag::new("snapshot-catchup-entries", "1"));
         let checks = match (asserts, checks_wal) {
@@ -261,8 +267,9 @@ impl Swarm {
     /// reproduce.
     fn avoided_by(&self, workaround: Workaround) -> Option<&'static Defect> {
         let reproduced = || self.reproduce.iter().flat_map(|names| names.split(','));
-        let mut all = self.defects.iter().copied().filter(|it| it.workaround == Some(workaround));
-        all.find(|it| !reproduced().any(|name| [it.name, Options::ALL].contains(&name)))
+        let mut all =
+            self.defects.iter().copied().filter(|defect| defect.workaround == Some(workaround));
+        all.find(|defect| !reproduced().any(|name| [defect.name, Options::ALL].contains(&name)))
     }
 
     /// A put of a key that is never deleted. It is needed if the servers hash an empty store
@@ -296,7 +303,7 @@ impl Swarm {
     pub(super) fn fit_stage(&self, nemesis: Named, stage: &Stage) -> Option<Named> {
         let mut nemesis =
             nemesis::feasible(self.fit_nemesis(nemesis)?, stage.members, SPARE, stage.flags)?;
-        let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind)?;
+        let entry = VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind)?;
         let (low, high) = nemesis.settings.with_defaults(entry.parameters).span("every")?;
         // Shorten the waits in proportion, so that the longest fits twice into the phase.
         if high > stage.phase / 2 {
@@ -321,7 +328,7 @@ impl Swarm {
             return None;
         }
         // A user's profile may name a nemesis that the user's program has registered.
-        let Some(entry) = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind) else {
+        let Some(entry) = VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind) else {
             return Some(nemesis);
         };
         let all = nemesis.settings.clone().with_defaults(entry.parameters);
@@ -341,7 +348,9 @@ impl Swarm {
     /// Whether the world and the servers support this word as a value of a nemesis' parameter.
     fn can_choose(&self, parameter: &str, word: &str) -> bool {
         match parameter {
-            "at" => meant(&CRASH_TRIGGERS, word).is_none_or(|it| self.has(it.capability())),
+            "at" => {
+                meant(&CRASH_TRIGGERS, word).is_none_or(|trigger| self.has(trigger.capability()))
+            }
             "flags" => !flags::is_flag(word) || self.has_flag(&Flag::new(word, "1")),
             _ => true,
         }
@@ -350,14 +359,15 @@ impl Swarm {
 
 /// Whether these flags or nemeses make members compare the hashes of their data.
 pub(super) fn compares_hashes(flags: &[String], nemeses: &[Named]) -> bool {
-    let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
-    flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls")
+    let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|check| flag.contains(check));
+    flags.iter().any(checks) || nemeses.iter().any(|nemesis| nemesis.kind == "calls")
 }
 
 /// Makes a built-in nemesis use kills instead of power losses.
 pub(super) fn without_power_loss(nemesis: &mut Named) {
-    let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind);
-    if entry.is_some_and(|it| it.parameters.iter().any(|it| it.name == "power")) {
+    let entry = VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind);
+    if entry.is_some_and(|entry| entry.parameters.iter().any(|parameter| parameter.name == "power"))
+    {
         set(nemesis, "power", Value::Percent(0));
     }
 }

@@ -313,7 +313,7 @@ pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     let has_servers = run.environment.as_ref().is_some_and(|known| !known.servers.is_empty());
     let is_opaque = run.internals.is_inferred || has_servers && run.internals.committed.is_empty();
     let visible =
-        GOALS.iter().filter(|it| !(is_opaque && it.needs.contains(&Capability::Internals)));
+        GOALS.iter().filter(|goal| !(is_opaque && goal.needs.contains(&Capability::Internals)));
     visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()
 }
 
@@ -365,7 +365,8 @@ fn own_proposal(run: &Evidence<'_>, predicate: fn(&Call) -> bool) -> Option<Time
 }
 
 fn wrong_in_company(run: &Evidence<'_>) -> Option<Time> {
-    let with_events = run.record.history.watched.iter().filter(|it| !it.message.events.is_empty());
+    let with_events =
+        run.record.history.watched.iter().filter(|watched| !watched.message.events.is_empty());
     let reported: BTreeSet<_> = with_events.map(|watched| watched.op).collect();
     let shared = || {
         run.operations().filter_map(|operation| match &operation.call {
@@ -401,14 +402,15 @@ fn unknown_lost(run: &Evidence<'_>) -> Option<Time> {
 
 fn watch_leaderless(run: &Evidence<'_>) -> Option<Time> {
     run.invocation(|operation| {
-        let is_refused = operation.outcome.as_ref().is_some_and(|it| it.failed_with("no leader"));
+        let is_refused =
+            operation.outcome.as_ref().is_some_and(|outcome| outcome.failed_with("no leader"));
         is_refused && matches!(operation.call, Call::Watch(_))
     })
 }
 
 fn lease_expired_unrenewed(run: &Evidence<'_>) -> Option<Time> {
     let mut failed = BTreeMap::new();
-    for operation in run.operations().filter(|it| it.reply().is_none()) {
+    for operation in run.operations().filter(|operation| operation.reply().is_none()) {
         if let Call::LeaseKeepAlive { id } = operation.call {
             failed.entry(id).or_insert(operation.invoked);
         }

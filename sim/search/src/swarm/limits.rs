@@ -38,8 +38,8 @@ pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
 
 /// Merges several values of `option go-variables`. The first value that sets a variable wins.
 pub(super) fn joined<'a>(lists: impl Iterator<Item = &'a String>) -> Option<String> {
-    let mut all = Vec::from_iter(lists.flat_map(|it| it.split(',')));
-    all.sort_by_key(|it| it.split('=').next());
-    all.dedup_by_key(|it| it.split('=').next());
+    let mut all = Vec::from_iter(lists.flat_map(|list| list.split(',')));
+    all.sort_by_key(|item| item.split('=').next());
+    all.dedup_by_key(|item| item.split('=').next());
     (!all.is_empty()).then(|| all.join(","))
 }

@@ -130,8 +130,9 @@ impl Swarm {
                 profiles.push(turn.profile);
             }
         }
-        let possible =
-            families.into_iter().filter_map(|it| Some((it, self.faults_of(it, seed, &given)?)));
+        let possible = families
+            .into_iter()
+            .filter_map(|family| Some((family, self.faults_of(family, seed, &given)?)));
         for (family, lines) in Vec::from_iter(possible.take(overlapping)) {
             given.combine(lines);
             profiles.push(family);
@@ -167,8 +168,8 @@ impl Swarm {
         let mut given = Turn::alone(profile, seed).expand();
         let fitted = self.fit_profile(given.clone()).ok();
         // A whole profile is about its nemeses, so it must not run without one of them.
-        let fitted =
-            fitted.filter(|it| profile.part.is_some() || it.nemeses.len() == given.nemeses.len());
+        let fitted = fitted
+            .filter(|lines| profile.part.is_some() || lines.nemeses.len() == given.nemeses.len());
         if given.flags.iter().any(|flag| (self.takes)(flag) && !self.has_flag(flag)) {
             given.needs.push(Capability::VirtualTime);
         }
@@ -186,7 +187,7 @@ impl Swarm {
     ) -> Drawn {
         let timing = Timing::draw(streams, self.scale, &given.flags);
         let size = given.members.len();
-        let has_parts = profiles.iter().any(|it| it.part.is_some());
+        let has_parts = profiles.iter().any(|profile| profile.part.is_some());
         let (faults, phases) = match given.faults {
             _ if has_parts => (self.faults.max(given.faults.unwrap_or_default()), 1),
             Some(faults) => (faults, 1),
@@ -219,7 +220,8 @@ impl Swarm {
         let servers = self.server_options(streams, &given);
         statements.extend(given.options.into_iter().chain(habits).chain(servers));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
-        let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
+        let spares =
+            if nemeses.iter().any(|nemesis| nemesis.kind == "membership") { SPARE } else { 0 };
         if flags.iter().any(enables_initial_check) {
             // etcd does not answer its peers during its own check. If all members start at once,
             // each waits for all the others, so recovery needs more time.
@@ -260,7 +262,10 @@ impl Swarm {
         features.extend(flag_features);
         features.extend(profiles.iter().map(|profile| format!("about {}", profile.name)));
         features.extend(self.features_of(&Options::of(&script, seed).settings));
-        let profiles = profiles.iter().map(|it| (it.name.clone(), it.subject.clone())).collect();
+        let profiles = profiles
+            .iter()
+            .map(|profile| (profile.name.clone(), profile.subject.clone()))
+            .collect();
         Drawn { script, features, profiles }
     }
 
@@ -283,14 +288,15 @@ impl Swarm {
             *streams.stream(&format!("swarm/{of}")).weigh(weights)
         };
         let join = |mut drawn: Vec<Named>, named: &[Named]| {
-            drawn.retain(|drawn| named.iter().all(|it| it.kind != drawn.kind));
+            drawn.retain(|drawn| named.iter().all(|own| own.kind != drawn.kind));
             drawn.extend(named.iter().cloned());
             drawn
         };
         let count = beside(&given.workloads, self.scale.workloads, "workloads");
-        let workloads = VOCABULARY.workloads.iter().filter(|it| !SET_APART.contains(&it.name));
         let workloads =
-            self.named(workloads, streams, "swarm/workload").map(|it| self.fit_workload(it));
+            VOCABULARY.workloads.iter().filter(|entry| !SET_APART.contains(&entry.name));
+        let workloads =
+            self.named(workloads, streams, "swarm/workload").map(|load| self.fit_workload(load));
         let workloads = first(workloads, count);
         let share =
             |entry: &Entry| self.scale.background.iter().find(|(name, _)| *name == entry.name);
@@ -305,11 +311,11 @@ impl Swarm {
         let all = VOCABULARY
             .nemeses
             .iter()
-            .filter(|it| !is_left_out(it) && !it.needs.contains(&Capability::Apps));
+            .filter(|entry| !is_left_out(entry) && !entry.needs.contains(&Capability::Apps));
         let path = "swarm/nemesis";
         let count = beside(&given.nemeses, &NEMESES, "nemeses");
         let fit = |nemesis| self.fit_stage(nemesis, stage);
-        let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);
+        let drawn = self.named(all.clone().filter(|entry| share(entry).is_none()), streams, path);
         let mut nemeses = first(drawn.filter_map(fit), count);
         nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
         let mut nemeses = join(nemeses, &given.nemeses);
@@ -329,7 +335,7 @@ impl Swarm {
         path: &str,
     ) -> impl Iterator<Item = Named> {
         let own = move |entry: &Entry| format!("{path}/{}", entry.name);
-        let lots = entries.filter(|it| self.can(it));
+        let lots = entries.filter(|entry| self.can(entry));
         let mut lots: Vec<(u64, &Entry)> =
             lots.map(|entry| (streams.stream(&own(entry)).below(u64::MAX), entry)).collect();
         lots.sort_by_key(|(lot, entry)| (*lot, entry.name));

@@ -28,7 +28,7 @@ impl Swarm {
     pub(super) fn server_options(&self, streams: &Streams, given: &ProfileLines) -> Vec<Statement> {
         let has_servers = self.capabilities.has(Capability::RealProcesses);
         let drawn = if given.keeps_limits { None } else { limits::draw(streams, &self.limits) };
-        let own = given.settings().filter_map(|it| match it {
+        let own = given.settings().filter_map(|setting| match setting {
             (name, Value::Text(list)) if name == "go-variables" => Some(list),
             _ => None,
         });
@@ -47,7 +47,7 @@ impl Swarm {
         let valued =
             ["wire", "client-window", "tcp-window", "follower-reads", "read-rounds"].into_iter();
         let valued = valued.filter(|option| self.has_option(option));
-        let valued = valued.filter_map(|it| Some(format!("{it} {}", options.get(it)?)));
+        let valued = valued.filter_map(|name| Some(format!("{name} {}", options.get(name)?)));
         let switches = [
             ("production", "production configuration"),
             ("gateway", "JSON gateway"),
@@ -82,7 +82,9 @@ impl Swarm {
             one_of("read-rounds", &[Some("eager"), Some("thrifty")]),
             one_of("renewals", &[Some("waiting"), Some("prompt")]),
         ];
-        Settings(drawn.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))).collect())
+        Settings(
+            drawn.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect(),
+        )
     }
 
     /// Whether the run uses HTTP features. In the loop world, these need `option wire=bytes`,
@@ -112,7 +114,7 @@ impl Swarm {
         };
         let switches = CLIENT_OPTIONS.into_iter().filter(is_on);
         let switches: Vec<_> = switches.map(|(name, _)| (name.to_owned(), Value::Switch)).collect();
-        let monitor = VOCABULARY.workloads.iter().filter(|it| it.name == "monitor");
+        let monitor = VOCABULARY.workloads.iter().filter(|entry| entry.name == "monitor");
         (
             (!switches.is_empty()).then_some(Statement::Option(Settings(switches))),
             self.named(monitor, streams, "swarm/workload").next(),

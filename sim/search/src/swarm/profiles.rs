@@ -203,7 +203,7 @@ impl SwarmProfile {
             if !given.apps.is_empty() {
                 profile.baseline = Some(OnceLock::new());
             }
-            profile.nemeses.extend(given.nemeses.into_iter().map(|it| it.kind));
+            profile.nemeses.extend(given.nemeses.into_iter().map(|nemesis| nemesis.kind));
         }
         if profile.restores && profile.baseline.is_none() {
             return Err(invalid(file, line, "`restore` needs an `app` before the fault phase"));
@@ -223,7 +223,7 @@ impl SwarmProfile {
             None => other.nemeses.contains(*word) || word.replace('-', " ") == other.name,
         };
         let conflicts =
-            |(flag, values)| other.flags.get(flag).is_some_and(|it| it.is_disjoint(values));
+            |(flag, values)| other.flags.get(flag).is_some_and(|theirs| theirs.is_disjoint(values));
         self.part.is_some()
             && !self.without.iter().any(excludes)
             && !self.flags.iter().any(conflicts)
@@ -232,13 +232,14 @@ impl SwarmProfile {
     /// Applies one word of the `profile` line, or says what is wrong with it.
     fn set(&mut self, setting: &str) -> Result<(), String> {
         let number = |text: &str| {
-            let number = text.parse().ok().filter(|it| (1..=1_000).contains(it));
+            let number = text.parse().ok().filter(|number| (1..=1_000).contains(number));
             number.ok_or_else(|| format!("expected a number from 1 to 1000 in `{setting}`"))
         };
         match setting.split_once('=') {
             Some(("goal", goal)) => {
                 let goal = meant(&COVERED, goal).unwrap_or(goal);
-                let all = GOALS.iter().map(|it| it.name).chain(STATES.iter().map(|it| it.name));
+                let all =
+                    GOALS.iter().map(|goal| goal.name).chain(STATES.iter().map(|state| state.name));
                 self.subject.goal = Some(known("coverage goal", goal, all)?);
             }
             Some(("without", list)) => {
@@ -246,8 +247,12 @@ impl SwarmProfile {
                     .iter()
                     .filter_map(|(path, _)| path.rsplit('/').next())
                     .chain(PARTS.map(|(word, _)| word));
-                let nemeses =
-                    VOCABULARY.nemeses.iter().map(|it| it.name).chain([MEMBER_LOSS]).chain(parts);
+                let nemeses = VOCABULARY
+                    .nemeses
+                    .iter()
+                    .map(|entry| entry.name)
+                    .chain([MEMBER_LOSS])
+                    .chain(parts);
                 for name in list.split(',').filter(|name| successor(name).is_none()) {
                     match known("nemesis", current_name(name), nemeses.clone())? {
                         MEMBER_LOSS => self.without.extend(LOSSES),
@@ -297,7 +302,9 @@ impl Turn<'_> {
 /// A flag's name and value, or those of each of its feature gates.
 fn values(flag: &Flag) -> Vec<(&str, &str)> {
     match flag.name.as_str() {
-        "feature-gates" => flag.choices[0].split(',').filter_map(|it| it.split_once('=')).collect(),
+        "feature-gates" => {
+            flag.choices[0].split(',').filter_map(|gate| gate.split_once('=')).collect()
+        }
         name => vec![(name, &flag.choices[0])],
     }
 }
@@ -305,7 +312,7 @@ fn values(flag: &Flag) -> Vec<(&str, &str)> {
 /// Adds a flag unless it is already set. For `feature-gates`, each gate that is not set yet is
 /// added.
 pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
-    let Some(own) = flags.iter_mut().find(|it| it.name == flag.name) else {
+    let Some(own) = flags.iter_mut().find(|own| own.name == flag.name) else {
         flags.push(flag);
         return;
     };
@@ -327,9 +334,9 @@ impl ProfileLines {
                 || own.settings.has("within")
                 || other.nemeses.iter().all(|theirs| theirs.kind != "stall")
         });
-        other
-            .nemeses
-            .retain(|new| new.kind == "calls" || self.nemeses.iter().all(|it| it.kind != new.kind));
+        other.nemeses.retain(|new| {
+            new.kind == "calls" || self.nemeses.iter().all(|own| own.kind != new.kind)
+        });
         self.workloads.retain(|own| {
             let prefix = own.settings.text("prefix");
             other
@@ -384,7 +391,7 @@ impl ProfileLines {
                 _ => {}
             }
         }
-        workloads.iter().any(|it| has_user || it.kind == "auth")
+        workloads.iter().any(|load| has_user || load.kind == "auth")
     }
 
     /// Whether the description of the fault phase is complete, so that further statements run after
@@ -490,7 +497,7 @@ fn known(
     name: &str,
     all: impl Iterator<Item = &'static str> + Clone,
 ) -> Result<&'static str, String> {
-    let found = all.clone().find(|it| *it == name);
+    let found = all.clone().find(|known| *known == name);
     found.ok_or_else(|| format!("there is no {what} `{name}`{}", did_you_mean(name, all)))
 }
 

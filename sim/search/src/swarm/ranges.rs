@@ -84,7 +84,7 @@ pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> 
 
 /// Looks a parameter up in a table, first as `entry.name` and then by its name alone.
 fn find<T: Copy>(table: &[(&str, T)], entry: &str, parameter: &Parameter) -> Option<T> {
-    let named = |name: &str| table.iter().find(|(it, _)| *it == name).map(|(_, found)| *found);
+    let named = |name: &str| table.iter().find(|(key, _)| *key == name).map(|(_, found)| *found);
     named(&format!("{entry}.{}", parameter.name)).or_else(|| named(parameter.name))
 }
 
@@ -201,19 +201,24 @@ mod tests {
                 Some((kind, own)) => {
                     let entry = all.clone().find(|entry| entry.name == kind);
                     let entry = entry.unwrap_or_else(|| panic!("there is no {kind}"));
-                    entry.parameters.iter().copied().filter(|it| it.name == own).collect()
+                    entry
+                        .parameters
+                        .iter()
+                        .copied()
+                        .filter(|parameter| parameter.name == own)
+                        .collect()
                 }
                 None => all
                     .clone()
-                    .flat_map(|it| it.parameters)
+                    .flat_map(|entry| entry.parameters)
                     .copied()
-                    .filter(|it| it.name == name)
+                    .filter(|parameter| parameter.name == name)
                     .collect(),
             };
             assert!(!named.is_empty(), "nothing has {name}");
             let OneOf(choices) = range else { continue };
             for choice in choices {
-                let fits = named.iter().any(|it| it.kind.read(choice).is_some());
+                let fits = named.iter().any(|parameter| parameter.kind.read(choice).is_some());
                 assert!(fits, "{name}={choice}");
             }
         }
@@ -232,9 +237,9 @@ mod tests {
                 assert!(read.as_ref() == Some(*value) || **value == Value::Switch, "{text}");
             }
         }
-        let sets = drawn.iter().map(|it| it.words("sorts").len()).max();
+        let sets = drawn.iter().map(|settings| settings.words("sorts").len()).max();
         assert_eq!(sets, Some(3));
-        assert!(drawn.iter().all(|it| it.words("way").len() <= 1));
+        assert!(drawn.iter().all(|settings| settings.words("way").len() <= 1));
     }
 
     #[test]

@@ -63,10 +63,19 @@ pub const STATES: &[State] = &[
     ),
     state("learner", "the cluster has a learner", &[], |run| {
         let lists = member_lists(run).into_iter();
-        during(run, lists.map(|(at, members)| (at, None, members.iter().any(|it| it.is_learner))))
+        during(
+            run,
+            lists.map(|(at, members)| (at, None, members.iter().any(|member| member.is_learner))),
+        )
     }),
     state("snapshot-transfer", "a leader sends its snapshot to a member", &[VirtualTime], |run| {
-        during(run, run.internals.transfers.iter().map(|it| (it.at, Some(it.sender), it.begins)))
+        during(
+            run,
+            run.internals
+                .transfers
+                .iter()
+                .map(|transfer| (transfer.at, Some(transfer.sender), transfer.begins)),
+        )
     }),
     state("backup", "a member streams a snapshot to a client", &[Backups], |run| {
         served(run, |call| matches!(call, Call::Snapshot { .. }))
@@ -136,10 +145,10 @@ fn united(mut periods: Periods) -> Periods {
 /// The intersection of two lists from [`united`].
 fn common(one: &[Range<Time>], other: &[Range<Time>]) -> impl Iterator<Item = Range<Time>> {
     one.iter().flat_map(|own| {
-        let later = other[other.partition_point(|it| it.end <= own.start)..].iter();
+        let later = other[other.partition_point(|period| period.end <= own.start)..].iter();
         later
-            .take_while(|it| it.start < own.end)
-            .map(|it| it.start.max(own.start)..it.end.min(own.end))
+            .take_while(|period| period.start < own.end)
+            .map(|period| period.start.max(own.start)..period.end.min(own.end))
     })
 }
 
@@ -164,14 +173,16 @@ fn during(
 
 fn faults(run: &RunRecord, kinds: &[FaultKind]) -> Periods {
     let all = run.history.facts().faults.lasting.iter();
-    all.filter(|it| kinds.contains(&it.fault.kind)).map(|it| it.from..it.to).collect()
+    all.filter(|lasting| kinds.contains(&lasting.fault.kind))
+        .map(|lasting| lasting.from..lasting.to)
+        .collect()
 }
 
 /// The periods in which successful requests of a kind were in flight.
 fn served(run: &RunRecord, is_meant: fn(&Call) -> bool) -> Periods {
     let all = run.history.operations.iter();
-    all.filter(|it| is_meant(&it.call) && it.reply().is_some())
-        .map(|it| it.invoked..it.completed)
+    all.filter(|request| is_meant(&request.call) && request.reply().is_some())
+        .map(|request| request.invoked..request.completed)
         .collect()
 }
 
@@ -185,7 +196,7 @@ fn partitions(run: &RunRecord) -> impl Iterator<Item = &LastingFault> {
 
 /// The member list after each successful membership change, by the time of its response.
 fn member_lists(run: &RunRecord) -> BTreeMap<Time, &Vec<MemberEntry>> {
-    let changes = run.history.operations.iter().filter(|it| it.call.is_membership_change());
+    let changes = run.history.operations.iter().filter(|change| change.call.is_membership_change());
     let lists = changes.filter_map(|change| match &change.reply()?.body {
         Body::Members { members, .. } => Some((change.completed, members)),
         _ => None,
@@ -203,8 +214,9 @@ fn minority_leaders(run: &RunRecord) -> Periods {
             let from = partition.from.max(leadership.from);
             let list = lists.range(..=from).next_back();
             let members = list.map_or(founders, |(_, members)| members.len());
-            let voters =
-                list.map_or(founders, |(_, all)| all.iter().filter(|it| !it.is_learner).count());
+            let voters = list.map_or(founders, |(_, all)| {
+                all.iter().filter(|member| !member.is_learner).count()
+            });
             let leader = Some(leadership.member);
             let links =
                 partition.fault.links.iter().flat_map(|&(from, to)| [(from, to), (to, from)]);
@@ -222,7 +234,10 @@ fn minority_leaders(run: &RunRecord) -> Periods {
 
 fn elections(run: &RunRecord) -> Periods {
     let campaigns = |role| matches!(role, RaftRole::PreCandidate | RaftRole::Candidate);
-    during(run, run.raft_states().iter().map(|it| (it.at, Some(it.member), campaigns(it.role))))
+    during(
+        run,
+        run.raft_states().iter().map(|state| (state.at, Some(state.member), campaigns(state.role))),
+    )
 }
 
 fn restarts(run: &RunRecord) -> Periods {
@@ -230,8 +245,11 @@ fn restarts(run: &RunRecord) -> Periods {
     let restarts =
         downtimes.filter(|down| down.to != Time::NEVER && run.history.app_on(down.host).is_none());
     let periods = restarts.map(|down| {
-        let ready =
-            run.internals.ready.iter().find(|it| it.member == down.host && down.to <= it.at);
+        let ready = run
+            .internals
+            .ready
+            .iter()
+            .find(|ready| ready.member == down.host && down.to <= ready.at);
         down.from..ready.map_or(down.to, |ready| ready.at)
     });
     periods.collect()
@@ -256,9 +274,14 @@ fn uncommitted_tails(run: &RunRecord) -> Periods {
     // overwritten.
     for fact in &internals.facts {
         let RaftEvent::Replaced { first, .. } = fact.event else { continue };
-        let earlier =
-            internals.raft.iter().rev().filter(|it| it.member == fact.member && it.at < fact.at);
-        periods.extend(earlier.take_while(|it| first <= it.last_index).map(|it| it.at..fact.at));
+        let earlier = internals
+            .raft
+            .iter()
+            .rev()
+            .filter(|state| state.member == fact.member && state.at < fact.at);
+        periods.extend(
+            earlier.take_while(|state| first <= state.last_index).map(|state| state.at..fact.at),
+        );
     }
     periods
 }
@@ -267,7 +290,7 @@ fn lagging_watchers(run: &RunRecord) -> Periods {
     let operations = &run.history.operations;
     let puts = operations.iter().filter(|operation| matches!(operation.call, Call::Put(_)));
     let acknowledged = BTreeMap::from_iter(
-        puts.filter_map(|it| Some((it.reply()?.header.revision, it.completed))),
+        puts.filter_map(|put| Some((put.reply()?.header.revision, put.completed))),
     );
     let periods = run.history.watched.iter().filter_map(|watched| {
         let Operation { invoked, .. } = &operations[watched.op.0 as usize];

@@ -55,7 +55,7 @@ impl Timing {
         let drawn = *stream.pick(&pairs);
         let (heartbeat_ms, election_ms) = if is_usual { DEFAULTS_MS } else { drawn };
         // A value that is not a number is left to the members, which refuse it.
-        let set = |name: &str| given.iter().find(|it| it.name == name)?.choices[0].parse().ok();
+        let set = |name: &str| given.iter().find(|flag| flag.name == name)?.choices[0].parse().ok();
         let heartbeat_ms = set("heartbeat-interval").unwrap_or(heartbeat_ms);
         let election_ms = set("election-timeout").unwrap_or(election_ms);
         let timeout_ms = *streams.stream("swarm/client-timeout").pick(scale.timeouts_ms);

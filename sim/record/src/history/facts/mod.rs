@@ -100,7 +100,7 @@ impl Facts {
     /// power loss, or through a `half-open` fault.
     pub fn unnoticed_disconnections(&self) -> impl Iterator<Item = (Time, MemberIndex)> {
         let half_open =
-            self.faults.instant.iter().filter(|it| it.fault.kind == FaultKind::HalfOpen);
+            self.faults.instant.iter().filter(|instant| instant.fault.kind == FaultKind::HalfOpen);
         let of_clients = half_open.flat_map(|instant| {
             let links = instant.fault.links.iter().filter(|(from, _)| from.is_none());
             links.filter_map(|(_, member)| Some((instant.at, (*member)?)))

@@ -59,8 +59,8 @@ impl Baseline {
         let mut periods = Vec::new();
         for RunRecord { history, execution, .. } in runs {
             let calls = history.apps.iter().flat_map(|app| history.calls_of(app));
-            baseline.calls.extend(calls.clone().map(|it| kind_of_call(&it.call)));
-            for (_, ttl) in calls.filter_map(|it| it.renewal()) {
+            baseline.calls.extend(calls.clone().map(|request| kind_of_call(&request.call)));
+            for (_, ttl) in calls.filter_map(|request| request.renewal()) {
                 let longest =
                     if ttl <= TTL_MAX { &mut baseline.ttl } else { &mut baseline.excessive_ttl };
                 *longest = Some(ttl).max(*longest);
@@ -70,7 +70,7 @@ impl Baseline {
                 .iter()
                 .filter_map(|app| age(history, app, history.calls_of(app).next()?.invoked));
             baseline.startup =
-                startups.filter(|it| *it > SETTLED).fold(baseline.startup, Duration::max);
+                startups.filter(|startup| *startup > SETTLED).fold(baseline.startup, Duration::max);
             let ends = execution.runs.iter().skip(1).chain([&history.ended]);
             periods.extend(
                 execution.runs.iter().zip(ends).map(|(from, until)| (history, *from..*until)),
@@ -80,9 +80,12 @@ impl Baseline {
             periods.iter().map(|(history, period)| baseline.habits_in(history, period)),
         );
         // `None` sorts first, so a habit that some period lacks has no count.
-        let fewest = |habit: &Habit| all.iter().map(|it| it.get(habit).copied()).min().flatten();
+        let fewest =
+            |habit: &Habit| all.iter().map(|counts| counts.get(habit).copied()).min().flatten();
         let steady = BTreeMap::from_iter(
-            all.iter().flat_map(BTreeMap::keys).filter_map(|it| Some((it.clone(), fewest(it)?))),
+            all.iter()
+                .flat_map(BTreeMap::keys)
+                .filter_map(|habit| Some((habit.clone(), fewest(habit)?))),
         );
         let is_implied = |habit: &Habit, count| {
             steady.iter().any(|(other, others)| implies(other, habit) && *others >= count)
@@ -94,10 +97,10 @@ impl Baseline {
 
     /// How many of the applications that keep running show each habit in a period.
     fn habits_in(&self, history: &History, period: &Range<Time>) -> BTreeMap<Habit, usize> {
-        let names = Vec::from_iter(history.apps.iter().map(|it| history.app_name(it)));
+        let names = Vec::from_iter(history.apps.iter().map(|app| history.app_name(app)));
         let mut counts = BTreeMap::new();
         for app in
-            history.apps.iter().filter(|it| !self.lifetimes.contains_key(history.app_name(it)))
+            history.apps.iter().filter(|app| !self.lifetimes.contains_key(history.app_name(app)))
         {
             for (_, activity) in Activity::WORDS {
                 let keys = shown(history, app, activity, period);
@@ -122,32 +125,39 @@ fn age(history: &History, app: &App, at: Time) -> Option<Duration> {
 /// keeps running.
 fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<String, Duration> {
     let lifetime = |history: &History, name: &str| {
-        let app = history.apps.iter().find(|it| history.app_name(it) == name)?;
+        let app = history.apps.iter().find(|app| history.app_name(app) == name)?;
         // An application that was started more than once has `restart=`, and so does not end.
-        let host = app.host.filter(|it| history.facts().processes.starts(*it).count() == 1)?;
-        age(history, app, history.exits.iter().find(|it| it.member == host && !it.requested)?.at)
+        let host = app.host.filter(|host| history.facts().processes.starts(*host).count() == 1)?;
+        age(
+            history,
+            app,
+            history.exits.iter().find(|exit| exit.member == host && !exit.requested)?.at,
+        )
     };
     let longest = |command: &str| {
         let copies = commands.iter().filter(|(_, own)| **own == command);
         let mut all =
             copies.flat_map(|(name, _)| runs.iter().map(|run| lifetime(&run.history, name)));
-        all.try_fold(Duration::ZERO, |longest, it| Some(longest.max(it?)))
+        all.try_fold(Duration::ZERO, |longest, lifetime| Some(longest.max(lifetime?)))
     };
-    commands.iter().filter_map(|(name, it)| Some(((*name).to_owned(), longest(it)?))).collect()
+    commands
+        .iter()
+        .filter_map(|(name, command)| Some(((*name).to_owned(), longest(command)?)))
+        .collect()
 }
 
 /// The users with which a run's applications have tried to log in. Empty if one of them calls the
 /// cluster without a login, since authentication would lock it out.
 pub(super) fn users(history: &History) -> BTreeMap<String, String> {
     let logins = |app: &App| {
-        Vec::from_iter(history.calls_of(app).filter_map(|it| match &it.call {
-            Call::Authenticate { user, password } if it.reply().is_none() => {
+        Vec::from_iter(history.calls_of(app).filter_map(|request| match &request.call {
+            Call::Authenticate { user, password } if request.reply().is_none() => {
                 Some((user.clone(), password.clone()))
             }
             _ => None,
         }))
     };
-    let all = Vec::from_iter(history.apps.iter().filter(|it| !it.clients.is_empty()).map(logins));
+    let all = Vec::from_iter(history.apps.iter().filter(|app| !app.clients.is_empty()).map(logins));
     if all.iter().any(Vec::is_empty) {
         BTreeMap::new()
     } else {
@@ -183,7 +193,7 @@ fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
                 stem += &piece.replacen(word, OWN_NAME, 1);
             } else if is_number
                 || names.contains(&word)
-                || piece.chars().any(|it| !it.is_ascii_graphic() || it == '$')
+                || piece.chars().any(|character| !character.is_ascii_graphic() || character == '$')
             {
                 return stems;
             } else {
@@ -209,7 +219,7 @@ impl fmt::Display for Baseline {
         if !self.users.is_empty() {
             what.push("log in".to_owned());
         }
-        what.extend(self.ttl.iter().map(|it| format!("get a TTL of {} s", it.as_secs())));
+        what.extend(self.ttl.iter().map(|ttl| format!("get a TTL of {} s", ttl.as_secs())));
         what.extend(
             self.habits.keys().map(|(activity, prefix)| activity.describe(prefix.as_deref())),
         );
@@ -230,7 +240,7 @@ impl fmt::Display for Baseline {
         }
         self.lifetimes
             .iter()
-            .try_for_each(|(name, it)| write!(out, "; {name} exits after {}", time(it)))
+            .try_for_each(|(name, life)| write!(out, "; {name} exits after {}", time(life)))
     }
 }
 

@@ -136,7 +136,7 @@ impl AppSwarm<'_> {
             after: "run 20s".to_owned(),
         };
         let mut all =
-            Vec::from(["reset", "kill", "silence,delay"].map(|it| ("lost-answer", lost(it))));
+            Vec::from(["reset", "kill", "silence,delay"].map(|then| ("lost-answer", lost(then))));
         // The other faults are for a controller that already runs.
         if step == 0 {
             return all;
@@ -245,9 +245,10 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
     let Some((kubectl, _)) = apply.and_then(|(_, command)| command.split_once(" apply ")) else {
         return Vec::new();
     };
-    let is_custom =
-        |object: &&Object| stored.iter().any(|it| it.0["spec"]["names"]["kind"] == object.kind());
-    let mut own = Vec::from_iter(stored.iter().filter(|it| it.is_managed_by("kubectl")));
+    let is_custom = |object: &&Object| {
+        stored.iter().any(|definition| definition.0["spec"]["names"]["kind"] == object.kind())
+    };
+    let mut own = Vec::from_iter(stored.iter().filter(|object| object.is_managed_by("kubectl")));
     own.retain(|object| SETUP.iter().all(|kind| !object.kind().contains(kind)));
     if own.iter().any(is_custom) {
         own.retain(is_custom);
@@ -272,7 +273,9 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
         }
         // A whole number in a spec is usually a size, which may grow.
         let mut fields = object.0["spec"].as_object().into_iter().flatten();
-        if let Some((field, size)) = fields.find_map(|(field, it)| Some((field, it.as_u64()?))) {
+        if let Some((field, size)) =
+            fields.find_map(|(field, value)| Some((field, value.as_u64()?)))
+        {
             let patch = format!(r#"{{"spec":{{"{field}":{}}}}}"#, size + 1);
             let command = format!("{kubectl} patch {target} --type=merge -p '{patch}'");
             change.commands.push((format!("change{number}"), command));
@@ -284,8 +287,9 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
 /// What two runs have in common, as `expect objects` lists it. Names that differ between them keep
 /// their common beginning, and contents that differ are left out.
 fn common(one: &[Object], other: &[Object]) -> Vec<String> {
-    let digests =
-        |all: &[Object]| BTreeMap::from_iter(all.iter().map(|it| (it.name(), it.digest())));
+    let digests = |all: &[Object]| {
+        BTreeMap::from_iter(all.iter().map(|object| (object.name(), object.digest())))
+    };
     let mut others = digests(other);
     let mut entries = Vec::new();
     // By kind, the names that only one of the runs has.

@@ -55,9 +55,9 @@ const WRITES: Applies = |baseline| {
 };
 /// Only a service is killed and restarted. A program that ends by itself may not be meant to run
 /// twice.
-const IS_SERVICE: Applies = |it| it.lifetimes.is_empty();
-const WATCHES: Applies = |it| it.calls.contains("watch");
-const HAS_LEASE: Applies = |it| it.ttl.is_some();
+const IS_SERVICE: Applies = |baseline| baseline.lifetimes.is_empty();
+const WATCHES: Applies = |baseline| baseline.calls.contains("watch");
+const HAS_LEASE: Applies = |baseline| baseline.ttl.is_some();
 
 /// The themes through which seeds rotate. Each has a condition and its nemeses. Where there are two
 /// nemeses, the second hits the calls with which an application recovers from the first. `OUTAGE`
@@ -69,7 +69,7 @@ const THEMES: &[(Applies, &[&str])] = &[
     (WATCHES, &["broken-watch compact=100%"]),
     (ALWAYS, &["stale-member"]),
     (IS_SERVICE, &["kill targets=app"]),
-    (|it| !it.users.is_empty(), &["token-expiry"]),
+    (|baseline| !baseline.users.is_empty(), &["token-expiry"]),
     (HAS_LEASE, &["lease-timeout by=pause"]),
     (WATCHES, &["broken-watch compact=0%"]),
     (ALWAYS, &["leaderless-member"]),
@@ -120,8 +120,8 @@ impl AppSwarm<'_> {
         let runs = [first, run(&self.without_faults(&known, 2), 2)];
         let failure = runs
             .iter()
-            .find(|it| it.verdict > Verdict::Undecided)
-            .map(|it| self.without_faults(&known, it.seed));
+            .find(|record| record.verdict > Verdict::Undecided)
+            .map(|record| self.without_faults(&known, record.seed));
         Baseline { users: known.users, failure, ..Baseline::of(&runs, &commands) }
     }
 
@@ -148,18 +148,20 @@ impl AppSwarm<'_> {
         }
         let given = Turn::alone(self.profile, seed).expand();
         let stream = &mut Streams::new(seed).stream("swarm/apps");
-        let lasting =
-            Vec::from_iter(app_names(&given).filter(|it| !baseline.lifetimes.contains_key(*it)));
+        let lasting = Vec::from_iter(
+            app_names(&given).filter(|name| !baseline.lifetimes.contains_key(*name)),
+        );
         // Faults must come while a program runs, even if it is done within milliseconds.
         let longest =
-            baseline.lifetimes.values().max().map(|it| it.saturating_sub(baseline.startup));
-        let life = longest.filter(|it| lasting.is_empty() && *it < PACE);
+            baseline.lifetimes.values().max().map(|life| life.saturating_sub(baseline.startup));
+        let life = longest.filter(|life| lasting.is_empty() && *life < PACE);
         // Half of the seeds add one or two other themes, unless the program is too short for that.
         let more = if life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
         let mut nemeses = self.nemeses(baseline, &given, seed, more, stream);
-        let features = Vec::from_iter(nemeses.iter().map(|it| format!("nemesis {}", kind(it))));
+        let features =
+            Vec::from_iter(nemeses.iter().map(|nemesis| format!("nemesis {}", kind(nemesis))));
         let story = format!("Generated from seed {seed}. Without faults, {baseline}.");
-        let restores = nemeses.extract_if(.., |it| *it == RESTORE).count() > 0;
+        let restores = nemeses.extract_if(.., |nemesis| *nemesis == RESTORE).count() > 0;
         let mut setup = given.clone();
         if nemeses.contains(&"token-expiry") {
             add_flag(&mut setup.flags, Flag::new("auth-token-ttl", "5"));
@@ -167,11 +169,11 @@ impl AppSwarm<'_> {
         let mut lines = self.beginning(setup, baseline, seed, &story);
 
         let ttl = baseline.ttl.unwrap_or_default();
-        let pace = life.map_or(PACE, |it| Duration::from_millis(it.as_millis() as u64 + 1));
+        let pace = life.map_or(PACE, |life| Duration::from_millis(life.as_millis() as u64 + 1));
         let phase = given.faults.unwrap_or(match life {
             // At the pace of a short program, a full phase would have thousands of instantaneous
             // faults.
-            Some(_) if nemeses.iter().all(|it| INSTANT.contains(&kind(it))) => 4 * pace,
+            Some(_) if nemeses.iter().all(|nemesis| INSTANT.contains(&kind(nemesis))) => 4 * pace,
             _ => {
                 PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)).max(longest.unwrap_or_default())
             }
@@ -187,7 +189,9 @@ impl AppSwarm<'_> {
         lines.extend(nemeses.iter().map(|nemesis| {
             format!("nemesis {} every={every}", nemesis.replace("OUTAGE", &outage.to_string()))
         }));
-        lines.extend(given.nemeses.iter().map(|it| Statement::Nemesis(it.clone()).to_string()));
+        lines.extend(
+            given.nemeses.iter().map(|named| Statement::Nemesis(named.clone()).to_string()),
+        );
         lines.extend([Statement::Run(phase).to_string(), "heal".to_owned()]);
         // These statements stop the applications, so they must come after the expectations of
         // recovery.
@@ -231,7 +235,7 @@ impl AppSwarm<'_> {
             let more = stream
                 .pick(&themes)
                 .iter()
-                .filter(|new| nemeses.iter().all(|it| kind(it) != kind(new)));
+                .filter(|new| nemeses.iter().all(|chosen| kind(chosen) != kind(new)));
             nemeses.extend(Vec::from_iter(more));
         }
         nemeses
@@ -249,7 +253,7 @@ impl AppSwarm<'_> {
             if let Statement::App { name, settings } = app
                 && !baseline.lifetimes.contains_key(name)
                 && !settings.has("service")
-                && settings.text("cmd").is_some_and(|it| !is_test(it))
+                && settings.text("cmd").is_some_and(|command| !is_test(command))
             {
                 settings.0.push(("service".to_owned(), Value::Switch));
             }
@@ -260,12 +264,12 @@ impl AppSwarm<'_> {
         }
         let is_started = |name: &&str| {
             let target = Target::Name((*name).to_owned());
-            given.scripted().any(|it| match it {
+            given.scripted().any(|statement| match statement {
                 Statement::Do(Action::Start(start)) => start.targets.contains(&target),
                 _ => false,
             })
         };
-        let idle = Vec::from_iter(app_names(&given).filter(|it| !is_started(it))).join(" ");
+        let idle = Vec::from_iter(app_names(&given).filter(|name| !is_started(name))).join(" ");
         let requests = std::mem::take(&mut given.requests);
         let workloads = std::mem::take(&mut given.workloads);
         let mut lines = self.declarations(given, seed, story);
@@ -276,8 +280,8 @@ impl AppSwarm<'_> {
         }
         // Faults begin just before the first call.
         let startup = baseline.startup.checked_sub(Duration::from_millis(10));
-        lines.extend(startup.map(|it| Statement::Wait(it).to_string()));
-        lines.extend(workloads.into_iter().map(|it| Statement::Workload(it).to_string()));
+        lines.extend(startup.map(|time| Statement::Wait(time).to_string()));
+        lines.extend(workloads.into_iter().map(|load| Statement::Workload(load).to_string()));
         lines
     }
 
@@ -286,7 +290,7 @@ impl AppSwarm<'_> {
         let mut lines = vec![format!("# {story}\nseed {seed}\noption warn={WARNINGS}")];
         given.keeps_limits = true;
         let servers = self.swarm.server_options(&Streams::new(seed), &given);
-        let needs = given.needs.iter().map(|it| Statement::Needs(vec![*it]));
+        let needs = given.needs.iter().map(|need| Statement::Needs(vec![*need]));
         let cluster =
             Statement::Cluster { members: given.members, sizes: Vec::new(), flags: given.flags };
         let setup = needs
@@ -295,7 +299,7 @@ impl AppSwarm<'_> {
             .chain([cluster])
             .chain(given.preload)
             .chain(given.apps);
-        lines.extend(setup.map(|it| it.to_string()));
+        lines.extend(setup.map(|statement| statement.to_string()));
         lines.push("start all\nexpect all ready within=60s".to_owned());
         lines
     }
@@ -313,7 +317,7 @@ fn kind(nemesis: &str) -> &str {
 
 /// The name and the command of each application.
 fn commands(given: &ProfileLines) -> impl Iterator<Item = (&str, &str)> {
-    given.apps.iter().filter_map(|it| match it {
+    given.apps.iter().filter_map(|app| match app {
         Statement::App { name, settings } => Some((&**name, settings.text("cmd")?)),
         _ => None,
     })
@@ -327,8 +331,8 @@ fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
 /// be treated as a service.
 fn is_test(command: &str) -> bool {
     let (_, words) = split(command).expect("the parser has checked the command line");
-    words.first().is_some_and(|it| it.ends_with(".test") || it.ends_with("pytest"))
-        || words.iter().any(|it| it == "pytest" || it.starts_with("-test."))
+    words.first().is_some_and(|program| program.ends_with(".test") || program.ends_with("pytest"))
+        || words.iter().any(|word| word == "pytest" || word.starts_with("-test."))
 }
 
 /// Creates the applications' users, with all permissions.
@@ -361,7 +365,7 @@ fn restore(members: &[String], lost: Duration) -> String {
 
 /// The final expectations: each application must finish, or resume what it does without faults.
 fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<String> {
-    let finite = app_names(given).filter_map(|it| baseline.lifetimes.get_key_value(it));
+    let finite = app_names(given).filter_map(|name| baseline.lifetimes.get_key_value(name));
     let mut lines = Vec::from_iter(finite.map(|(name, life)| {
         // A program gets five minutes more than it took without faults.
         format!("expect {name} exits code=0 within={}m", 5 + life.as_secs() / 60)
@@ -374,7 +378,7 @@ fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<St
     lines.push(Statement::Wait(PHASE).to_string());
     lines.extend(login(baseline));
     for ((activity, prefix), count) in &baseline.habits {
-        let targets = lasting.iter().map(|it| Target::Name((*it).to_owned())).collect();
+        let targets = lasting.iter().map(|name| Target::Name((*name).to_owned())).collect();
         let except = (lasting.len() > *count).then(|| (lasting.len() - count) as u64);
         lines.push(
             Statement::Expect(Expect::Resumes {

@@ -81,7 +81,7 @@ pub fn lock_handed_over(run: &Evidence<'_>) -> Option<Time> {
         };
         let later = run.operations().skip(operation.id.0 as usize);
         matches!(reply.body, Body::Acquired { .. })
-            && later.take_while(|it| it.invoked < operation.completed).any(releases)
+            && later.take_while(|other| other.invoked < operation.completed).any(releases)
     })
 }
 
@@ -109,7 +109,9 @@ pub fn hash_beside_write(run: &Evidence<'_>) -> Option<Time> {
     run.success(|operation, reply| {
         let later = run.operations().skip(operation.id.0 as usize);
         matches!(reply.body, Body::HashKv { .. })
-            && later.take_while(|it| it.invoked < operation.completed).any(|it| it.call.is_write())
+            && later
+                .take_while(|other| other.invoked < operation.completed)
+                .any(|other| other.call.is_write())
     })
 }
 

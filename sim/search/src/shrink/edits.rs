@@ -1,8 +1,9 @@
 //! The ways in which a script can become smaller. Any set of edits can be applied together, because
 //! each edit refers to the script before any of them.
 //!
-//! Each edit comes with a guess of its risk and its gain (see `Prior`). These numbers are heuristic.
-//! They decide which edits are tried together and how often, but only a failing run accepts an edit.
+//! Each edit comes with a guess of its risk and its gain (see `Prior`). These numbers are
+//! heuristic. They decide which edits are tried together and how often, but only a failing run
+//! accepts an edit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -126,7 +126,8 @@ impl<'a> Evidence<'a> {
         LEADS.into_iter().map(|lead| first.before(lead)).collect()
     }
 
-    /// A rough estimate of a guess' CPU time, in requests. It only decides the order of the guesses.
+    /// A rough estimate of a guess' CPU time, in requests. It only decides the order of the
+    /// guesses.
     fn cost(&self, lines: &Lines, from: Time) -> u64 {
         const STARTUP: u64 = 40;
         const RESTART: u64 = 15;
@@ -289,7 +290,7 @@ impl<'a> Evidence<'a> {
     ) -> Vec<(&'a Operation, ast::Operation)> {
         let mut written = BTreeMap::new();
         while let Some(id) = open.pop_first() {
-            let operation = &self.record.history.operations[id.0 as usize];
+            let operation = self.record.history.operation(id);
             if operation.invoked <= self.end && !written.contains_key(&id) {
                 written.insert(id, (operation, writer.write(operation)));
                 open.append(&mut writer.referred);

@@ -240,7 +240,7 @@ impl<'a> Writer<'a> {
             self.referred.extend(answered.clone().rfind(|op| is_compaction(op)).map(|op| op.id));
         }
         // A revision that was still in the future must stay as far ahead.
-        let newest = answered.filter_map(|other| Some(other.reply()?.header.revision)).max();
+        let newest = answered.filter_map(Operation::revision).max();
         let ahead = number - newest.unwrap_or(number).min(number);
         Revision { after: Some(format!("write{}", write.id.0)), offset: ahead }
     }

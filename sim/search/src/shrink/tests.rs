@@ -2,6 +2,7 @@
 //! smaller run has the same cause.
 
 use detsim_harness::run::VOCABULARY;
+use detsim_language::parse;
 use detsim_record::{Evidence, ThreadStall, Time};
 
 use super::edits::Edit;

@@ -171,8 +171,7 @@ impl Unmet {
         let statement = failed_at(plan).and_then(|at| plan.statements().nth(at));
         let statement = statement.map(|(_, statement)| statement.clone());
         let is_request = statement.as_ref().and_then(request).is_some();
-        let mut requested =
-            finding.operations.iter().map(|op| &record.history.operations[op.0 as usize]);
+        let mut requested = finding.operations.iter().map(|op| record.history.operation(*op));
         let is_wrong = requested.any(|operation| {
             let may_lag = matches!(&operation.call, Call::Range(range) if range.serializable);
             let may_lag = may_lag || matches!(operation.call, Call::Watch(_));

@@ -1,5 +1,5 @@
-//! Writes the end of a generated scenario: the cluster must recover from the faults, survive a crash
-//! of all its members, and still have all of its data.
+//! Writes the end of a generated scenario: the cluster must recover from the faults, survive a
+//! crash of all its members, and still have all of its data.
 
 use std::time::Duration;
 

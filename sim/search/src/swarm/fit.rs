@@ -220,7 +220,8 @@ impl Swarm {
         }
     }
 
-    /// Whether the members are real etcd binaries in the sandbox, the only world with the short scale.
+    /// Whether the members are real etcd binaries in the sandbox, the only world with the short
+    /// scale.
     pub(super) fn has_sandboxed_etcd(&self) -> bool {
         self.scale.saves_requests && !self.has(Capability::Detcd)
     }
@@ -303,7 +304,7 @@ impl Swarm {
     pub(super) fn fit_stage(&self, nemesis: Named, stage: &Stage) -> Option<Named> {
         let mut nemesis =
             nemesis::feasible(self.fit_nemesis(nemesis)?, stage.members, SPARE, stage.flags)?;
-        let entry = VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind)?;
+        let entry = entry_of(&nemesis)?;
         let (low, high) = nemesis.settings.with_defaults(entry.parameters).span("every")?;
         // Shorten the waits in proportion, so that the longest fits twice into the phase.
         if high > stage.phase / 2 {
@@ -328,7 +329,7 @@ impl Swarm {
             return None;
         }
         // A user's profile may name a nemesis that the user's program has registered.
-        let Some(entry) = VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind) else {
+        let Some(entry) = entry_of(&nemesis) else {
             return Some(nemesis);
         };
         let all = nemesis.settings.clone().with_defaults(entry.parameters);
@@ -365,11 +366,16 @@ pub(super) fn compares_hashes(flags: &[String], nemeses: &[Named]) -> bool {
 
 /// Makes a built-in nemesis use kills instead of power losses.
 pub(super) fn without_power_loss(nemesis: &mut Named) {
-    let entry = VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind);
+    let entry = entry_of(nemesis);
     if entry.is_some_and(|entry| entry.parameters.iter().any(|parameter| parameter.name == "power"))
     {
         set(nemesis, "power", Value::Percent(0));
     }
+}
+
+/// The definition of a nemesis, or `None` if it is not built in.
+fn entry_of(nemesis: &Named) -> Option<&'static Entry> {
+    VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind)
 }
 
 fn unset(named: &mut Named, name: &str) {

@@ -18,7 +18,7 @@ const GATES: [&str; 5] = [
 
 /// Cluster-wide flags and their possible values; each is set in half of the seeds. Auto-compaction
 /// is periodic, because revision mode runs only every five minutes.
-const FLAGS: &[(&str, &[&str])] = &[
+pub(super) const FLAGS: &[(&str, &[&str])] = &[
     ("auto-compaction-retention", &["1s", "5s", "20s"]),
     ("bootstrap-defrag-threshold-megabytes", &["1"]),
     ("compact-hash-check-time", &["500ms", "5s"]),

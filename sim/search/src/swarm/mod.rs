@@ -232,8 +232,7 @@ impl Swarm {
         }
         // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
         let spare = |name| Statement::Member { name, flags: flags.clone() };
-        let hosts: Vec<Statement> =
-            names(size + 1..=size + spares).into_iter().map(spare).collect();
+        let hosts = Vec::from_iter(names(size + 1..=size + spares).into_iter().map(spare));
         statements.push(Statement::Cluster { members: given.members, sizes: Vec::new(), flags });
         statements.extend(hosts.into_iter().chain(given.preload));
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
@@ -262,11 +261,8 @@ impl Swarm {
         features.extend(flag_features);
         features.extend(profiles.iter().map(|profile| format!("about {}", profile.name)));
         features.extend(self.features_of(&Options::of(&script, seed).settings));
-        let profiles = profiles
-            .iter()
-            .map(|profile| (profile.name.clone(), profile.subject.clone()))
-            .collect();
-        Drawn { script, features, profiles }
+        let profiles = profiles.iter().map(|used| (used.name.clone(), used.subject.clone()));
+        Drawn { script, features, profiles: profiles.collect() }
     }
 
     /// The profile's workloads and nemeses, together with some that are chosen at random.
@@ -383,6 +379,7 @@ fn fault_phases(
 /// A script of these statements, with `story` as its header comment.
 fn script(story: String, statements: Vec<Statement>) -> Script {
     let comment = Line { comment: Some(format!(" {story}")), ..Line::default() };
-    let given = statements.into_iter().map(|it| Line { statement: Some(it), ..Line::default() });
+    let given =
+        statements.into_iter().map(|next| Line { statement: Some(next), ..Line::default() });
     Script { lines: std::iter::once(comment).chain(given).collect() }
 }

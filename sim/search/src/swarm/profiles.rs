@@ -271,8 +271,8 @@ impl SwarmProfile {
             }
             _ => {
                 return Err(format!(
-                    "expected goal=, enters=, without=, part=, turns=, scale=, restore or real-limits, \
-                 found `{setting}`"
+                    "expected goal=, enters=, without=, part=, turns=, scale=, restore or \
+                 real-limits, found `{setting}`"
                 ));
             }
         }

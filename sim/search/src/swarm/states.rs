@@ -287,13 +287,12 @@ fn uncommitted_tails(run: &RunRecord) -> Periods {
 }
 
 fn lagging_watchers(run: &RunRecord) -> Periods {
-    let operations = &run.history.operations;
-    let puts = operations.iter().filter(|operation| matches!(operation.call, Call::Put(_)));
-    let acknowledged = BTreeMap::from_iter(
-        puts.filter_map(|put| Some((put.reply()?.header.revision, put.completed))),
-    );
+    let puts =
+        run.history.operations.iter().filter(|operation| matches!(operation.call, Call::Put(_)));
+    let acknowledged =
+        BTreeMap::from_iter(puts.filter_map(|put| Some((put.revision()?, put.completed))));
     let periods = run.history.watched.iter().filter_map(|watched| {
-        let Operation { invoked, .. } = &operations[watched.op.0 as usize];
+        let Operation { invoked, .. } = run.history.operation(watched.op);
         let since = acknowledged.get(&watched.message.events.first()?.kv.mod_revision)?;
         Some(since.max(invoked).after(LAG)..watched.at)
     });

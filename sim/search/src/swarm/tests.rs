@@ -3,7 +3,9 @@
 use detsim_harness::run::planned_seed;
 use detsim_language::capability::Capability;
 use detsim_language::{needs, parse};
+use detsim_record::words::counted;
 
+use super::flags::FLAGS;
 use super::profiles::Part;
 use super::timing::RECOVERY;
 use super::*;
@@ -88,7 +90,7 @@ fn the_features_of_a_swarm_are_spread() {
         with.count() as u64 * 1_000 / SEEDS
     };
     for size in 1..=7 {
-        assert!(share(&describe::members(size)) > 8, "{size}");
+        assert!(share(&counted(size, "members")) > 8, "{size}");
     }
     let production = share("production configuration");
     assert!((230..280).contains(&production), "{production} of 1000 run as in production");
@@ -231,7 +233,7 @@ fn most_seeds_are_plain_chaos_in_every_world_and_few_have_one_member() {
     let of_processes = Swarm::new(&LONG, Capabilities::of(&[Backups, LinkFaults, RealProcesses]));
     for swarm in [simulated(), short(), of_processes] {
         let drawn = Vec::from_iter((1..=500).map(|seed| swarm.draw(seed)));
-        let has_size = |drawn: &Drawn, size| drawn.features.contains(&describe::members(size));
+        let has_size = |drawn: &Drawn, size| drawn.features.contains(&counted(size, "members"));
         let is_chaos = |drawn: &&Drawn| {
             let count = |part| {
                 swarm

@@ -7,6 +7,9 @@ use crate::{
     Time, Verdict,
 };
 
+/// The cluster ID in all samples.
+const CLUSTER: u64 = 9;
+
 /// Milliseconds since the run began.
 pub fn ms(at: u64) -> Time {
     Time(at * 1_000_000)
@@ -37,6 +40,7 @@ impl History {
         History { run }
     }
 
+    /// Invokes a call on the given member, and leaves it pending.
     pub fn invoke(&mut self, client: u32, member: usize, at: u64, call: Call) -> OpId {
         let id = self.run.history.next_op();
         self.run.history.operations.push(Operation {
@@ -65,16 +69,19 @@ impl History {
         self.invoke(client, client as usize % self.run.history.members.len(), at, call)
     }
 
+    /// Invokes a put.
     pub fn put(&mut self, client: u32, at: u64, key: &str, value: &str) -> OpId {
         let put = Put::new(Blob::text(key), Blob::text(value));
         self.send(client, at, Call::Put(put))
     }
 
+    /// Invokes a linearizable read of one key.
     pub fn get(&mut self, client: u32, at: u64, key: &str) -> OpId {
         let range = Range::get(Blob::text(key));
         self.send(client, at, Call::Range(range))
     }
 
+    /// Invokes the deletion of a range, or of one key if `end` is empty.
     pub fn delete(&mut self, client: u32, at: u64, key: &str, end: &str) -> OpId {
         let key = Blob::text(key);
         let range_end = Blob::text(end);
@@ -82,6 +89,7 @@ impl History {
         self.send(client, at, call)
     }
 
+    /// Completes an operation with any outcome.
     pub fn end(&mut self, op: OpId, at: u64, outcome: Outcome) {
         let operation = &mut self.run.history.operations[op.0 as usize];
         operation.completed = ms(at);
@@ -89,19 +97,23 @@ impl History {
         self.reach(at);
     }
 
+    /// Completes an operation successfully, with this revision in its header.
     pub fn answer(&mut self, op: OpId, at: u64, revision: i64, body: Body) {
-        let header = Header { cluster_id: 9, member_id: 1, revision, raft_term: 2 };
+        let header = Header { cluster_id: CLUSTER, member_id: 1, revision, raft_term: 2 };
         self.end(op, at, Outcome::Ok(Reply { header, body }));
     }
 
+    /// Completes a put.
     pub fn wrote(&mut self, op: OpId, at: u64, revision: i64) {
         self.answer(op, at, revision, Body::Put { prev_kv: None });
     }
 
+    /// Completes a deletion that removed `deleted` keys.
     pub fn deleted(&mut self, op: OpId, at: u64, revision: i64, deleted: i64) {
         self.answer(op, at, revision, Body::DeleteRange { deleted, prev_kvs: Vec::new() });
     }
 
+    /// Ends an operation with a timeout, so that its outcome is unknown.
     pub fn unknown(&mut self, op: OpId, at: u64) {
         self.end(op, at, Outcome::Unknown("context deadline exceeded".to_owned()));
     }
@@ -122,10 +134,12 @@ impl History {
         self.answer(op, at, revision, Body::Range(RangeReply { kvs, more: false, count }));
     }
 
+    /// Records an event that has only a text, and affects no process or fault.
     pub fn nemesis_event(&mut self, at: u64, members: &[usize], what: &str) {
         self.marked(at, members, what, Vec::new());
     }
 
+    /// Records a nemesis event with these changes to processes and faults.
     pub fn marked(
         &mut self,
         at: u64,
@@ -139,30 +153,36 @@ impl History {
         self.reach(at);
     }
 
+    /// Starts the processes of these members.
     pub fn starts(&mut self, at: u64, members: &[usize], what: &str) {
         let fault_events = indices(members).into_iter().map(FaultEvent::Started).collect();
         self.marked(at, members, what, fault_events);
     }
 
+    /// Ends the processes of these members.
     pub fn stops(&mut self, at: u64, members: &[usize], what: &str) {
         let fault_events = indices(members).into_iter().map(FaultEvent::Ended).collect();
         self.marked(at, members, what, fault_events);
     }
 
+    /// Begins a lasting fault on the members `on`.
     pub fn begins(&mut self, at: u64, (id, kind): (u32, FaultKind), on: &[usize], what: &str) {
         let fault = Fault { id, kind, members: indices(on), links: Vec::new(), rate_ppm: None };
         self.marked(at, on, what, vec![FaultEvent::Begins(fault)]);
     }
 
+    /// Ends the faults with these IDs.
     pub fn ends(&mut self, at: u64, faults: &[u32], what: &str) {
         let end = |fault: &u32| FaultEvent::ends(*fault, Effect::new());
         self.marked(at, &[], what, faults.iter().map(end).collect());
     }
 
+    /// Records a Raft state of a member's first process. Member IDs count from 1.
     pub fn raft(&mut self, at: u64, member: usize, role: RaftRole, term: u64, leader: u64) {
         self.raft_again(at, member, 0, role, term, leader);
     }
 
+    /// Like [`History::raft`], for the process with this restart count.
     pub fn raft_again(
         &mut self,
         at: u64,
@@ -175,7 +195,7 @@ impl History {
         let identity = member as u64 + 1;
         self.run.internals.raft.push(RaftState {
             at: ms(at),
-            cluster: 9,
+            cluster: CLUSTER,
             member: MemberIndex(member),
             identity,
             incarnation,
@@ -190,10 +210,10 @@ impl History {
 
     /// Records a committed entry, and the store's revision after it.
     pub fn entry(&mut self, at: u64, index: u64, term: u64, revision: i64, op: Option<OpId>) {
-        let call = op.map(|op| self.run.history.operations[op.0 as usize].call.clone());
+        let call = op.map(|op| self.run.history.operation(op).call.clone());
         let command = call.map_or(Command::TermStart, Command::Client);
         let at = ms(at);
-        let cluster = 9;
+        let cluster = CLUSTER;
         self.run.internals.committed.push(Committed {
             at,
             cluster,

@@ -50,8 +50,8 @@ pub enum Right {
 }
 
 impl Right {
-    /// All variants in the order of their declaration, with their scenario keywords. etcd's names are
-    /// these in upper case.
+    /// All variants in the order of their declaration, with their scenario keywords. etcd's names
+    /// are these in upper case.
     pub const WORDS: [(&'static str, Right); 3] =
         [("read", Right::Read), ("write", Right::Write), ("readwrite", Right::ReadWrite)];
 

@@ -213,7 +213,8 @@ fn of_fault(fault: &Fault) -> Option<FaultPhrase<'_>> {
 }
 
 impl FaultPhrase<'_> {
-    /// Fills in the names. A partition that cuts off one member is described from that member's side.
+    /// Fills in the names. A partition that cuts off one member is described from that member's
+    /// side.
     fn describe(&self, history: &History) -> String {
         let is_in_all = |member: &MemberIndex| {
             self.links.iter().all(|(from, to)| [*from, *to].contains(&Some(*member)))

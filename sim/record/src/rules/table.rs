@@ -766,7 +766,6 @@ rules! {
 
     /// An election's observer does not receive a value that the election's leader has proclaimed.
     Unobserved "responsiveness" / "unobserved", Liveness, Api("10.3"),
-
         unless UNAVAILABLE, DELAYED, DISTURBED;
     => "An election's observer did not receive a value that the leader had proclaimed: {last} on \
         {who}"

@@ -65,7 +65,8 @@ pub fn outages<'a>(
     let mut ends: Vec<Time> = successes.map(|request| request.completed).collect();
     let last_success = ends.iter().copied().max();
     let last_try = requests.iter().map(|request| request.completed.min(period.end)).max();
-    // Each success ends an outage. If clients tried in vain after the last one, so does their last try.
+    // Each success ends an outage. If clients tried in vain after the last one, so does their last
+    // try.
     if last_success < last_try {
         ends.extend(last_try);
     }

@@ -13,7 +13,7 @@ use detsim_record::{Obligations, RunRecord};
 
 /// The counts of one run. The key `checker/rule` has the number of checked cases, and the key
 /// `checker/rule exemption` has the number of cases that this exemption skipped. No name contains a
-/// space. A sweep's journal stores the counts of each seed in this flat form.
+/// space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts(Vec<(String, u64)>);
 

@@ -8,8 +8,8 @@ use detsim_record::{
     Call, MemberIndex, Operation, Processes, ResourceSample, RunRecord, Time, outages,
 };
 
-/// A request is stalled when it has waited this many times the p95 latency of writes. The factor is a
-/// chosen margin: a lower one would count ordinary slow requests as outages.
+/// A request is stalled when it has waited this many times the p95 latency of writes. The factor is
+/// a chosen margin: a lower one would count ordinary slow requests as outages.
 const STALLED: u64 = 3;
 /// The 95th percentile, as [`Latencies::at`] takes it.
 const P95: u32 = 9_500;

@@ -159,7 +159,8 @@ impl Load {
     }
 }
 
-/// The formatted ratios to the first server, indexed by server, by load and by metric of `COMPARED`.
+/// The formatted ratios to the first server, indexed by server, by load and by metric of
+/// `COMPARED`.
 type Ratios = Vec<Vec<Vec<String>>>;
 
 impl Report {

@@ -51,7 +51,8 @@ impl MemberSettings {
         let part = |(flag, heading): &(&str, &str)| {
             let KnownSetting { value, origin, .. } =
                 self.settings.iter().find(|setting| setting.flag == *flag)?;
-            // The source begins with the origin of most settings, so only the exceptions are marked.
+            // The source begins with the origin of most settings, so only the exceptions are
+            // marked.
             let mark = if self.source.starts_with(origin) {
                 String::new()
             } else {

@@ -13,7 +13,8 @@ const STYLE: &str = concat!(
     include_str!("rehearsal.css")
 );
 
-/// The full width of a bar, as a multiple of the limit. `rehearsal.css` draws the limit accordingly.
+/// The full width of a bar, as a multiple of the limit. `rehearsal.css` draws the limit
+/// accordingly.
 const BAR_MAX: f64 = 1.5;
 
 /// The CSS class that gives an outcome its colour.
@@ -35,7 +36,7 @@ fn decision(decision: &Decision) -> Markup {
         }
         dl {
             @for (kind, line) in decision.lines() {
-                dt { (kind) } dd { (prose(&line.to_string())) }
+                dt { (kind.label()) } dd { (prose(&line.to_string())) }
             }
             dt { "steps" } dd { (decision.steps.join(", ")) }
         }

@@ -80,18 +80,38 @@ pub struct Decision {
     pub is_fixed: bool,
 }
 
+/// What a line below a decision's title says.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LineKind {
+    Why,
+    Patch,
+    ByHand,
+    Note,
+}
+
+impl LineKind {
+    fn label(self) -> &'static str {
+        match self {
+            LineKind::Why => "why",
+            LineKind::Patch => "patch",
+            LineKind::ByHand => "by hand",
+            LineKind::Note => "note",
+        }
+    }
+}
+
 impl Decision {
     fn label(&self) -> &'static str {
         if self.loses_data { "data loss" } else { self.outcome.name() }
     }
 
-    /// The lines below the title, each with a label such as `why` or `patch`.
-    fn lines(&self) -> Vec<(&'static str, Located)> {
+    /// The lines below the title.
+    fn lines(&self) -> Vec<(LineKind, Located)> {
         let kinds = [
-            ("why", &self.reasons),
-            ("patch", &self.patched),
-            ("by hand", &self.by_hand),
-            ("note", &self.procedure),
+            (LineKind::Why, &self.reasons),
+            (LineKind::Patch, &self.patched),
+            (LineKind::ByHand, &self.by_hand),
+            (LineKind::Note, &self.procedure),
         ];
         let mut all = Vec::new();
         for (kind, lines) in kinds {
@@ -99,7 +119,7 @@ impl Decision {
         }
         if self.follows_patch {
             all.push((
-                "note",
+                LineKind::Note,
                 "This problem appeared only after the other changes were applied.".into(),
             ));
         }

@@ -3,7 +3,7 @@
 
 use detsim_record::Located;
 
-use super::{Decision, Outcome, Report};
+use super::{Decision, LineKind, Outcome, Report};
 
 /// The command adds a line about the cluster and one with the report's path, for a total of 25.
 const LINES_MAX: usize = 23;
@@ -28,17 +28,18 @@ impl Report {
         for (number, decision) in (1..).zip(&self.decisions) {
             let heading = format!("{number}. [{}] {}", decision.label(), decision.heading());
             lines.push((Rank::Action, heading));
-            let mut previous = "";
+            let mut previous = None;
             for (kind, line) in merged_lines(decision) {
-                // The first line of each kind outranks its repetitions. The patch file has the edits.
+                // The first line of each kind outranks its repetitions. The patch file has the
+                // edits.
+                let is_repeated = previous.replace(kind) == Some(kind);
                 let rank = match kind {
-                    "why" if previous == kind => Rank::Aside,
-                    "patch" => Rank::Detail,
-                    _ if previous == kind => Rank::Detail,
+                    LineKind::Why if is_repeated => Rank::Aside,
+                    LineKind::Patch => Rank::Detail,
+                    _ if is_repeated => Rank::Detail,
                     _ => Rank::Reason,
                 };
-                lines.push((rank, format!("     {kind}: {line}")));
-                previous = kind;
+                lines.push((rank, format!("     {}: {line}", kind.label())));
             }
         }
         lines.extend(self.caution().map(|caution| (Rank::Reason, caution.to_owned())));
@@ -95,7 +96,7 @@ impl Report {
 
 /// A decision's lines with their labels. The files of several members usually need the same
 /// change, so lines that differ only in their place become one: `a.service:3 and 2 more: ...`.
-fn merged_lines(decision: &Decision) -> Vec<(&'static str, String)> {
+fn merged_lines(decision: &Decision) -> Vec<(LineKind, String)> {
     let mut all = decision.lines();
     let mut merged = Vec::new();
     while !all.is_empty() {

@@ -67,7 +67,8 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
             }
             details.rules {
                 summary {
-                    @if count > LISTED_MAX { "The last " (LISTED_MAX) " steps" } @else { "The order" }
+                    @if count > LISTED_MAX { "The last " (LISTED_MAX) " steps" }
+                    @else { "The order" }
                     " as a table"
                 }
                 (operation_table(run, listed.map(|op| operation(run, *op)), names))
@@ -77,7 +78,7 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
 }
 
 fn operation(run: &RunRecord, op: OpId) -> &Operation {
-    &run.history.operations[op.0 as usize]
+    run.history.operation(op)
 }
 
 /// Describes a call and its result, truncated to fit into a box.

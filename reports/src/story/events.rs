@@ -322,10 +322,8 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
         Event::instant(at.0, topic, format!("{} {what}", member_name(run, member)), vec![member])
     };
     let saves = BTreeSet::from_iter(history.restored.iter().map(|restored| restored.saved));
-    let saves = saves
-        .iter()
-        .filter(|op| !history.imports.contains(op))
-        .map(|op| &history.operations[op.0 as usize]);
+    let saves =
+        saves.iter().filter(|op| !history.imports.contains(op)).map(|op| history.operation(*op));
     let mut events = Vec::from_iter(
         saves.map(|save| event(save.invoked, Topic::Disk, save.member, "saves a snapshot")),
     );

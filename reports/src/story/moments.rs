@@ -19,7 +19,8 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
         add(operation.invoked, format!("client {client} asks {whom}: {call} #{number}"));
         if let Some(outcome) = &operation.outcome {
             let text = words::outcome(operation);
-            // The text of a failure begins with its kind. A success gets one, unless it is just `ok`.
+            // The text of a failure begins with its kind. A success gets one, unless it is just
+            // `ok`.
             let kind = if outcome.is_ok() && text != "ok" { "ok: " } else { "" };
             add(operation.completed, format!("#{number} {kind}{text}"));
         }

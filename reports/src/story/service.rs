@@ -90,8 +90,8 @@ fn of_process(
     push(services, Service { from: at.max(begins), to, is_served: true });
 }
 
-/// Appends an interval, or extends the last one if it continues the same state. An empty interval is
-/// dropped.
+/// Appends an interval, or extends the last one if it continues the same state. An empty interval
+/// is dropped.
 fn push(services: &mut Vec<Service>, next: Service) {
     match services.last_mut() {
         _ if next.from >= next.to => {}

@@ -41,9 +41,16 @@ pub struct SeedResult {
 impl SeedResult {
     /// A result with nothing but its summary.
     pub fn of(summary: RunSummary) -> SeedResult {
-        let (features, goals, subjects, requests, obligations, repeated, script) =
-            Default::default();
-        SeedResult { summary, features, goals, subjects, requests, obligations, repeated, script }
+        SeedResult {
+            summary,
+            features: Vec::new(),
+            goals: Vec::new(),
+            subjects: Vec::new(),
+            requests: Vec::new(),
+            obligations: Counts::default(),
+            repeated: false,
+            script: String::new(),
+        }
     }
 }
 

@@ -5,6 +5,13 @@ use std::collections::BTreeMap;
 
 use detsim_record::{HostUsage, MemberIndex, MemberName, Usage, words};
 
+/// The [`Utilization::resource`] of a host's cores.
+pub const CPU: &str = "CPU";
+/// The resource that a disk's limit of bytes per second stands for.
+pub const DISK_BANDWIDTH: &str = "disk bandwidth";
+/// The resource that is busy while a connection waits for its window.
+pub const TCP_WINDOW: &str = "TCP window";
+
 /// For what share of a period one resource was busy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Utilization {
@@ -31,13 +38,13 @@ pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<U
     for (host, (before, after)) in first.hosts.iter().zip(&last.hosts).enumerate() {
         let place = format!("of {}", name(host));
         let per_core = |host: &HostUsage| host.cpu_ns / u64::from(host.cores.max(1));
-        add("CPU", &place, per_core(before), per_core(after));
+        add(CPU, &place, per_core(before), per_core(after));
         add("disk IOPS", &place, before.iops_ns, after.iops_ns);
-        add("disk bandwidth", &place, before.bandwidth_ns, after.bandwidth_ns);
+        add(DISK_BANDWIDTH, &place, before.bandwidth_ns, after.bandwidth_ns);
         for (other, (before, after)) in before.links.iter().zip(&after.links).enumerate() {
             let place = format!("from {} to {}", name(host), name(other));
             add("network bandwidth", &place, before.sending_ns, after.sending_ns);
-            add("TCP window", &place, before.window_full_ns, after.window_full_ns);
+            add(TCP_WINDOW, &place, before.window_full_ns, after.window_full_ns);
         }
     }
     let mut all = Vec::from_iter(busiest.into_values());

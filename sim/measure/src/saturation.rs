@@ -15,8 +15,8 @@ const PARTS: usize = 5;
 /// How often the backlog is counted in each part.
 const COUNTS: usize = 50;
 
-// The remaining thresholds are heuristic. Stricter ones would miss a slight overload, and looser ones
-// would take a batching server for an overloaded one. The tests check both on model queues.
+// The remaining thresholds are heuristic. Stricter ones would miss a slight overload, and looser
+// ones would take a batching server for an overloaded one. The tests check both on model queues.
 
 /// A trial lasts this many times the latency of an idle cluster, within the limits of `trial_time`.
 const TRIAL_LATENCIES: u32 = 60;

@@ -49,7 +49,8 @@ const ALERTS: [Alert; 13] = [
     Alert {
         name: "etcdMembersDown",
         minutes: 20,
-        query: "min(up) == 0 or max(sum by (To) (rate(etcd_network_peer_sent_failures_total[2m]))) > 0.01",
+        query: "min(up) == 0 or \
+                max(sum by (To) (rate(etcd_network_peer_sent_failures_total[2m]))) > 0.01",
         holds: |series, at| {
             let mut by_peer: BTreeMap<&str, f64> = BTreeMap::new();
             for (name, increase) in series.increases("etcd_network_peer_sent_failures_total", at, 2)
@@ -212,7 +213,8 @@ pub const RULES_FILE: &str = "rules.yml";
 pub fn promtool_rules() -> String {
     let calls = |codes: &str| {
         format!(
-            "sum by (instance, grpc_method) (rate(grpc_server_handled_total{{grpc_code=~'{codes}'}}[5m]))"
+            "sum by (instance, grpc_method) \
+             (rate(grpc_server_handled_total{{grpc_code=~'{codes}'}}[5m]))"
         )
     };
     let failed = format!("{} / ({} > 0)", calls(&FAILURES.join("|")), calls(".*"));
@@ -235,7 +237,9 @@ pub fn promtool_test(series: &Series) -> String {
     let input =
         series.for_promtool().map(|(series, values)| json!({"series": series, "values": values}));
     let check = json!({"expr": query, "eval_time": all, "exp_samples": []});
-    let test = json!({"interval": step, "input_series": Vec::from_iter(input), "promql_expr_test": [check]});
+    let test = json!({
+        "interval": step, "input_series": Vec::from_iter(input), "promql_expr_test": [check],
+    });
     json!({"rule_files": [RULES_FILE], "evaluation_interval": step, "tests": [test]}).to_string()
 }
 

@@ -1,6 +1,6 @@
 //! Tests of reading StatefulSets, scripts, and the settings of a running etcd.
 
-use super::{assert_has, of_files, of_fixture, text_of};
+use super::{assert_has, of_files, of_fixture, of_unit, text_of};
 
 fn read(text: &str) -> String {
     of_files(1, &[("e", text)])
@@ -142,4 +142,22 @@ fn the_name_that_compose_generates_for_a_container_resolves() {
     // The file is in the directory `host`.
     assert!(resolves("", "host-db-1") && resolves("name: shop\n", "shop-db-1"));
     assert!(!resolves("", "shop-db-1") && !resolves("name: shop\n", "host-db-1"));
+}
+
+#[test]
+fn the_lists_of_address_families_accumulate() {
+    for (lists, is_isolated) in [
+        (["~AF_INET", "~AF_INET6"], true),
+        (["~AF_INET AF_INET6", "~AF_PACKET"], true),
+        (["AF_UNIX", "~AF_PACKET"], true),
+        (["AF_UNIX AF_INET", "~AF_INET"], true),
+        (["AF_INET", "none"], true),
+        (["~AF_INET AF_INET6", "AF_INET"], false),
+        (["~AF_INET AF_INET6", ""], false),
+        (["~AF_INET6", "~AF_PACKET"], false),
+    ] {
+        let lines = lists.map(|list| format!("RestrictAddressFamilies={list}\n")).concat();
+        let printed = of_unit(&format!("{lines}ExecStart=/bin/etcd --name a"));
+        assert_eq!(printed.contains("no peer and no client"), is_isolated, "{lists:?}: {printed}");
+    }
 }

@@ -99,17 +99,32 @@ pub(super) fn access(all: &[Directive]) -> Access {
     Access { working_dir: working_dir.unwrap_or("/").into(), directories: found }
 }
 
+/// Whether the lines of `RestrictAddressFamilies` allow a family. The last line that names the
+/// family decides. If no line names it, it is allowed only if the first line is a deny list.
+fn allows_family(lists: &[&Directive], family: &str) -> bool {
+    let is_deny_list = |list: &Directive| list.value.starts_with('~');
+    for list in lists.iter().rev() {
+        if list.value == "none" {
+            return false;
+        }
+        if list.value.split(['~', ' ', '\t', '"']).any(|named| named == family) {
+            return !is_deny_list(list);
+        }
+    }
+    lists.first().is_none_or(|first| is_deny_list(first))
+}
+
 /// Reports a directive that denies etcd access to the network, if there is one.
 pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
-    let has_namespace = !listed(all, "NetworkNamespacePath").is_empty();
-    let private = set_to(all, "PrivateNetwork", YES).filter(|_| !has_namespace);
-    let mut families = listed(all, "RestrictAddressFamilies");
-    let allows_ip = |directive: &&Directive| match directive.value.strip_prefix('~') {
-        Some(denied) => denied.matches("AF_INET").count() < 2,
-        None => directive.value.contains("AF_INET"),
+    let families = listed(all, "RestrictAddressFamilies");
+    let directive = match set_to(all, "PrivateNetwork", YES) {
+        // `NetworkNamespacePath` overrides `PrivateNetwork`.
+        Some(private) if listed(all, "NetworkNamespacePath").is_empty() => private,
+        _ if allows_family(&families, "AF_INET") || allows_family(&families, "AF_INET6") => {
+            return None;
+        }
+        _ => families.last().expect("only a list denies a family"),
     };
-    let is_allowed = families.iter().any(allows_ip);
-    let directive = private.or(families.pop().filter(|_| !is_allowed))?;
     let key = &directive.key;
     let place = directive.place();
     let remedy = Remedy::new(format!("Remove {key}."), [place.replace(key, &format!("#{key}"))]);

@@ -161,3 +161,10 @@ fn the_lists_of_address_families_accumulate() {
         assert_eq!(printed.contains("no peer and no client"), is_isolated, "{lists:?}: {printed}");
     }
 }
+
+#[test]
+fn a_directive_that_is_interpreted_is_not_listed_as_unsimulated() {
+    let lines = "PrivateTmp=yes\nNetworkNamespacePath=/run/netns/db\nTasksMax=1";
+    let printed = of_unit(&format!("{lines}\nExecStart=/bin/etcd --name a"));
+    assert_has(&printed, &["not simulated: TasksMax."]);
+}

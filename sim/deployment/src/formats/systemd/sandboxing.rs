@@ -39,12 +39,21 @@ const READ_ONLY: [&str; 5] = [
     "InaccessibleDirectories",
 ];
 
+/// The directives that this module reads besides those in the tables above.
+const OTHERS: [&str; 5] = [
+    "NetworkNamespacePath",
+    "PrivateNetwork",
+    "PrivateTmp",
+    "RestrictAddressFamilies",
+    "WorkingDirectory",
+];
+
 /// Whether this module reads a directive.
 pub fn is_read(key: &str) -> bool {
     PROTECTING.iter().any(|(name, ..)| *name == key)
         || WRITABLE.iter().any(|(name, ..)| *name == key)
         || READ_ONLY.contains(&key)
-        || ["WorkingDirectory", "PrivateNetwork", "RestrictAddressFamilies"].contains(&key)
+        || OTHERS.contains(&key)
 }
 
 fn set_to<'a>(all: &'a [Directive], key: &str, values: &[&str]) -> Option<&'a Directive> {

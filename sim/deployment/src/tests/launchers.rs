@@ -1,6 +1,7 @@
 //! Tests of reading StatefulSets, scripts, and the settings of a running etcd.
 
-use super::{assert_has, of_files, of_fixture, of_unit, text_of};
+use super::{assert_has, of_files, of_fixture, of_unit, text_of, with_files};
+use crate::Deployment;
 
 fn read(text: &str) -> String {
     of_files(1, &[("e", text)])
@@ -167,4 +168,14 @@ fn a_directive_that_is_interpreted_is_not_listed_as_unsimulated() {
     let lines = "PrivateTmp=yes\nNetworkNamespacePath=/run/netns/db\nTasksMax=1";
     let printed = of_unit(&format!("{lines}\nExecStart=/bin/etcd --name a"));
     assert_has(&printed, &["not simulated: TasksMax."]);
+}
+
+#[test]
+fn an_empty_hook_discards_the_sleep_before_it() {
+    let unit = "[Service]\nExecStartPre=/bin/sleep 5\nExecStartPre=\nExecStartPre=/bin/sleep 2\n\
+                ExecStart=/bin/etcd --name a\n";
+    let delay = with_files(1, &[("e.service", unit)], |request| {
+        format!("{:?}", Deployment::read(request).unwrap().members[0].launcher.start_delay)
+    });
+    assert_eq!(delay, "2s");
 }

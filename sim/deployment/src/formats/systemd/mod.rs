@@ -312,9 +312,8 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
             Some(policy) => policy.place().replace(&policy.value, "on-failure"),
             None => start.place().insert("ExecStart", "Restart=on-failure\nRestartSec=5"),
         }),
-        start_delay: all
+        start_delay: listed(all, "ExecStartPre")
             .iter()
-            .filter(|directive| directive.key == "ExecStartPre")
             .filter_map(|directive| time_span(directive.value.split_once("sleep ")?.1))
             .sum(),
         restart_delay: last(&["RestartSec"]).and_then(|directive| time_span(&directive.value)),

@@ -223,6 +223,10 @@ fn what_cannot_be_read_gets_file_line_and_reason() {
         ),
         ("ExecStart=/bin/etcd \\\n--config-file /none", "e.service:3: /none was not found"),
         ("ExecStart=/bin/etcd --name '", "e.service:2: a quote is not closed"),
+        (
+            "Environment=\"MORE=--name 'a\"\nExecStart=/bin/etcd $MORE",
+            "e.service:3: a quote is not closed",
+        ),
         ("ExecStart=/bin/etcd --name {{ name }}", "e.service:2: this is a template"),
         ("ExecStart=/bin/start-it", "e.service:2: this starts `start-it`"),
         (

@@ -60,9 +60,16 @@ impl Directive {
     }
 
     fn words(&self) -> Result<Vec<String>, Unreadable> {
-        let unclosed = || self.place().refuse("a quote is not closed");
         // For systemd, `#` begins a comment only at the start of a line.
-        shlex::split(&self.value.replace(" #", " \\#")).map_or_else(unclosed, Ok)
+        self.split(&self.value.replace(" #", " \\#"))
+    }
+
+    /// Splits a text that this directive contains or refers to into words.
+    fn split(&self, text: &str) -> Result<Vec<String>, Unreadable> {
+        match shlex::split(text) {
+            Some(words) => Ok(words),
+            None => self.place().refuse("a quote is not closed"),
+        }
     }
 }
 
@@ -237,11 +244,10 @@ impl Reader<'_> {
         let mut unset = Vec::new();
         for word in start.words()? {
             match word.strip_prefix('$').filter(|name| assignment(&format!("{name}=")).is_some()) {
-                Some(name) => words.extend(
-                    lookup(variables, name)
-                        .and_then(|value| shlex::split(&value))
-                        .unwrap_or_default(),
-                ),
+                // A variable that is not set yields no word. Units use this for optional flags.
+                Some(name) => {
+                    words.extend(start.split(&lookup(variables, name).unwrap_or_default())?)
+                }
                 None => words.push(expand(&word, Syntax::Systemd, variables, &mut unset)),
             }
         }

@@ -107,7 +107,7 @@ impl Member {
     pub fn capacity(&self) -> Option<u64> {
         let data = self.get("data-dir")?;
         let claims = &self.container.as_ref()?.capacities;
-        claims.iter().find(|(at, _)| data.starts_with(at)).map(|(_, bytes)| *bytes)
+        claims.iter().find(|(at, _)| Path::new(&data).starts_with(at)).map(|(_, bytes)| *bytes)
     }
 
     /// The directory that a flag names, translated to its path on the host if a volume maps it.

@@ -179,3 +179,22 @@ fn an_empty_hook_discards_the_sleep_before_it() {
     });
     assert_eq!(delay, "2s");
 }
+
+#[test]
+fn a_claim_holds_only_the_paths_below_its_mount() {
+    let set = |data| {
+        format!(
+            "kind: StatefulSet\nmetadata: {{name: a}}\nspec:\n  replicas: 2\n  template:\n    \
+             spec:\n      volumes: [{{name: d, persistentVolumeClaim: {{claimName: c}}}}]\n      \
+             containers:\n      - image: etcd\n        command: [etcd, --data-dir={data}]\n        \
+             volumeMounts: [{{name: d, mountPath: /db}}]\n"
+        )
+    };
+    let problems = |data| {
+        with_files(1, &[("e", &set(data))], |request| {
+            format!("{:?}", Deployment::read(request).unwrap().problems)
+        })
+    };
+    assert_has(&problems("/db/data"), &["in the claim c"]);
+    assert!(!problems("/db-data").contains("in the claim c"));
+}

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -172,9 +173,11 @@ impl Pod<'_> {
     /// there.
     pub fn shared_claim(&self, path: &str) -> Option<&str> {
         let holds = |(mount, _): &(&Value, &Value)| {
-            path.starts_with(&plain(&mount["mountPath"])) && mount["subPathExpr"].is_null()
+            Path::new(path).starts_with(plain(&mount["mountPath"]))
+                && mount["subPathExpr"].is_null()
         };
-        self.mounts().find(holds)?.1["persistentVolumeClaim"]["claimName"].as_str()
+        let (_, volume) = self.mounts().find(holds)?;
+        volume["persistentVolumeClaim"]["claimName"].as_str()
     }
 
     /// The files that ConfigMaps provide, by their paths in the container.

@@ -379,7 +379,11 @@ impl Deployment {
             problems.push("has a key that fits none of the cipher-suites of TLS 1.2".to_owned());
         }
         let allowed = member.list("peer-cert-allowed-cn");
-        if dials && !allowed.is_empty() && !allowed.contains(&certificate.common_name) {
+        if side == "peer"
+            && dials
+            && !allowed.is_empty()
+            && !allowed.contains(&certificate.common_name)
+        {
             problems.push("has a common name that peer-cert-allowed-cn does not list".to_owned());
         }
         let distrusts = |other: &&Member| {
@@ -391,7 +395,8 @@ impl Deployment {
         let distrusting = self.members.iter().find(distrusts);
         problems.extend(distrusting.map(|distrusting| {
             format!(
-                "is signed by no authority in the peer-trusted-ca-file of {}",
+                "is signed by no authority in the {} of {}",
+                trust_flag(side),
                 distrusting.name()
             )
         }));

@@ -321,3 +321,15 @@ fn what_a_container_or_a_unit_does_to_a_member_is_named() {
         assert_has(&of_files(1, &[("e", &text_of(name).replace(old, new))]), &[expected]);
     }
 }
+
+#[test]
+fn a_certificate_for_clients_is_not_judged_by_the_flags_for_peers() {
+    let unit = "[Service]\nExecStart=/bin/etcd --name a --cert-file /a.pem --key-file /a.key \
+                --listen-client-urls https://127.0.0.1:2379 --trusted-ca-file /ca.pem \
+                --advertise-client-urls https://127.0.0.1:2379 --peer-cert-allowed-cn peer\n";
+    let own = text_of("hard-way/kubernetes.pem");
+    let other = text_of("kubeadm/pki/etcd/ca.crt");
+    let printed = of_files(1, &[("e.service", unit), ("a.pem", &own), ("ca.pem", &other)]);
+    assert_has(&printed, &["is signed by no authority in the trusted-ca-file of a"]);
+    assert!(!printed.contains("peer-cert-allowed-cn does not list"), "{printed}");
+}

@@ -1,8 +1,7 @@
 //! Lets members with old and with new certificates talk to each other during a change.
 
-use crate::Member;
+use crate::{Member, Side};
 
-const TRUST: &str = "peer-trusted-ca-file";
 /// The section of a configuration file that has the flags which begin with `peer-`.
 const SECTION: &str = "peer-transport-security";
 
@@ -11,20 +10,21 @@ impl Member {
     /// to talk to peers configured like `other`. Returns `None` if it needs no addition, or none
     /// can help.
     pub fn trusting(&self, other: &Member) -> Option<Member> {
-        if !other.has_tls("peer") {
+        if !other.has_tls(Side::Peer) {
             return None;
         }
         let mut member = self.clone();
-        let theirs = other.get(TRUST).and_then(|path| other.trusted(&path));
-        if let Some(path) = self.get(TRUST) {
+        if let Some(path) = self.get("peer-trusted-ca-file") {
             let own = member.trusted.iter_mut().find(|trusted| trusted.path == path)?;
-            let missing =
-                theirs?.authorities.iter().filter(|authority| !own.authorities.contains(authority));
-            let missing = Vec::from_iter(missing);
-            own.authorities.extend(missing.iter().copied());
-            return (!missing.is_empty()).then_some(member);
+            let mut missing = other.trusted_by(Side::Peer)?.authorities.clone();
+            missing.retain(|authority| !own.authorities.contains(authority));
+            if missing.is_empty() {
+                return None;
+            }
+            own.authorities.extend(missing);
+            return Some(member);
         }
-        if self.has_tls("peer") || self.is_on("peer-auto-tls") {
+        if self.has_tls(Side::Peer) || self.is_on("peer-auto-tls") {
             return None;
         }
         if let Some((_, own)) = &mut member.file

@@ -13,10 +13,12 @@ use x509_parser::x509::X509Name;
 
 use crate::files::{Files, KEY_BEGINS};
 use crate::formats::locate;
-use crate::stand_ins::{Certificate, Trusted};
-use crate::{Deployment, Guess, Member, Place, Problem, Remedy, Topic, Unreadable, url};
+use crate::stand_ins::{Certificate, Expiry, Side, Trusted};
+use crate::{
+    Deployment, Guess, Member, Place, Problem, Remedy, Topic, Unreadable, scenario_name, url,
+};
 
-const DAY_S: i64 = 86_400;
+pub const DAY_S: i64 = 86_400;
 
 /// The signature algorithms with SHA-1, for RSA and for ECDSA. Source: RFC 3279, section 2.2.
 const WITH_SHA1: [&str; 2] = ["1.2.840.113549.1.1.5", "1.2.840.10045.4.1"];
@@ -24,23 +26,40 @@ const WITH_SHA1: [&str; 2] = ["1.2.840.113549.1.1.5", "1.2.840.10045.4.1"];
 /// The file in which Go looks for the system's certificate authorities.
 const SYSTEM_TRUST: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-/// The flag of each certificate, the flag of its key, and whether they serve `client` or `peer`
-/// traffic.
-const PAIRS: [(&str, &str, &str); 4] = [
-    ("cert-file", "key-file", "client"),
-    ("client-cert-file", "client-key-file", "client"),
-    ("peer-cert-file", "peer-key-file", "peer"),
-    ("peer-client-cert-file", "peer-client-key-file", "peer"),
+/// The flag of each certificate, the flag of its key, and the traffic that they serve.
+const PAIRS: [(&str, &str, Side); 4] = [
+    ("cert-file", "key-file", Side::Client),
+    ("client-cert-file", "client-key-file", Side::Client),
+    ("peer-cert-file", "peer-key-file", Side::Peer),
+    ("peer-client-cert-file", "peer-client-key-file", Side::Peer),
 ];
 
-/// Identifies a certificate authority by its distinguished name and, if known, its key ID.
+/// The subject or the issuer of a certificate.
 #[derive(Clone, Debug, Default)]
-struct Identity(Vec<u8>, Option<Vec<u8>>);
+struct Identity {
+    /// The distinguished name, in DER.
+    distinguished_name: Vec<u8>,
+    /// The key identifier, if the certificate has that extension.
+    key_id: Option<Vec<u8>>,
+    /// The common name, which is empty if the distinguished name has none.
+    common_name: String,
+}
 
 impl Identity {
+    fn new(name: &X509Name<'_>) -> Identity {
+        let common_name = name.iter_common_name().find_map(|attribute| attribute.as_str().ok());
+        Identity {
+            distinguished_name: name.as_raw().to_vec(),
+            key_id: None,
+            common_name: common_name.unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// Whether both identify the same party. The key IDs count only if both are known.
     fn is(&self, other: &Identity) -> bool {
-        self.0 == other.0
-            && self.1.as_ref().zip(other.1.as_ref()).is_none_or(|(one, other)| one == other)
+        let keys_differ =
+            self.key_id.is_some() && other.key_id.is_some() && self.key_id != other.key_id;
+        self.distinguished_name == other.distinguished_name && !keys_differ
     }
 }
 
@@ -50,23 +69,15 @@ pub struct Authority {
     identity: Identity,
     /// The authority's name in the scenario.
     pub name: String,
-    /// The file with the authority's certificate, and the seconds until it expires. This is `None`
-    /// if the certificate was not read.
-    pub read: Option<(String, i64)>,
+    /// This is `None` if the authority's own certificate was not read.
+    pub expiry: Option<Expiry>,
 }
 
 /// One certificate of a file.
 struct Parsed {
-    subject: (Identity, String),
-    issuer: (Identity, String),
+    subject: Identity,
+    issuer: Identity,
     certificate: Certificate,
-}
-
-fn common_name(name: &X509Name<'_>) -> String {
-    name.iter_common_name()
-        .find_map(|attribute| attribute.as_str().ok())
-        .unwrap_or_default()
-        .to_owned()
 }
 
 /// The DNS name or IP address in a subject alternative name.
@@ -83,28 +94,32 @@ fn host_of(name: &GeneralName<'_>) -> Option<String> {
 }
 
 fn describe(x509: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
-    let named = |name: &X509Name<'_>| (Identity(name.as_raw().to_vec(), None), common_name(name));
-    let mut subject = named(x509.subject());
-    let mut issuer = named(x509.issuer());
-    let read = Some((file.to_owned(), x509.validity().not_after.timestamp() - now_s));
-    let mut certificate =
-        Certificate { common_name: subject.1.clone(), read, ..Certificate::default() };
-    certificate.has_rsa_key = x509.public_key().algorithm.algorithm == OID_PKCS1_RSAENCRYPTION;
+    let mut subject = Identity::new(x509.subject());
+    let mut issuer = Identity::new(x509.issuer());
+    let left_s = x509.validity().not_after.timestamp() - now_s;
+    let mut certificate = Certificate {
+        common_name: subject.common_name.clone(),
+        expiry: Some(Expiry { file: file.to_owned(), left_s }),
+        has_rsa_key: x509.public_key().algorithm.algorithm == OID_PKCS1_RSAENCRYPTION,
+        ..Certificate::default()
+    };
     // SHA-1 is harmless in a root certificate, because Go does not verify a root's own signature.
     let is_weak = WITH_SHA1.contains(&&*x509.signature_algorithm.algorithm.to_id_string())
         && x509.subject() != x509.issuer();
     certificate.flaw = is_weak.then_some("is signed with SHA-1, which Go refuses since 1.18");
     for extension in x509.extensions() {
         match extension.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(id) => subject.0.1 = Some(id.0.to_vec()),
+            ParsedExtension::SubjectKeyIdentifier(id) => subject.key_id = Some(id.0.to_vec()),
             ParsedExtension::AuthorityKeyIdentifier(id) => {
-                issuer.0.1 = id.key_identifier.as_ref().map(|id| id.0.to_vec());
+                issuer.key_id = id.key_identifier.as_ref().map(|id| id.0.to_vec());
             }
             ParsedExtension::ExtendedKeyUsage(usage) if !usage.any => {
-                let usages = [(usage.server_auth, "server"), (usage.client_auth, "client")];
-                certificate
-                    .usages
-                    .extend(usages.iter().filter(|(is_set, _)| *is_set).map(|(_, usage)| *usage));
+                if usage.server_auth {
+                    certificate.usages.push("server");
+                }
+                if usage.client_auth {
+                    certificate.usages.push("client");
+                }
             }
             ParsedExtension::SubjectAlternativeName(names) => {
                 certificate.names.extend(names.general_names.iter().filter_map(host_of));
@@ -135,18 +150,16 @@ fn parse(
     }
     let mut all = Vec::new();
     for pem in Pem::iter_from_buffer(text.text.as_bytes()) {
-        let described = pem
-            .ok()
-            .and_then(|block| Some(describe(&block.parse_x509().ok()?, &text.at(0).file, now_s)));
-        let begins = (1..)
-            .zip(text.text.lines())
-            .filter(|(_, line)| line.starts_with("-----BEGIN"))
-            .nth(all.len());
-        let malformed = || {
-            text.at(begins.map_or(0, |(number, _)| number))
-                .refuse("this PEM block is not a valid X.509 certificate")
-        };
-        all.push(described.map_or_else(malformed, Ok)?);
+        if let Ok(block) = &pem
+            && let Ok(x509) = block.parse_x509()
+        {
+            all.push(describe(&x509, &text.at(0).file, now_s));
+            continue;
+        }
+        let mut headers =
+            (1..).zip(text.text.lines()).filter(|(_, line)| line.starts_with("-----BEGIN"));
+        let line = headers.nth(all.len()).map_or(0, |(number, _)| number);
+        return text.at(line).refuse("this PEM block is not a valid X.509 certificate");
     }
     // Reading stops at a private key, so a file that has one may still have a certificate after it.
     if all.is_empty() && !has_key {
@@ -158,20 +171,17 @@ fn parse(
 }
 
 /// Returns the index of an authority in `all`, and adds the authority if it is new.
-fn authority(all: &mut Vec<Authority>, (identity, name): &(Identity, String)) -> usize {
-    all.iter().position(|known| known.identity.is(identity)).unwrap_or_else(|| {
-        let plain = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-        let mut name = if plain.is_empty() { "ca".to_owned() } else { plain };
-        if all.iter().any(|known| known.name == name) {
-            name += &format!("-{}", all.len() + 1);
-        }
-        all.push(Authority { identity: identity.clone(), name, read: None });
-        all.len() - 1
-    })
-}
-
-fn trust_flag(side: &str) -> &'static str {
-    if side == "peer" { "peer-trusted-ca-file" } else { "trusted-ca-file" }
+fn authority(all: &mut Vec<Authority>, identity: &Identity) -> usize {
+    if let Some(index) = all.iter().position(|known| known.identity.is(identity)) {
+        return index;
+    }
+    let plain = scenario_name(&identity.common_name);
+    let mut name = if plain.is_empty() { "ca".to_owned() } else { plain };
+    if all.iter().any(|known| known.name == name) {
+        name += &format!("-{}", all.len() + 1);
+    }
+    all.push(Authority { identity: identity.clone(), name, expiry: None });
+    all.len() - 1
 }
 
 /// Reads the certificates and trusted authorities of all members. Files that are not found are
@@ -179,12 +189,12 @@ fn trust_flag(side: &str) -> &'static str {
 pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Result<(), Unreadable> {
     let Deployment { members, authorities, .. } = deployment;
     for member in members.iter_mut() {
-        for flag in ["client", "peer"].map(trust_flag) {
-            let mut trusted =
-                Trusted { path: member.get(flag).unwrap_or_default(), ..Trusted::default() };
+        for flag in ["trusted-ca-file", "peer-trusted-ca-file"] {
+            let Some(path) = member.get(flag) else { continue };
+            let mut trusted = Trusted { path, authorities: Vec::new() };
             for Parsed { subject, certificate, .. } in parse(files, member, flag, now_s)? {
                 let index = authority(authorities, &subject);
-                authorities[index].read = certificate.read;
+                authorities[index].expiry = certificate.expiry;
                 trusted.authorities.push(index);
             }
             if !trusted.authorities.is_empty() && member.trusted(&trusted.path).is_none() {
@@ -203,20 +213,20 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
             // The stand-in is signed directly by the first trusted authority in its chain.
             let mut ancestors = chain.iter().flat_map(|parsed| [&parsed.subject, &parsed.issuer]);
             let known = ancestors
-                .find(|ancestor| authorities.iter().any(|known| known.identity.is(&ancestor.0)));
+                .find(|ancestor| authorities.iter().any(|known| known.identity.is(ancestor)));
             let issuer = authority(authorities, known.unwrap_or(&leaf.issuer));
-            let read = chain.iter().filter_map(|parsed| parsed.certificate.read.clone()).min();
+            let expiries = chain.iter().filter_map(|parsed| parsed.certificate.expiry.clone());
             let key_path = member.get(key).unwrap_or_else(|| "/unused.key".to_owned());
-            let is_reversed = chain[1..].iter().any(|parsed| {
-                parsed.issuer.0.is(&leaf.subject.0) && !parsed.subject.0.is(&leaf.subject.0)
-            });
+            let is_reversed = chain[1..]
+                .iter()
+                .any(|parsed| parsed.issuer.is(&leaf.subject) && !parsed.subject.is(&leaf.subject));
             let reversed = is_reversed.then_some("must come before those of its authorities");
             member.certificates.push(Certificate {
                 flaw: reversed.or(chain.iter().find_map(|parsed| parsed.certificate.flaw)),
                 path,
                 key_path,
                 issuer,
-                read,
+                expiry: expiries.min_by_key(|expiry| expiry.left_s),
                 ..leaf.certificate.clone()
             });
         }
@@ -236,12 +246,13 @@ pub fn assume_missing(deployment: &mut Deployment) {
             else {
                 continue;
             };
-            let trusted = member
-                .get(trust_flag(side))
-                .and_then(|path| member.trusted(&path).map(|trusted| trusted.authorities[0]));
-            let issuer = trusted.unwrap_or_else(|| {
-                authority(authorities, &(Identity::default(), "assumed-ca".into()))
-            });
+            let issuer = match member.trusted_by(side) {
+                Some(trusted) => trusted.authorities[0],
+                None => authority(
+                    authorities,
+                    &Identity { common_name: "assumed-ca".into(), ..Identity::default() },
+                ),
+            };
             let mut names = BTreeSet::from_iter(member.hosts());
             names.remove("0.0.0.0");
             names.extend(member.addresses.iter().map(ToString::to_string));
@@ -262,21 +273,21 @@ pub fn assume_missing(deployment: &mut Deployment) {
     }
     let all = members.iter().flat_map(|member| &member.certificates);
     let issuers = Vec::from_iter(BTreeSet::from_iter(all.map(|certificate| certificate.issuer)));
-    for member in members.iter_mut().filter(|_| !issuers.is_empty()) {
-        for side in ["client", "peer"] {
-            let system = (side == "peer" && member.certificate("peer-cert-file").is_some())
-                .then(|| SYSTEM_TRUST.to_owned());
-            if let Some(path) = member
-                .get(trust_flag(side))
-                .or(system)
-                .filter(|path| member.trusted(path).is_none())
-            {
+    for member in members.iter_mut() {
+        let mut peer_trust = member.get("peer-trusted-ca-file");
+        if member.certificate("peer-cert-file").is_some() {
+            peer_trust.get_or_insert(SYSTEM_TRUST.to_owned());
+        }
+        for path in [member.get("trusted-ca-file"), peer_trust].into_iter().flatten() {
+            if !issuers.is_empty() && member.trusted(&path).is_none() {
                 assumed.insert(path.clone());
                 member.trusted.push(Trusted { path, authorities: issuers.clone() });
             }
         }
     }
-    guesses.extend(members.iter().find_map(Member::reverse_lookup).filter(|_| members.len() > 1));
+    if members.len() > 1 {
+        guesses.extend(members.iter().find_map(Member::reverse_lookup));
+    }
     if members.iter().any(|member| !member.in_use().is_empty()) && !assumed.is_empty() {
         let files = Vec::from_iter(assumed).join(", ");
         let what = format!(
@@ -295,8 +306,13 @@ impl Member {
         self.certificates.iter().find(|certificate| certificate.path == path)
     }
 
-    pub(crate) fn trusted(&self, path: &str) -> Option<&Trusted> {
+    fn trusted(&self, path: &str) -> Option<&Trusted> {
         self.trusted.iter().find(|trusted| trusted.path == path)
+    }
+
+    /// The authorities in the member's `trusted-ca-file` or `peer-trusted-ca-file`.
+    pub(crate) fn trusted_by(&self, side: Side) -> Option<&Trusted> {
+        self.trusted(&self.get(&side.flag("trusted-ca-file"))?)
     }
 }
 
@@ -311,9 +327,12 @@ impl Deployment {
     pub fn first_expiry(&self) -> Option<(String, i64)> {
         let used = self.members.iter().flat_map(Member::in_use).map(|(_, certificate)| certificate);
         let all = used
-            .flat_map(|certificate| [&certificate.read, &self.authorities[certificate.issuer].read])
+            .flat_map(|certificate| {
+                [&certificate.expiry, &self.authorities[certificate.issuer].expiry]
+            })
             .flatten();
-        all.min_by_key(|(_, left)| *left).map(|(file, left)| (file.clone(), left.div_euclid(DAY_S)))
+        let first = all.min_by_key(|expiry| expiry.left_s)?;
+        Some((first.file.clone(), first.left_s.div_euclid(DAY_S)))
     }
 
     /// Finds the problems of the certificates that were read.
@@ -328,7 +347,7 @@ impl Deployment {
         let said = |what: &str| format!("This certificate {what}.");
         for member in &self.members {
             for (side, certificate) in member.in_use() {
-                let Some((file, _)) = &certificate.read else { continue };
+                let Some(Expiry { file, .. }) = &certificate.expiry else { continue };
                 let place = Place { file: file.clone(), line: 0 };
                 match certificate.flaw {
                     Some(flaw) => problems.push(place.reject(said(flaw), reissue(file))),
@@ -340,66 +359,63 @@ impl Deployment {
                 }
             }
         }
-        let expired = self.first_expiry().filter(|(_, days)| *days < 0);
-        problems.extend(expired.map(|(file, _)| {
-            Place { file: file.clone(), line: 0 }.warn(said("has expired"), reissue(&file))
-        }));
+        if let Some((file, ..0)) = self.first_expiry() {
+            let remedy = reissue(&file);
+            problems.push(Place { file, line: 0 }.warn(said("has expired"), remedy));
+        }
         problems.sort();
         problems
     }
 
-    /// Finds the flaws of a certificate that a member presents on its `client` or `peer` port. Each
-    /// is the predicate of a sentence about the certificate.
-    fn problems(&self, member: &Member, side: &str, certificate: &Certificate) -> Vec<String> {
-        let flag =
-            if side == "peer" { "initial-advertise-peer-urls" } else { "advertise-client-urls" };
-        let urls = member.list(flag).into_iter().filter(|address| address.starts_with("https:"));
-        let unnamed = urls.filter(|address| {
-            url::host(address) != "0.0.0.0" && !certificate.covers(url::host(address))
-        });
-        let mut problems: Vec<String> =
-            unnamed.map(|url| format!("has no alternative name for {url}")).collect();
-        let dials = match side {
-            "peer" => self.members.len() > 1 && member.get("peer-client-cert-file").is_none(),
-            // etcd's JSON gateway connects to its own member, and presents the server's
-            // certificate.
-            _ => {
-                member.get("trusted-ca-file").is_some() && member.get("client-cert-file").is_none()
+    /// Finds the flaws of a certificate that a member presents as a server. Each is the predicate of
+    /// a sentence about the certificate.
+    fn problems(&self, member: &Member, side: Side, certificate: &Certificate) -> Vec<String> {
+        let (advertised, connects) = match side {
+            Side::Peer => (member.peer_urls(), self.members.len() > 1),
+            // etcd's JSON gateway connects to its own member.
+            Side::Client => {
+                (member.list("advertise-client-urls"), member.get("trusted-ca-file").is_some())
             }
         };
-        let needed = ["server"].into_iter().chain(dials.then_some("client"));
-        let lacking = needed
-            .filter(|usage| !certificate.usages.is_empty() && !certificate.usages.contains(usage));
-        problems.extend(lacking.map(|usage| format!("lacks the extended key usage for a {usage}")));
+        // Without a separate client certificate, the member presents this one when it connects.
+        let dials = connects && member.get(&side.flag("client-cert-file")).is_none();
+        let mut problems = Vec::new();
+        for url in advertised {
+            let host = url::host(&url);
+            if url.starts_with("https:") && host != "0.0.0.0" && !certificate.covers(host) {
+                problems.push(format!("has no alternative name for {url}"));
+            }
+        }
+        for usage in ["server"].into_iter().chain(dials.then_some("client")) {
+            if !certificate.usages.is_empty() && !certificate.usages.contains(&usage) {
+                problems.push(format!("lacks the extended key usage for a {usage}"));
+            }
+        }
         let key = if certificate.has_rsa_key { "_RSA_" } else { "_ECDSA_" };
-        let suites = member
-            .get("cipher-suites")
-            .filter(|suites| suites.contains("_WITH_") && !suites.contains(key));
-        if suites.is_some() {
+        // Only the suites up to TLS 1.2 have `_WITH_` in their names, and depend on the key's type.
+        if let Some(suites) = member.get("cipher-suites")
+            && suites.contains("_WITH_")
+            && !suites.contains(key)
+        {
             problems.push("has a key that fits none of the cipher-suites of TLS 1.2".to_owned());
         }
+        if !dials {
+            return problems;
+        }
         let allowed = member.list("peer-cert-allowed-cn");
-        if side == "peer"
-            && dials
-            && !allowed.is_empty()
-            && !allowed.contains(&certificate.common_name)
+        if side == Side::Peer && !allowed.is_empty() && !allowed.contains(&certificate.common_name)
         {
             problems.push("has a common name that peer-cert-allowed-cn does not list".to_owned());
         }
         let distrusts = |other: &&Member| {
-            let trusted =
-                other.get(trust_flag(side)).and_then(|path| other.trusted(&path).cloned());
-            dials
-                && trusted.is_some_and(|trusted| !trusted.authorities.contains(&certificate.issuer))
+            other
+                .trusted_by(side)
+                .is_some_and(|trusted| !trusted.authorities.contains(&certificate.issuer))
         };
-        let distrusting = self.members.iter().find(distrusts);
-        problems.extend(distrusting.map(|distrusting| {
-            format!(
-                "is signed by no authority in the {} of {}",
-                trust_flag(side),
-                distrusting.name()
-            )
-        }));
+        if let Some(other) = self.members.iter().find(distrusts) {
+            let flag = side.flag("trusted-ca-file");
+            problems.push(format!("is signed by no authority in the {flag} of {}", other.name()));
+        }
         problems
     }
 }
@@ -415,7 +431,7 @@ impl Member {
         let skips = self.is_on("peer-skip-client-san-verification")
             || self.is_on("experimental-peer-skip-client-san-verification");
         let has_wildcard = certificate.names.iter().any(|name| name.starts_with("*."));
-        let needs_it = self.has_tls("peer")
+        let needs_it = self.has_tls(Side::Peer)
             && has_wildcard
             && !skips
             && !own.any(|host| certificate.names.contains(&host));
@@ -428,13 +444,12 @@ impl Member {
         })
     }
 
-    /// The certificates that the member presents as a server, each with its port: `client` or
-    /// `peer`.
-    fn in_use(&self) -> Vec<(&'static str, &Certificate)> {
-        let sides = [("client", "cert-file"), ("peer", "peer-cert-file")].into_iter();
-        sides
-            .filter(|(side, _)| self.has_tls(side))
-            .filter_map(|(side, flag)| Some((side, self.certificate(flag)?)))
+    /// The certificates that the member presents as a server.
+    fn in_use(&self) -> Vec<(Side, &Certificate)> {
+        [Side::Client, Side::Peer]
+            .into_iter()
+            .filter(|side| self.has_tls(*side))
+            .filter_map(|side| Some((side, self.certificate(&side.flag("cert-file"))?)))
             .collect()
     }
 }

@@ -47,6 +47,7 @@ pub use self::formats::RUNNING;
 pub use self::launcher::{Launcher, LauncherKind, Probe};
 pub use self::member::Member;
 pub use self::setting::{Origin, Setting, Source};
+pub use self::stand_ins::Side;
 
 /// A line of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -210,6 +211,11 @@ impl Deployment {
         changed.members.iter_mut().for_each(change);
         changed
     }
+}
+
+/// Replaces the characters that a name in a scenario cannot have with dashes.
+fn scenario_name(name: &str) -> String {
+    name.replace(|character: char| !character.is_ascii_alphanumeric(), "-")
 }
 
 /// Calls `visit` on every string within a JSON value.

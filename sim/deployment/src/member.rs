@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use crate::access::Access;
 use crate::container::{Container, Volatile};
 use crate::files::Text;
-use crate::stand_ins::{Certificate, Trusted};
+use crate::stand_ins::{Certificate, Side, Trusted};
 use crate::{Edit, Launcher, Origin, Place, Setting, Source, for_each_string, url};
 
 /// The settings that are equal for all members. They stay unchanged when one member is derived from
@@ -264,9 +264,10 @@ impl Member {
         urls.iter().all(|address| address.starts_with("unix") || url::has_loopback_host(address))
     }
 
-    /// Whether the member uses TLS on a port. `side` is `client` or `peer`.
-    pub fn has_tls(&self, side: &str) -> bool {
-        self.list(&format!("listen-{side}-urls")).iter().any(|url| url.starts_with("https:"))
+    /// Whether the member uses TLS for one kind of traffic.
+    pub fn has_tls(&self, side: Side) -> bool {
+        let flag = if side == Side::Peer { "listen-peer-urls" } else { "listen-client-urls" };
+        self.list(flag).iter().any(|url| url.starts_with("https:"))
     }
 
     /// The entries of the member's `initial-cluster`, as (name, first peer URL).

@@ -8,24 +8,32 @@ use detsim_language::ast::Flag;
 use detsim_language::flags::host_name;
 use detsim_language::value::{quoted, quoted_if_needed, show_duration};
 
-use crate::{Deployment, Member, initial_cluster};
+use crate::certificates::DAY_S;
+use crate::stand_ins::Expiry;
+use crate::{Deployment, Member, Side, initial_cluster, scenario_name};
 
 /// A line of `flags` ends at about this column.
 const WIDTH: usize = 100;
 
-const STATE: &str = "initial-cluster-state";
-const LISTED: &str = "initial-cluster";
+const HOUR_S: i64 = 3_600;
+
+/// Longer lifetimes are cut to this one. A duration in nanoseconds holds only 584 years, and some
+/// certificates are valid for longer.
+const LIFETIME_MAX_S: i64 = 200 * 365 * DAY_S;
+
+/// The longest host name that Linux accepts, in bytes. Source: gethostname(2).
+const HOST_NAME_MAX: usize = 64;
 
 /// Formats the argument `expires=` of a certificate that was read. The remaining time is rounded
 /// down to whole days, or to whole hours if it is less than a day.
-fn expires(read: Option<&(String, i64)>) -> String {
-    let Some((_, left)) = read else { return String::new() };
-    // A duration in nanoseconds holds only 584 years, and some certificates are valid for longer.
-    let left = (*left).clamp(0, 200 * 365 * 86_400) as u64;
-    let unit = [86_400, 3_600].into_iter().find(|unit| left >= *unit).unwrap_or(1);
-    format!(" expires={}", show_duration(Duration::from_secs(left / unit * unit)))
+fn expires(expiry: Option<&Expiry>) -> String {
+    let Some(expiry) = expiry else { return String::new() };
+    let left = expiry.left_s.clamp(0, LIFETIME_MAX_S);
+    let unit = [DAY_S, HOUR_S].into_iter().find(|unit| left >= *unit).unwrap_or(1);
+    format!(" expires={}", show_duration(Duration::from_secs((left - left % unit) as u64)))
 }
 
+/// Formats flags as `flags` statements, with as many on a line as fit.
 fn flag_lines(host: &str, flags: impl IntoIterator<Item = (String, String)>) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for flag in flags.into_iter().map(|(name, value)| Flag::new(&name, &value).to_string()) {
@@ -48,7 +56,9 @@ impl Member {
             before.clear();
         }
         lines.extend(flag_lines(host, after.into_iter().filter(|flag| !before.contains(flag))));
-        if let Some(path) = to.file_path().filter(|_| self.file_text() != to.file_text()) {
+        if let Some(path) = to.file_path()
+            && self.file_text() != to.file_text()
+        {
             lines.push(format!(
                 "file {host} {} text={}",
                 quoted_if_needed(&path),
@@ -79,10 +89,7 @@ impl Deployment {
     /// The members' names in a scenario. These are their own names if the language allows all of
     /// them, and otherwise `n1`, `n2` and so on.
     pub fn names(&self) -> Vec<String> {
-        let plain = |member: &Member| {
-            member.name().replace(|character: char| !character.is_ascii_alphanumeric(), "-")
-        };
-        let own = Vec::from_iter(self.members.iter().map(plain));
+        let own = Vec::from_iter(self.members.iter().map(|member| scenario_name(&member.name())));
         match detsim_language::parse(
             "",
             &format!("cluster {}\nstart all", own.join(" ")),
@@ -127,18 +134,24 @@ impl Deployment {
     /// The statements that declare the certificate authorities. If this deployment replaces
     /// another, the other's authorities come first.
     pub fn authorities(&self) -> Vec<String> {
-        let all = self.authorities.iter();
-        all.map(|authority| {
-            format!("authority {}{}", authority.name, expires(authority.read.as_ref()))
-        })
-        .collect()
+        self.authorities
+            .iter()
+            .map(|authority| {
+                format!("authority {}{}", authority.name, expires(authority.expiry.as_ref()))
+            })
+            .collect()
     }
 
     /// The statements that give a host without flags the addresses, settings and files of a member.
     pub fn host(&self, host: &str, member: &Member) -> Vec<String> {
         let addresses: Vec<String> = member.addresses.iter().map(ToString::to_string).collect();
-        let name: String =
-            member.hostname.clone().unwrap_or_else(|| member.name()).chars().take(64).collect();
+        let name: String = member
+            .hostname
+            .clone()
+            .unwrap_or_else(|| member.name())
+            .chars()
+            .take(HOST_NAME_MAX)
+            .collect();
         let mut lines = vec![format!(
             "host {host} address={} hostname={}",
             addresses.join(","),
@@ -171,7 +184,7 @@ impl Deployment {
                 format!(" usages={}", certificate.usages.join(","))
             };
             let by = &self.authorities[certificate.issuer].name;
-            let expires = expires(certificate.read.as_ref());
+            let expires = expires(certificate.expiry.as_ref());
             lines.push(format!(
                 "certificate {host} file={path} key={key} by={by} cn={cn} \
                  names={names}{usages}{expires}"
@@ -179,16 +192,17 @@ impl Deployment {
         }
         for trusted in &member.trusted {
             let path = quoted_if_needed(&trusted.path);
-            let names = self.named(trusted.authorities.iter().copied());
+            let names = self.named(&trusted.authorities);
             lines.push(format!("trust {host} file={path} authorities={names}"));
         }
         lines
     }
 
-    fn named(&self, authorities: impl Iterator<Item = usize>) -> String {
+    /// The distinct names of the authorities with these indices, separated by commas.
+    fn named(&self, authorities: &[usize]) -> String {
         let names = BTreeSet::from_iter(authorities)
             .into_iter()
-            .map(|index| &*self.authorities[index].name);
+            .map(|index| &*self.authorities[*index].name);
         names.collect::<Vec<&str>>().join(",")
     }
 
@@ -196,12 +210,12 @@ impl Deployment {
     /// certificates, and present a certificate for the user `root` if the members require one.
     pub fn clients(&self) -> Vec<String> {
         let secured: Vec<&Member> =
-            self.members.iter().filter(|member| member.has_tls("client")).collect();
+            self.members.iter().filter(|member| member.has_tls(Side::Client)).collect();
         let Some(first) = secured.first() else { return Vec::new() };
         let mut lines = Vec::new();
-        if let Some(trusted) = first.get("trusted-ca-file").and_then(|path| first.trusted(&path)) {
+        if let Some(trusted) = first.trusted_by(Side::Client) {
             let current = |authority: &&usize| {
-                self.authorities[**authority].read.as_ref().is_none_or(|read| read.1 > 0)
+                self.authorities[**authority].expiry.as_ref().is_none_or(|expiry| expiry.left_s > 0)
             };
             let by = trusted.authorities.iter().find(current).unwrap_or(&trusted.authorities[0]);
             let names = quoted_if_needed(&first.list("client-cert-allowed-hostname").join(","));
@@ -212,9 +226,9 @@ impl Deployment {
         }
         let issuers: Option<Vec<usize>> =
             secured.iter().map(|member| Some(member.certificate("cert-file")?.issuer)).collect();
-        lines.extend(
-            issuers.map(|all| format!("trust clients authorities={}", self.named(all.into_iter()))),
-        );
+        if let Some(issuers) = issuers {
+            lines.push(format!("trust clients authorities={}", self.named(&issuers)));
+        }
         lines
     }
 
@@ -224,10 +238,10 @@ impl Deployment {
         let founders = self.founders();
         let size = founders.max(index + 1);
         if member.joins() && member.listed().len() != size {
-            member.set(LISTED, &initial_cluster(&self.members[..size]));
+            member.set("initial-cluster", &initial_cluster(&self.members[..size]));
         }
         if member.joins() && index < founders {
-            member.set(STATE, "new");
+            member.set("initial-cluster-state", "new");
         }
         member
     }
@@ -252,9 +266,12 @@ impl Deployment {
         for (index, (host, member)) in self.hosts().enumerate() {
             lines.extend(member.change_to(&host, &self.at_first(index)));
             undone.extend(self.at_first(index).change_to(&host, member));
-            // etcd accepts a new member only after it has heard from all others for five seconds.
             if index >= founders {
-                lines.extend((index > 1).then(|| "wait 6s".to_owned()));
+                // etcd accepts a new member only after it has heard from all others for five
+                // seconds. The first member has no others to wait for.
+                if index > 1 {
+                    lines.push("wait 6s".to_owned());
+                }
                 lines.push(format!("member-add {host} via=leader\nwait 1s"));
             }
             started.push(host);

@@ -406,8 +406,9 @@ impl<'a> Subject<'a> {
 
     /// Whether the clients can use a cluster that is restored from the backup.
     pub fn can_log_in(&self) -> bool {
-        let by_certificate =
-            |member: &Member| member.has_tls("client") && member.is_on("client-cert-auth");
+        let by_certificate = |member: &Member| {
+            member.has_tls(detsim_deployment::Side::Client) && member.is_on("client-cert-auth")
+        };
         self.backup.is_none_or(|backup| !backup.held.is_guarded)
             || self.deployment.members.iter().all(by_certificate)
     }

@@ -16,8 +16,13 @@ pub struct Access {
     pub directories: Vec<(PathBuf, Option<ReadOnly>)>,
 }
 
-/// The name and place of a setting that makes a directory read-only.
-pub type ReadOnly = (&'static str, Place);
+/// A setting that makes a directory read-only.
+#[derive(Clone, Debug)]
+pub struct ReadOnly {
+    /// The setting's name, or a phrase such as `a read-only mount`.
+    pub setting: &'static str,
+    pub place: Place,
+}
 
 impl Access {
     /// The access rules of a container. `root` is the setting that makes its root file system
@@ -40,6 +45,7 @@ impl Access {
     /// The setting that makes an absolute path read-only, or `None` if the path is writable.
     pub fn denial(&self, path: &Path) -> Option<&ReadOnly> {
         let holding = self.directories.iter().filter(|(directory, _)| path.starts_with(directory));
-        holding.max_by_key(|(directory, _)| directory.components().count())?.1.as_ref()
+        let (_, denial) = holding.max_by_key(|(directory, _)| directory.components().count())?;
+        denial.as_ref()
     }
 }

@@ -5,11 +5,13 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use detsim_record::Located;
 
-use crate::{Deployment, Guess, Member, Topic, Unreadable, url};
+use crate::container::Published;
+use crate::{Deployment, Guess, Member, Topic, Unreadable, distinct, url};
 
 /// A cipher suite of TLS 1.2 that works with the Ed25519 keys of stand-in certificates.
 const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
 
+/// The flags from which the URLs of Unix sockets and of IPv6 are dropped.
 const LISTENING: [&str; 5] = [
     "listen-peer-urls",
     "listen-client-urls",
@@ -18,87 +20,33 @@ const LISTENING: [&str; 5] = [
     "advertise-client-urls",
 ];
 
-const FOR_LOGS: &str = "detsim must be able to read the log";
-
-/// A flag, a function that returns a replacement for an unsupported value, and the reason for the
-/// replacement. An empty replacement removes the flag.
-type Rule = (&'static str, fn(&str) -> Option<String>, &'static str);
-
-const RULES: &[Rule] = &[
-    (
-        "log-outputs",
-        |value| (!["default", "stderr", "stdout"].contains(&value)).then(|| "stderr".into()),
-        FOR_LOGS,
-    ),
-    ("enable-log-rotation", |value| (value != "false").then(String::new), FOR_LOGS),
-    ("log-format", |value| (value == "console").then(|| "json".into()), FOR_LOGS),
-    (
-        "log-level",
-        |value| {
-            ["debug", "warn", "error", "panic", "fatal"].contains(&value).then(|| "info".into())
-        },
-        FOR_LOGS,
-    ),
-    (
-        "auth-token",
-        |value| value.starts_with("jwt").then(|| "simple".into()),
-        "detsim does not read the keys for JWT",
-    ),
-    (
-        "client-crl-file",
-        |_| Some(String::new()),
-        "the list does not apply to detsim's stand-in certificates",
-    ),
-    (
-        "peer-crl-file",
-        |_| Some(String::new()),
-        "the list does not apply to detsim's stand-in certificates",
-    ),
-    (
-        "cipher-suites",
-        |value| (!value.contains("ECDSA")).then(|| format!("{value},{SUITE}")),
-        "stand-in certificates have no RSA keys",
-    ),
-];
-
 /// Adapts all members to the sandbox, and records each change. Fails if a member uses discovery.
 pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, changes, guesses, .. } = deployment;
-    for member in members.iter_mut() {
-        let is_discovery =
-            |flag: &str| ["discovery", "discovery-srv", "discovery-token"].contains(&flag);
-        if let Some(setting) = member
-            .written()
-            .iter()
-            .find(|setting| is_discovery(&setting.flag()) && !setting.value.is_empty())
-        {
-            return setting
-                .place
-                .refuse("detsim has no discovery service: list the members in initial-cluster");
+    for member in members {
+        for setting in member.written() {
+            let is_discovery =
+                ["discovery", "discovery-srv", "discovery-token"].contains(&&*setting.flag());
+            if is_discovery && !setting.value.is_empty() {
+                return setting.place.refuse(
+                    "detsim has no discovery service: list the members in initial-cluster",
+                );
+            }
         }
         use_host_paths(member);
         use_published_ports(member, changes);
-        for (flag, rule, why) in RULES {
-            if let Some(value) = member.get(flag).and_then(|value| rule(&value)) {
-                let what = change(member, flag, &value, why);
-                if *why == FOR_LOGS {
-                    changes.push(what.to_string());
-                } else {
-                    guesses.push(Guess::new(Topic::Host, what, "Try that setting on one member."));
-                }
-            }
+        make_log_readable(member, changes);
+        for what in use_stand_in_keys(member) {
+            guesses.push(Guess::new(Topic::Host, what, "Try that setting on one member."));
         }
     }
     replace_ipv6(deployment);
+    let is_tcp =
+        |url: &String| !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err();
     for member in &mut deployment.members {
         for flag in LISTENING {
-            let mut seen = BTreeSet::new();
             let given = member.list(flag);
-            let is_tcp = |url: &&String| {
-                !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err()
-            };
-            let kept: Vec<String> =
-                given.iter().filter(|url| is_tcp(url) && seen.insert(*url)).cloned().collect();
+            let kept = distinct(given.iter().cloned().filter(is_tcp));
             if kept.len() < given.len() {
                 let what =
                     change(member, flag, &kept.join(","), "the sandbox has only TCP over IPv4");
@@ -111,12 +59,66 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     Ok(())
 }
 
+/// Makes a member log JSON at the level `info` to a standard stream.
+fn make_log_readable(member: &mut Member, changes: &mut Vec<String>) {
+    for flag in ["log-outputs", "enable-log-rotation", "log-format", "log-level"] {
+        let Some(value) = member.get(flag) else { continue };
+        let replacement = match (flag, value.as_str()) {
+            ("log-outputs", "default" | "stderr" | "stdout") => continue,
+            ("log-outputs", _) => "stderr",
+            ("enable-log-rotation", value) if value != "false" => "",
+            ("log-format", "console") => "json",
+            ("log-level", "debug" | "warn" | "error" | "panic" | "fatal") => "info",
+            _ => continue,
+        };
+        changes.push(
+            change(member, flag, replacement, "detsim must be able to read the log").to_string(),
+        );
+    }
+}
+
+/// Changes the settings that depend on the user's own keys, and returns a report of each change.
+fn use_stand_in_keys(member: &mut Member) -> Vec<Located> {
+    let mut reports = Vec::new();
+    if member.get("auth-token").is_some_and(|kind| kind.starts_with("jwt")) {
+        reports.push(change(
+            member,
+            "auth-token",
+            "simple",
+            "detsim does not read the keys for JWT",
+        ));
+    }
+    for flag in ["client-crl-file", "peer-crl-file"] {
+        if member.get(flag).is_some() {
+            reports.push(change(
+                member,
+                flag,
+                "",
+                "the list does not apply to detsim's stand-in certificates",
+            ));
+        }
+    }
+    if let Some(suites) = member.get("cipher-suites")
+        && !suites.contains("ECDSA")
+    {
+        let extended = format!("{suites},{SUITE}");
+        reports.push(change(
+            member,
+            "cipher-suites",
+            &extended,
+            "stand-in certificates have no RSA keys",
+        ));
+    }
+    reports
+}
+
 /// Replaces the container's paths of the data and the WAL with the host's paths. The sandbox has no
 /// containers, and an operator's scripts expect the data at the host's paths.
 pub fn use_host_paths(member: &mut Member) {
     for flag in ["data-dir", "wal-dir"] {
-        let source = member.get(flag).and_then(|path| member.container.as_ref()?.source_of(&path));
-        if let Some(source) = source.filter(|source| source.is_absolute()) {
+        if let Some(source) = member.mounted_from(flag)
+            && source.is_absolute()
+        {
             member.set(flag, &source.to_string_lossy());
         }
     }
@@ -125,12 +127,8 @@ pub fn use_host_paths(member: &mut Member) {
 /// The sandbox does not forward ports. If a member advertises a port that its container publishes
 /// under another number, this makes the member listen on the advertised port too.
 fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
-    for (outer, inner) in member
-        .container
-        .iter()
-        .flat_map(|container| container.published.clone())
-        .collect::<Vec<_>>()
-    {
+    let Some(container) = &member.container else { return };
+    for Published { outer, inner } in container.published.clone() {
         for (advertised, flag) in [
             ("initial-advertise-peer-urls", "listen-peer-urls"),
             ("advertise-client-urls", "listen-client-urls"),
@@ -181,19 +179,24 @@ fn free_address(deployment: &Deployment) -> Ipv4Addr {
         .expect("a cluster has few addresses")
 }
 
+/// Replaces each IPv6 address in the members' settings with an IPv4 address of the same kind.
 fn replace_ipv6(deployment: &mut Deployment) {
     let hosts = deployment.members.iter().flat_map(Member::hosts);
     for host in BTreeSet::from_iter(hosts.filter(|host| host.parse::<Ipv6Addr>().is_ok())) {
-        let address = match url::is_routable(&host) {
-            true => free_address(deployment),
-            false if url::is_loopback(&host) => Ipv4Addr::LOCALHOST,
-            false => Ipv4Addr::UNSPECIFIED,
+        let address = if url::is_routable(&host) {
+            free_address(deployment)
+        } else if url::is_loopback(&host) {
+            Ipv4Addr::LOCALHOST
+        } else {
+            Ipv4Addr::UNSPECIFIED
         };
-        let pairs = [format!("[{host}]"), host.clone()].map(|old| (old, address.to_string()));
+        let mut pairs = vec![(format!("[{host}]"), address.to_string())];
         // Replace an unbracketed host only if it is routable: `::` and `::1` also occur within
         // other addresses.
-        let pairs = &pairs[..if url::is_routable(&host) { 2 } else { 1 }];
-        deployment.members.iter_mut().for_each(|member| member.replace(pairs, true));
+        if url::is_routable(&host) {
+            pairs.push((host.clone(), address.to_string()));
+        }
+        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, true));
         deployment
             .changes
             .push(format!("{host} is replaced by {address}, because the sandbox has no IPv6."));
@@ -242,11 +245,9 @@ fn assign_addresses(deployment: &mut Deployment) {
                 .any(|flag| member.list(flag).iter().any(|address| url::host(address) == *host))
                 || !shared.contains(*host)
         };
-        for address in Vec::from_iter(
-            routable.iter().filter(belongs_to_member).filter_map(|host| host.parse().ok()),
-        ) {
-            member.addresses.extend((!member.addresses.contains(&address)).then_some(address));
-        }
+        let in_urls =
+            routable.iter().filter(belongs_to_member).filter_map(|host| host.parse().ok());
+        member.addresses = distinct(member.addresses.iter().copied().chain(in_urls));
         if member.addresses.is_empty() {
             member.addresses.push(free);
         }

@@ -42,8 +42,16 @@ pub struct Container {
     pub has_scripts: bool,
     /// The size in bytes of each volume claim, with the directory at which it is mounted.
     pub capacities: Vec<(String, u64)>,
-    /// The ports that are published under another number, as (host port, container port).
-    pub published: Vec<(String, String)>,
+    pub published: Vec<Published>,
+}
+
+/// A port that a container publishes under another number.
+#[derive(Clone, Debug)]
+pub struct Published {
+    /// The port on the host.
+    pub outer: String,
+    /// The port in the container.
+    pub inner: String,
 }
 
 /// The circumstances in which a member loses its data directory although its disk is intact.
@@ -63,10 +71,11 @@ impl Container {
     /// Records that every start creates a new container, as `docker run` in a unit does. Scratch
     /// volumes then survive no restart.
     pub fn replace_at_each_start(&mut self) {
-        let volumes = self.mounts.iter_mut().map(|(_, volume)| volume).chain([&mut self.root]);
-        volumes
-            .filter(|volume| **volume == Volume::Scratch)
-            .for_each(|volume| *volume = Volume::Memory);
+        for volume in self.mounts.iter_mut().map(|(_, volume)| volume).chain([&mut self.root]) {
+            if *volume == Volume::Scratch {
+                *volume = Volume::Memory;
+            }
+        }
     }
 
     /// The volume that holds a path, and the rest of that path.
@@ -119,7 +128,9 @@ pub fn on_host(path: &Path) -> Option<Volatile> {
     is_temporary.then_some(Volatile { why, at_restart: false, at_power_loss: true })
 }
 
-/// Parses a Kubernetes quantity or a similar size into bytes: `8Gi`, `2GB`, `8.5e+09`.
+/// Parses a Kubernetes quantity or a similar size into bytes: `8Gi`, `2GB`, `8.5e+09`. As in
+/// Kubernetes, `G` is decimal and `Gi` is binary. `GB` is taken as binary too, because etcd's
+/// documentation calls its quota of 2 GiB "2GB". Returns `None` for any other text.
 pub fn bytes(quantity: &str) -> Option<u64> {
     let number = quantity.trim_end_matches(char::is_alphabetic);
     let unit = quantity[number.len()..].to_ascii_uppercase();
@@ -127,8 +138,8 @@ pub fn bytes(quantity: &str) -> Option<u64> {
         .iter()
         .position(|prefix| *prefix == unit.trim_end_matches(['I', 'B']))?;
     let base = if unit.len() > 1 { 1_024f64 } else { 1_000f64 };
-    Some(
-        (number.trim().parse::<f64>().ok().filter(|value| *value >= 0.0)? * base.powi(power as i32))
-            as u64,
-    )
+    match number.trim().parse::<f64>() {
+        Ok(count @ 0.0..) => Some((count * base.powi(power as i32)) as u64),
+        _ => None,
+    }
 }

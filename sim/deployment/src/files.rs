@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
 use crate::{Place, Unreadable};
@@ -80,10 +80,12 @@ pub struct Files {
 }
 
 impl Files {
+    /// Reads the real file system. `texts` overrides the contents of some paths.
     pub fn new(root: Option<PathBuf>, texts: BTreeMap<String, String>) -> Files {
         Files { root, texts, is_simulated: false, read: Vec::new() }
     }
 
+    /// Reads a simulated host, which has only the files in `texts`.
     pub fn simulated(texts: BTreeMap<String, String>) -> Files {
         Files { root: Some("/".into()), texts, is_simulated: true, read: Vec::new() }
     }
@@ -100,7 +102,8 @@ impl Files {
         self.texts.contains_key(&*path.to_string_lossy()) || !self.is_simulated && path.is_file()
     }
 
-    /// The entries of a directory.
+    /// The entries of a directory. One that cannot be listed counts as empty, because callers probe
+    /// for directories that usually do not exist.
     pub fn list(&self, directory: &Path) -> Vec<PathBuf> {
         if self.is_simulated {
             return self
@@ -128,23 +131,14 @@ impl Files {
     pub fn read_public(&mut self, path: &Path) -> Result<Text, Unreadable> {
         let mut text = Text { path: path.to_owned(), text: String::new() };
         self.read.push(path.to_owned());
-        match self.texts.get(&text.at(0).file) {
-            Some(known) => return Ok(Text { text: known.clone(), ..text }),
-            None if self.is_simulated => {
-                return text.at(0).refuse("this file does not exist on the host");
-            }
-            None => {}
+        if let Some(known) = self.texts.get(&text.at(0).file) {
+            return Ok(Text { text: known.clone(), ..text });
         }
-        let read = std::fs::metadata(path).and_then(|metadata| match metadata.len() {
-            _ if !metadata.is_file() => Err(std::io::Error::other(
-                "this is not a regular file: save its content to a file, and pass that",
-            )),
-            0..=SIZE_MAX => before_private_key(File::open(path)?),
-            _ => Err(std::io::Error::other(
-                "the file is larger than 8 MB: pass only the part about etcd",
-            )),
-        });
-        let bytes = read.or_else(|error| text.at(0).refuse(error.to_string()))?;
+        if self.is_simulated {
+            return text.at(0).refuse("this file does not exist on the host");
+        }
+        let bytes =
+            before_private_key(path).or_else(|error| text.at(0).refuse(error.to_string()))?;
         text.text = String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned();
         self.texts.insert(text.at(0).file, text.text.clone());
         Ok(text)
@@ -184,7 +178,19 @@ impl Files {
 
 /// Reads a file up to the header line of its first private key. It reads one byte at a time, so
 /// that no byte of the key enters this process.
-fn before_private_key(mut file: File) -> std::io::Result<Vec<u8>> {
+fn before_private_key(path: &Path) -> io::Result<Vec<u8>> {
+    let metadata = path.metadata()?;
+    if !metadata.is_file() {
+        return Err(io::Error::other(
+            "this is not a regular file: save its content to a file, and pass that",
+        ));
+    }
+    if metadata.len() > SIZE_MAX {
+        return Err(io::Error::other(
+            "the file is larger than 8 MB: pass only the part about etcd",
+        ));
+    }
+    let mut file = File::open(path)?;
     let mut bytes = Vec::new();
     let mut next = [0];
     while !bytes.ends_with(KEY_BEGINS.as_bytes()) && file.read(&mut next)? == 1 {

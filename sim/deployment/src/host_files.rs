@@ -8,6 +8,7 @@ use std::path::Path;
 use detsim_language::value::{quoted, quoted_if_needed};
 
 use crate::container::Volume;
+use crate::launcher::EnvironmentFile;
 use crate::{Launcher, LauncherKind, Member, Setting, Source};
 
 const MANIFESTS: &str = "/etc/kubernetes/manifests";
@@ -15,6 +16,7 @@ const MANIFESTS: &str = "/etc/kubernetes/manifests";
 /// must exist.
 const CONTROL_PLANE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
+/// Formats a setting as `NAME=value` for a unit or an environment file, with quotes if needed.
 fn assigned(setting: &Setting) -> String {
     let is_plain = !setting
         .value
@@ -27,32 +29,33 @@ impl Member {
     /// The scenario statements that put the member's files on `host`, and make its supervisor start
     /// it from them.
     pub fn installation(&self, host: &str) -> Vec<String> {
-        let (own, others) = match self.launcher.kind {
-            LauncherKind::StaticPod => {
-                let stub = |name| {
-                    (
-                        format!("{MANIFESTS}/{name}.yaml"),
-                        format!("apiVersion: v1\nkind: Pod\nmetadata:\n  name: {name}\n"),
-                    )
-                };
-                (
-                    vec![(format!("{MANIFESTS}/etcd.yaml"), self.manifest())],
-                    CONTROL_PLANE.map(stub).to_vec(),
-                )
+        let is_static_pod = self.launcher.kind == LauncherKind::StaticPod;
+        let mut files = if is_static_pod {
+            vec![(format!("{MANIFESTS}/etcd.yaml"), self.manifest())]
+        } else {
+            self.unit_files()
+        };
+        let own_paths = Vec::from_iter(files.iter().map(|(path, _)| path.clone()));
+        if is_static_pod {
+            for name in CONTROL_PLANE {
+                let stub = format!("apiVersion: v1\nkind: Pod\nmetadata:\n  name: {name}\n");
+                files.push((format!("{MANIFESTS}/{name}.yaml"), stub));
             }
-            _ => (self.unit_files(), Vec::new()),
-        };
-        let write = |(path, text): &(String, String)| {
+        }
+        let writes = files.iter().map(|(path, text)| {
             format!("disk-file {host} {} text={}", quoted_if_needed(path), quoted(text))
+        });
+        // A pod of the API has no manifest on its host, so a plain unit stands in for it.
+        let launcher = if self.launcher.kind == LauncherKind::Pod {
+            &Launcher::default()
+        } else {
+            &self.launcher
         };
-        let plain = Launcher::default();
-        let launcher =
-            if self.launcher.kind == LauncherKind::Pod { &plain } else { &self.launcher };
-        let paths = Vec::from_iter(own.iter().map(|(path, _)| path.clone()));
-        own.iter().chain(&others).map(write).chain(launcher.statements(host, &paths)).collect()
+        writes.chain(launcher.statements(host, &own_paths)).collect()
     }
 
-    fn given_as(&self, source: Source) -> impl Iterator<Item = &Setting> {
+    /// The member's flags, or its variables.
+    pub(crate) fn given_as(&self, source: Source) -> impl Iterator<Item = &Setting> {
         self.given.iter().filter(move |setting| setting.source == source)
     }
 
@@ -62,8 +65,8 @@ impl Member {
         let mut files = Vec::new();
         let mut variables =
             Vec::from_iter(self.given_as(Source::Variable).chain(&self.launcher.tool_variables));
-        for (here, on_host) in &self.launcher.environment_files {
-            let own = variables.extract_if(.., |variable| variable.place.file == *here);
+        for EnvironmentFile { local, on_host } in &self.launcher.environment_files {
+            let own = variables.extract_if(.., |variable| variable.place.file == *local);
             files.push((on_host.clone(), own.map(|variable| assigned(variable) + "\n").collect()));
             unit += &format!("EnvironmentFile={on_host}\n");
         }
@@ -88,14 +91,17 @@ impl Member {
             spec:\n  containers:\n  - command:\n    - etcd\n"
                 .to_owned();
         for flag in self.given_as(Source::Flag) {
-            let inside = self
-                .container
-                .as_ref()
-                .filter(|_| flag.name.ends_with("-dir"))
-                .and_then(|container| container.inside(&flag.value));
-            text += &format!("    - --{}={}\n", flag.name, inside.as_ref().unwrap_or(&flag.value));
+            let mut value = flag.value.clone();
+            if let Some(container) = &self.container
+                && flag.name.ends_with("-dir")
+            {
+                value = container.inside(&value).unwrap_or(value);
+            }
+            text += &format!("    - --{}={value}\n", flag.name);
         }
-        text.extend(self.given_as(Source::Variable).next().map(|_| "    env:\n"));
+        if self.given_as(Source::Variable).next().is_some() {
+            text += "    env:\n";
+        }
         for Setting { name, value, .. } in self.given_as(Source::Variable) {
             text += &format!("    - name: {name}\n      value: {value:?}\n");
         }

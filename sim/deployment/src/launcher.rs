@@ -6,6 +6,10 @@ use detsim_language::value::{quoted, show_duration};
 
 use crate::{Edit, Place, Setting};
 
+/// The kubelet's first delay before it restarts a container that keeps failing. Source: "Pod
+/// Lifecycle" in the documentation of Kubernetes.
+const KUBELET_BACK_OFF: Duration = Duration::from_secs(10);
+
 /// The kinds of launcher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LauncherKind {
@@ -24,13 +28,31 @@ pub enum LauncherKind {
     Rancher,
 }
 
+/// After which exits a launcher starts a member again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restart {
+    /// Only after an exit that reports an error, or a fatal signal.
+    OnFailure,
+    /// After every exit.
+    Always,
+}
+
+/// An environment file of a unit.
+#[derive(Clone, Debug)]
+pub(crate) struct EnvironmentFile {
+    /// The path of the copy that was read.
+    pub local: String,
+    /// The path by which the unit refers to the file.
+    pub on_host: String,
+}
+
 /// How a member is launched.
 #[derive(Clone, Debug, Default)]
 pub struct Launcher {
     /// The program that launches the member.
     pub kind: LauncherKind,
-    /// The restart policy: `on-failure`, `always`, or `None` for no restarts.
-    pub restart: Option<&'static str>,
+    /// The restart policy, or `None` for no restarts.
+    pub restart: Option<Restart>,
     /// The delay between an exit and the restart, if a systemd unit sets one.
     pub restart_delay: Option<Duration>,
     /// How long the unit sleeps before each start.
@@ -47,8 +69,7 @@ pub struct Launcher {
     /// Whether the unit lacks `Type=notify`, so that systemd does not wait for etcd to become
     /// ready.
     pub is_simple: bool,
-    /// The unit's environment files, as (local path, path on the host).
-    pub(crate) environment_files: Vec<(String, String)>,
+    pub(crate) environment_files: Vec<EnvironmentFile>,
     /// The `ETCDCTL_` variables in the environment, except for credentials.
     pub(crate) tool_variables: Vec<Setting>,
 }
@@ -117,8 +138,10 @@ impl Launcher {
 
     /// How long the launcher may wait before it restarts a member that has just failed twice.
     pub fn next_restart(&self) -> Duration {
-        let is_kubelet = matches!(self.kind, LauncherKind::StaticPod | LauncherKind::Pod);
-        self.restart_delay.unwrap_or(Duration::from_secs(if is_kubelet { 10 } else { 0 }))
+        match self.kind {
+            LauncherKind::StaticPod | LauncherKind::Pod => KUBELET_BACK_OFF,
+            _ => self.restart_delay.unwrap_or(Duration::ZERO),
+        }
     }
 
     /// The scenario statements that supervise the member on `host`. If `files` is not empty, the
@@ -129,7 +152,12 @@ impl Launcher {
             LauncherKind::Container => "docker",
             _ => "systemd",
         };
-        let mut line = format!("supervise {host} by={by} restart={}", self.restart.unwrap_or("no"));
+        let restart = match self.restart {
+            Some(Restart::OnFailure) => "on-failure",
+            Some(Restart::Always) => "always",
+            None => "no",
+        };
+        let mut line = format!("supervise {host} by={by} restart={restart}");
         for (name, time) in [
             ("delay", self.restart_delay),
             ("start-timeout", self.start_timeout),
@@ -137,8 +165,12 @@ impl Launcher {
         ] {
             line.extend(time.map(|time| format!(" {name}={}", show_duration(time))));
         }
-        line.extend(self.is_simple.then_some(" simple"));
-        line.extend((!files.is_empty()).then(|| format!(" files={}", quoted(&files.join(",")))));
+        if self.is_simple {
+            line += " simple";
+        }
+        if !files.is_empty() {
+            line += &format!(" files={}", quoted(&files.join(",")));
+        }
         [line].into_iter().chain(self.probes.iter().map(|probe| probe.statement(host))).collect()
     }
 }

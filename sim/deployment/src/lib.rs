@@ -44,10 +44,19 @@ use self::certificates::Authority;
 pub use self::container::Volatile;
 use self::files::Files;
 pub use self::formats::RUNNING;
-pub use self::launcher::{Launcher, LauncherKind, Probe};
+pub use self::launcher::{Launcher, LauncherKind, Probe, Restart};
 pub use self::member::Member;
 pub use self::setting::{Origin, Setting, Source};
 pub use self::stand_ins::Side;
+
+/// The size of the cluster if the user gives neither a file nor a size.
+const DEFAULT_MEMBERS: usize = 3;
+
+/// etcd's default for `election-timeout`.
+const DEFAULT_ELECTION_MS: u64 = 1_000;
+
+/// etcd refuses to start with a longer `election-timeout`.
+const ELECTION_MAX_MS: u64 = 50_000;
 
 /// A line of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,7 +119,6 @@ pub struct Deployment {
     pub by_hand: Vec<Edit>,
     /// The release in the tag of the container image, such as `3.6.5`, if all members agree on it.
     pub release: Option<String>,
-
     /// How the simulated cluster differs from the files, in sentences.
     pub changes: Vec<String>,
     /// The mistakes that were found by reading the files.
@@ -160,7 +168,7 @@ impl Deployment {
         certificates::read(&mut deployment, &mut files, request.now_s)?;
         pattern::complete(
             &mut deployment,
-            request.members.or(request.files.is_empty().then_some(3)),
+            request.members.or(request.files.is_empty().then_some(DEFAULT_MEMBERS)),
             &self.understood,
         )?;
         deployment.problems = problems::find(&deployment);
@@ -176,23 +184,26 @@ impl Deployment {
         deployment.texts = files.into_texts();
         deployment.guesses.sort();
         deployment.guesses.dedup();
-        let mut seen = BTreeSet::new();
-        deployment.changes.retain(|change| seen.insert(change.clone()));
+        deployment.changes = distinct(deployment.changes);
         Ok(deployment)
     }
 
     /// The longest election timeout of a member.
     pub fn election(&self) -> Duration {
-        let own = |member: &Member| member.get("election-timeout")?.parse().ok();
-        let longest = self.members.iter().map(|member| own(member).unwrap_or(1_000)).max();
-        // etcd refuses more than 50 s.
-        Duration::from_millis(longest.expect("there is a member").min(50_000))
+        // A member with a malformed value never starts, so the default serves as well as any other.
+        let own = |member: &Member| member.number("election-timeout", DEFAULT_ELECTION_MS);
+        let longest =
+            self.members.iter().map(|member| own(member).unwrap_or(DEFAULT_ELECTION_MS)).max();
+        Duration::from_millis(longest.expect("there is a member").min(ELECTION_MAX_MS))
     }
 
     /// How long a member with little data may need after its start until it serves clients.
+    ///
+    /// The basic allowance of ten election timeouts and 15 s is a chosen margin. A shorter one
+    /// would fail slow but healthy starts, and a longer one only makes failing runs longer.
     pub fn patience(&self) -> Duration {
         // With the initial corruption check, members that start together wait for each other's hash
-        // until the request times out.
+        // until the request times out, which takes 5 s and two election timeouts for each peer.
         let checks = self.members.iter().any(Member::checks_at_start);
         let waits = if checks { self.members.len() as u32 - 1 } else { 0 };
         self.election().max(Duration::from_secs(1)) * (10 + 2 * waits)
@@ -211,6 +222,12 @@ impl Deployment {
         changed.members.iter_mut().for_each(change);
         changed
     }
+}
+
+/// Drops the repetitions of items, and keeps their order.
+fn distinct<T: Clone + Ord>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    items.into_iter().filter(|item| seen.insert(item.clone())).collect()
 }
 
 /// Replaces the characters that a name in a scenario cannot have with dashes.

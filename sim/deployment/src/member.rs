@@ -14,7 +14,7 @@ use crate::access::Access;
 use crate::container::{Container, Volatile};
 use crate::files::Text;
 use crate::stand_ins::{Certificate, Side, Trusted};
-use crate::{Edit, Launcher, Origin, Place, Setting, Source, for_each_string, url};
+use crate::{Edit, Launcher, Origin, Place, Setting, Source, distinct, for_each_string, url};
 
 /// The settings that are equal for all members. They stay unchanged when one member is derived from
 /// another.
@@ -110,15 +110,14 @@ impl Member {
         claims.iter().find(|(at, _)| Path::new(&data).starts_with(at)).map(|(_, bytes)| *bytes)
     }
 
+    /// The path on the host of the directory that a flag names, if a container mounts it from there.
+    pub(crate) fn mounted_from(&self, flag: &str) -> Option<PathBuf> {
+        self.container.as_ref()?.source_of(&self.get(flag)?)
+    }
+
     /// The directory that a flag names, translated to its path on the host if a volume maps it.
     fn on_host(&self, flag: &str) -> Option<PathBuf> {
-        let path = self.get(flag)?;
-        Some(
-            self.container
-                .as_ref()
-                .and_then(|container| container.source_of(&path))
-                .unwrap_or(path.into()),
-        )
+        self.mounted_from(flag).or(self.get(flag).map(PathBuf::from))
     }
 
     /// Whether the member still finds its data after a restart with the settings of `next`.
@@ -145,8 +144,10 @@ impl Member {
     /// The edit that makes [`Member::is_guarded`] true. Returns `None` unless a unit starts the
     /// member and its data is persistent.
     pub fn guard(&self) -> Option<Edit> {
-        let directory =
-            self.member_dir().filter(|path| path.is_absolute() && self.volatile.is_none())?;
+        let directory = self.member_dir()?;
+        if directory.is_relative() || self.volatile.is_some() {
+            return None;
+        }
         let directory = shlex::try_quote(directory.to_str()?).ok()?;
         let line = format!("ExecStartPre=/usr/bin/test -d {directory}");
         Some(self.launcher.exec_start.as_ref()?.insert("ExecStart", &line))
@@ -179,7 +180,9 @@ impl Member {
         let flag = "initial-advertise-peer-urls";
         let is_open =
             self.list("listen-peer-urls").iter().any(|address| url::host(address) == "0.0.0.0");
-        if let Some(own) = self.own_entry().filter(|_| is_open && self.setting(flag).is_none())
+        if let Some(own) = self.own_entry()
+            && is_open
+            && self.setting(flag).is_none()
             && url::has_routable_host(&own)
             && url::is_alike(&own, &self.peer_url())
         {
@@ -232,6 +235,15 @@ impl Member {
             .flat_map(|value| value.split(','))
             .map(|item| item.trim().to_owned())
             .collect()
+    }
+
+    /// The value of a numeric flag, or `default` if it is not set. Returns `None` if the value is
+    /// not a whole number.
+    pub(crate) fn number(&self, flag: &str, default: u64) -> Option<u64> {
+        match self.get(flag) {
+            Some(value) => value.parse().ok(),
+            None => Some(default),
+        }
     }
 
     /// Whether a Boolean flag is on.
@@ -288,12 +300,8 @@ impl Member {
     pub(crate) fn hosts(&self) -> Vec<String> {
         let flags = ["initial-advertise-peer", "listen-peer", "advertise-client", "listen-client"];
         let flags = flags.into_iter().chain(["listen-client-http", "listen-metrics"]);
-        let mut hosts: Vec<String> = Vec::new();
-        for url in flags.flat_map(|flag| self.list(&format!("{flag}-urls"))) {
-            let host = url::host(&url).to_owned();
-            hosts.extend((!hosts.contains(&host)).then_some(host));
-        }
-        hosts
+        let urls = flags.flat_map(|flag| self.list(&format!("{flag}-urls")));
+        distinct(urls.map(|url| url::host(&url).to_owned()))
     }
 
     /// Sets a flag in the source from which etcd would read it.

@@ -9,6 +9,10 @@ use crate::{
     Deployment, Guess, LauncherKind, Member, Origin, Topic, Unreadable, initial_cluster, url,
 };
 
+/// The distance between the invented ports of members that share a host. The value is arbitrary. It
+/// is not 1, because a member's own ports are usually consecutive.
+const PORT_STEP: usize = 111;
+
 /// Adds the members that `initial-cluster` lists but that have no file, and then further members
 /// until there are `size`. If a single file lists no peer, the cluster keeps the members that it
 /// had `before`.
@@ -22,19 +26,19 @@ pub fn complete(
     refuse_duplicates(&deployment.members)?;
     join(deployment)?;
     let pattern = deployment.members.last().expect("a file has a member").clone();
-    let is_pattern = before.iter().any(|member| member.is_derived);
-    let listed = match pattern.needs_data() {
-        true if is_pattern => {
-            before.iter().map(|member| (member.name(), member.peer_url())).collect()
-        }
-        true => Vec::new(),
-        false => pattern.listed(),
+    let listed = if !pattern.needs_data() {
+        pattern.listed()
+    } else if before.iter().any(|member| member.is_derived) {
+        before.iter().map(|member| (member.name(), member.peer_url())).collect()
+    } else {
+        Vec::new()
     };
     // A StatefulSet has no members besides its replicas, so derive none for it.
-    for (name, peer_url) in listed.iter().filter(|_| pattern.references.is_empty()) {
+    let is_stateful_set = !pattern.references.is_empty();
+    for (name, peer_url) in &listed {
         let is_listed_member =
             |member: &Member| member.name() == *name || member.peer_urls().contains(peer_url);
-        if !deployment.members.iter().any(is_listed_member) {
+        if !is_stateful_set && !deployment.members.iter().any(is_listed_member) {
             derive(deployment, &pattern, name, peer_url)?;
         }
     }
@@ -50,7 +54,7 @@ pub fn complete(
             .place
             .refuse(format!("the files name {named} members, but --members is {size}"));
     }
-    if size > named && !pattern.references.is_empty() {
+    if size > named && is_stateful_set {
         return pattern
             .place
             .refuse("--members does not apply to a StatefulSet: change its replicas");
@@ -58,21 +62,23 @@ pub fn complete(
     for number in named + 1..=size {
         let name = format!("{}{number}", stem(&pattern.name()));
         let own = pattern.peer_url();
-        let host = match url::host(&own) {
-            host if !url::is_routable(host) => {
-                return pattern.place.refuse(format!(
-                    "--members needs a peer URL that other hosts can reach, not {own}"
-                ));
-            }
-            host => unused(deployment, host).unwrap_or_else(|| format!("member{number}.{host}")),
-        };
-        derive(deployment, &pattern, &name, &own.replacen(url::host(&own), &host, 1))?;
+        let own_host = url::host(&own);
+        if !url::is_routable(own_host) {
+            return pattern.place.refuse(format!(
+                "--members needs a peer URL that other hosts can reach, not {own}"
+            ));
+        }
+        let host =
+            unused(deployment, own_host).unwrap_or_else(|| format!("member{number}.{own_host}"));
+        derive(deployment, &pattern, &name, &own.replacen(own_host, &host, 1))?;
     }
     // Further members join one at a time, so each lists only itself and the earlier ones.
-    for index in (named..size).filter(|_| !pattern.needs_data()) {
-        let listed = initial_cluster(&deployment.members[..=index]);
-        deployment.members[index].infer("initial-cluster", &listed, Origin::Derived);
-        deployment.members[index].infer("initial-cluster-state", "existing", Origin::Derived);
+    if !pattern.needs_data() {
+        for index in named..size {
+            let listed = initial_cluster(&deployment.members[..=index]);
+            deployment.members[index].infer("initial-cluster", &listed, Origin::Derived);
+            deployment.members[index].infer("initial-cluster-state", "existing", Origin::Derived);
+        }
     }
     if named < size {
         deployment.changes.push("The further members join one by one, as with kubeadm.".to_owned());
@@ -267,10 +273,11 @@ fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<Stri
         "listen-metrics",
     ] {
         for own in pattern.list(&format!("{flag}-urls")) {
-            let Ok(port) = url::port(&own).parse::<usize>() else { continue };
-            let new = match flag.ends_with("peer") {
-                true => url::port(peer_url).to_owned(),
-                false => (port + 111 * number).to_string(),
+            let Ok(port) = url::port(&own).parse::<u16>() else { continue };
+            let new = if flag.ends_with("peer") {
+                url::port(peer_url).to_owned()
+            } else {
+                (usize::from(port) + PORT_STEP * number).to_string()
             };
             ports.insert(url::port(&own).to_owned(), new);
         }

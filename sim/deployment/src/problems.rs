@@ -7,12 +7,19 @@ use std::path::Path;
 
 use detsim_language::flags::is_flag;
 
-use crate::container::{Network, bytes};
+use crate::access::ReadOnly;
+use crate::container::{Network, Published, bytes};
 use crate::formats::is_referenced;
-use crate::{Deployment, Edit, Member, Problem, Remedy, Source, Topic, initial_cluster, url};
+use crate::{
+    DEFAULT_ELECTION_MS, Deployment, Edit, Member, Problem, Remedy, Source, Topic, initial_cluster,
+    url,
+};
 
 /// The settings that `adapt` replaces, so that etcd never sees an invalid value of them in a run.
 const REPLACED: [&str; 3] = ["log-outputs", "enable-log-rotation", "log-rotation-config-json"];
+
+/// etcd's default for `heartbeat-interval`.
+const DEFAULT_HEARTBEAT_MS: u64 = 100;
 
 /// Finds all problems of a deployment that has not been adapted to the sandbox yet. Problems with
 /// the same place and remedy are merged.
@@ -40,9 +47,12 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
     }
     all.sort_by_key(|problem| (problem.place.clone(), problem.remedy.title.clone()));
     all.dedup_by(|later, first| {
-        let is_same = (&later.place, &later.remedy.title) == (&first.place, &first.remedy.title)
+        let is_same = later.place == first.place
+            && later.remedy.title == first.remedy.title
             && (later.place.line > 0 || later.what == first.what);
-        first.remedy.edits.extend(later.remedy.edits.iter().filter(|_| is_same).cloned());
+        if is_same {
+            first.remedy.edits.append(&mut later.remedy.edits);
+        }
         is_same
     });
     all
@@ -50,28 +60,28 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
 
 /// Reports each setting that is given both as a flag and as a variable, which etcd refuses.
 fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Problem> {
-    let of = |source| member.given.iter().filter(move |setting| setting.source == source);
-    let variables =
-        of(Source::Variable).filter(|variable| !variable.value.is_empty() && member.file.is_none());
-    let pairs = variables.filter_map(|variable| {
-        Some((variable, of(Source::Flag).find(|flag| flag.name == variable.flag())?))
-    });
-    pairs
-        .map(|(variable, flag)| {
-            // If the flag takes its value from the variable, remove the flag instead of the
-            // variable.
-            let is_used = deployment.texts.values().any(|text| is_referenced(&variable.name, text));
-            let removed = if is_used && variable.value == flag.value { flag } else { variable };
-            let remedy = Remedy::new(
-                "Give each setting as a flag or as a variable, not as both.",
-                [Edit::Remove(removed.clone())],
-            );
-            variable.place.warn(
-                format!("etcd exits if both {} and --{} are given.", variable.name, flag.name),
-                remedy,
-            )
-        })
-        .collect()
+    // With a configuration file, etcd ignores all other flags and variables.
+    if member.file.is_some() {
+        return Vec::new();
+    }
+    let mut all = Vec::new();
+    for variable in member.given_as(Source::Variable).filter(|variable| !variable.value.is_empty())
+    {
+        let Some(flag) = member.given_as(Source::Flag).find(|flag| flag.name == variable.flag())
+        else {
+            continue;
+        };
+        // If the flag takes its value from the variable, remove the flag instead of the variable.
+        let is_used = deployment.texts.values().any(|text| is_referenced(&variable.name, text));
+        let removed = if is_used && variable.value == flag.value { flag } else { variable };
+        let remedy = Remedy::new(
+            "Give each setting as a flag or as a variable, not as both.",
+            [Edit::Remove(removed.clone())],
+        );
+        let what = format!("etcd exits if both {} and --{} are given.", variable.name, flag.name);
+        all.push(variable.place.warn(what, remedy));
+    }
+    all
 }
 
 /// Reports the values that etcd would read differently than their author intended.
@@ -104,12 +114,12 @@ fn malformed(member: &Member) -> Vec<Problem> {
     all
 }
 
+/// Reports an election timeout that etcd refuses. The remedy restores the ratio of etcd's defaults.
+/// A value that is not a number needs no report, because etcd's own error names it.
 fn short_election_timeout(member: &Member) -> Option<Problem> {
-    let number =
-        |flag, default| member.get(flag).map_or(Some(default), |value| value.parse::<u64>().ok());
-    let heartbeat = number("heartbeat-interval", 100)?;
-    let election = number("election-timeout", 1_000)?;
-    let longer = heartbeat.saturating_mul(10).to_string();
+    let heartbeat = member.number("heartbeat-interval", DEFAULT_HEARTBEAT_MS)?;
+    let election = member.number("election-timeout", DEFAULT_ELECTION_MS)?;
+    let longer = heartbeat.saturating_mul(DEFAULT_ELECTION_MS / DEFAULT_HEARTBEAT_MS).to_string();
     let remedy = Remedy::new(
         format!("Set election-timeout to {longer}."),
         [member.edit("election-timeout", &longer)],
@@ -161,7 +171,6 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
         {
             place.warn(format!("{name} is listed as {entry}, but advertises {own}."), all)
         }
-
         _ if members.len() > 1
             && members.iter().all(|other| other.listed().len() == 1 && !other.joins()) =>
         {
@@ -197,10 +206,12 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
 /// `dialed`.
 fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
     let mut published = member.container.iter().flat_map(|container| &container.published);
-    let inner = published.find(|(outer, _)| outer == url::port(dialed));
-    let dialed = inner.map_or(dialed.to_owned(), |(outer, inner)| {
-        dialed.replace(&format!(":{outer}"), &format!(":{inner}"))
-    });
+    let dialed = match published.find(|port| port.outer == url::port(dialed)) {
+        Some(Published { outer, inner }) => {
+            dialed.replace(&format!(":{outer}"), &format!(":{inner}"))
+        }
+        None => dialed.to_owned(),
+    };
     member.list(flag).iter().any(|own| url::is_alike(own, &dialed) && !url::has_loopback_host(own))
 }
 
@@ -212,6 +223,7 @@ fn listener(member: &Member, advertised: &str) -> String {
     if is_own { advertised.to_owned() } else { url::with_host(advertised, "0.0.0.0") }
 }
 
+/// Reports an advertised peer URL on which the member does not listen.
 fn peers_cannot_connect(member: &Member) -> Option<Problem> {
     let flag = "listen-peer-urls";
     let own = member.peer_url();
@@ -226,6 +238,7 @@ fn peers_cannot_connect(member: &Member) -> Option<Problem> {
     is_unreachable.then(|| member.place_of(flag).warn(what, remedy))
 }
 
+/// Reports log settings that etcd refuses, and that a run would replace.
 fn invalid_log_settings(member: &Member) -> Option<Problem> {
     let given = REPLACED.iter().filter_map(|flag| Some((flag.to_string(), member.get(flag)?)));
     let error = detcd_config::flags::parse(&given.collect::<Vec<(String, String)>>()).err()?;
@@ -258,7 +271,10 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
     };
     let (mut right, wrong): (Vec<String>, Vec<String>) =
         member.list(flag).into_iter().partition(fits);
-    let wrong = wrong.first().filter(|_| !member.is_local())?;
+    if member.is_local() {
+        return None;
+    }
+    let wrong = wrong.first()?;
     let what = format!(
         "Clients on other hosts do not reach {} at {wrong}, which it advertises.",
         member.name()
@@ -283,7 +299,9 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
         .iter()
         .chain(member.aliases.iter().flatten().next_back())
         .find(|host| url::is_routable(host) && resolves(host));
-    right.extend(host.filter(|_| right.is_empty()).map(|host| url::with_host(&listening, host)));
+    if right.is_empty() {
+        right.extend(host.map(|host| url::with_host(&listening, host)));
+    }
     let edit = (!right.is_empty()).then(|| member.edit(flag, &right.join(",")));
     Some(member.place_of(flag).reject(
         what,
@@ -293,10 +311,10 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
 
 /// Reports a member that cannot write to its data directory or its WAL directory.
 fn unwritable(member: &Member) -> Option<Problem> {
-    let paths = ["data-dir", "wal-dir"].into_iter().filter_map(|flag| member.get(flag));
-    paths.filter(|path| !path.is_empty()).find_map(|path| {
+    ["data-dir", "wal-dir"].into_iter().find_map(|flag| {
+        let path = member.get(flag)?;
         let full = Path::new("/").join(&member.access.working_dir).join(&path);
-        let (setting, place) = member.access.denial(&full)?;
+        let ReadOnly { setting, place } = member.access.denial(&full)?;
         let how = match member.container {
             Some(_) => "Mount a writable volume there.",
             None if *setting == "ProtectHome" || setting.starts_with("Inaccessible") => {
@@ -315,7 +333,6 @@ fn unwritable(member: &Member) -> Option<Problem> {
 fn container_problems(member: &Member) -> Vec<Problem> {
     let Some(container) = &member.container else { return Vec::new() };
     let mut all = Vec::new();
-
     let is_fixed = |host: &str| {
         url::is_routable(host)
             && host.parse().is_ok_and(|address| !member.addresses.contains(&address))
@@ -333,18 +350,15 @@ fn container_problems(member: &Member) -> Vec<Problem> {
     let is_file = |flag: &str| {
         ["cert-file", "key-file", "ca-file"].iter().any(|suffix| flag.ends_with(suffix))
     };
-    let files = member
-        .written()
-        .into_iter()
-        .filter(|setting| is_file(&setting.flag()) && !setting.value.is_empty());
-    all.extend(files.filter(|setting| container.mount_of(&setting.value).is_none()).map(
-        |setting| {
-            setting.place.warn(
-                format!("No volume holds {}, so it must be in the image.", setting.value),
+    for setting in member.written() {
+        let path = &setting.value;
+        if is_file(&setting.flag()) && !path.is_empty() && container.mount_of(path).is_none() {
+            all.push(setting.place.warn(
+                format!("No volume holds {path}, so it must be in the image."),
                 Remedy::new("Mount the certificates into the container.", []),
-            )
-        },
-    ));
+            ));
+        }
+    }
     all
 }
 
@@ -378,14 +392,20 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
             member.place_of("name").reject(format!("Two members are called {name}."), remedy),
         );
     }
-    // Only the services of one Compose file are known to share a machine.
-    let aliases = other.aliases.as_ref().filter(|_| member.aliases.is_some())?;
+    conflict_on_one_machine(member, other)
+}
+
+/// Reports two containers that share a data directory, or that have no network in common. Only the
+/// services of one Compose file are known to share a machine.
+fn conflict_on_one_machine(member: &Member, other: &Member) -> Option<Problem> {
+    let name = other.name();
+    let (Some(_), Some(aliases)) = (&member.aliases, &other.aliases) else { return None };
     let (own, theirs) = member.container.as_ref().zip(other.container.as_ref())?;
     if member.place.file != other.place.file || !own.is_colocated {
         return None;
     }
-    let data = |member: &Member| member.container.as_ref()?.source_of(&member.get("data-dir")?);
-    if data(member).is_some() && data(member) == data(other) {
+    let data = member.mounted_from("data-dir");
+    if data.is_some() && data == other.mounted_from("data-dir") {
         let remedy = Remedy::new("Give each member a volume of its own.", []);
         return Some(member.place.reject(format!("{name} has the same data directory."), remedy));
     }

@@ -8,7 +8,7 @@ pub fn host(url: &str) -> &str {
     rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// A URL's port.
+/// A URL's port. etcd refuses a URL without one.
 pub fn port(url: &str) -> &str {
     url.trim_end_matches('/').rsplit(':').next().unwrap_or_default()
 }
@@ -47,7 +47,10 @@ pub fn replace(text: &str, pairs: &[(String, String)]) -> String {
             |old: &str| rest.strip_prefix(old).is_some_and(|after| !is_word(after.chars().next()));
         let found = pairs.iter().filter(|(old, _)| !old.is_empty() && !is_inside && fits(old));
         match found.max_by_key(|(old, _)| old.len()) {
-            Some((old, new)) => (replaced, rest) = (replaced + new, &rest[old.len()..]),
+            Some((old, new)) => {
+                replaced += new;
+                rest = &rest[old.len()..];
+            }
             None => {
                 replaced.push(next);
                 rest = &rest[next.len_utf8()..];

@@ -49,12 +49,15 @@ fn is_for_etcd(name: &str) -> bool {
 /// begins with the actual program.
 pub fn unwrapped(words: &[String]) -> &[String] {
     let words = &words[words.iter().take_while(|word| assignment(word).is_some()).count()..];
-    let is_wrapped = words.first().is_some_and(|first| WRAPPERS.contains(&program(first)));
+    if !words.first().is_some_and(|first| WRAPPERS.contains(&program(first))) {
+        return words;
+    }
+    // In `sudo -u etcd` and in `env BIN=/bin/etcd`, the word `etcd` is not the program.
     let is_program = |at: &usize| {
         let is_known = is_server(&words[*at]) || docker::service_of(&words[*at..]).is_some();
         is_known && assignment(&words[*at]).is_none() && words[at - 1] != "-u"
     };
-    &words[(1..words.len()).filter(|_| is_wrapped).find(is_program).unwrap_or(0)..]
+    &words[(1..words.len()).find(is_program).unwrap_or(0)..]
 }
 
 impl Reader<'_> {
@@ -111,6 +114,8 @@ impl Reader<'_> {
             Ok(Some(file)) if !file.text.contains('\0') && file.text != text.text => {
                 self.script(&file, 1, &file.text, variables)
             }
+            // The program is missing, binary, or too large to be a script. Most commands of a
+            // script are like that, and `member` fails if a command had to start etcd.
             _ => Ok(Vec::new()),
         }
     }
@@ -133,10 +138,13 @@ impl Reader<'_> {
                 RUNNING,
             );
         }
+        // A flag that the command does not spell out came from a variable, so it gets that place.
         for flag in flags.iter_mut().filter(|flag| !text.text.contains(&flag.spelled()[1..])) {
             let source =
                 variables.iter().rfind(|variable| variable.value.contains(&flag.spelled()));
-            flag.place = source.map_or(&flag.place, |variable| &variable.place).clone();
+            if let Some(variable) = source {
+                flag.place = variable.place.clone();
+            }
         }
         // Drop variables that only serve to be expanded in the command, and that etcd itself does
         // not read.
@@ -207,7 +215,6 @@ impl Reader<'_> {
             let why = "no variable is expanded there, so etcd would get this text as it stands";
             return place.refuse(format!("the value of {name} is `{}`: {why}", setting.value));
         }
-
         match member.given.iter_mut().find(|given| given.name == name) {
             Some(gates) if name == "feature-gates" => gates.value += &format!(",{}", setting.value),
             Some(earlier) => {
@@ -216,7 +223,9 @@ impl Reader<'_> {
                 let is_mistake = earlier.source == Source::Flag
                     || earlier.place.file == setting.place.file && earlier.value != setting.value;
                 let earlier = std::mem::replace(earlier, setting);
-                member.overridden.extend(is_mistake.then_some(earlier));
+                if is_mistake {
+                    member.overridden.push(earlier);
+                }
             }
             None => member.given.push(setting),
         }
@@ -235,8 +244,10 @@ fn flags(
     let mut flags = Vec::new();
     let mut words = words.iter().peekable();
     while let Some(word) = words.next() {
-        let (dashed, value) =
-            word.split_once('=').map_or((&**word, None), |(flag, value)| (flag, Some(value)));
+        let (dashed, value) = match word.split_once('=') {
+            Some((flag, value)) => (flag, Some(value)),
+            None => (word.as_str(), None),
+        };
         if let Some(what) = unknown_in(dashed) {
             unknown.push(what.to_owned());
             continue;
@@ -252,8 +263,10 @@ fn flags(
         let is_name = name.starts_with(|character: char| character.is_ascii_lowercase())
             && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
         if !is_name || name == dashed {
-            let hint = "a Boolean flag takes its value after `=`";
-            let hint = if ["true", "false"].contains(&name) { hint } else { "it is not a flag" };
+            let hint = match name {
+                "true" | "false" => "a Boolean flag takes its value after `=`",
+                _ => "it is not a flag",
+            };
             return place.refuse(format!("etcd would refuse the argument `{word}`: {hint}"));
         }
         let takes_next = |next: &&String| match TABLE.iter().find(|flag| flag.name == name) {

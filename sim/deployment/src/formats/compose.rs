@@ -1,37 +1,42 @@
 //! Reads the etcd containers of a Compose file.
 
-use std::path::Path;
-
 use serde_json::{Map, Value};
 
 use super::images::{is_etcd, items, plain, release, strings, with_program};
 use super::variables::{self, Syntax, expand, lookup};
 use super::{Reader, not_found};
-use crate::access::Access;
-use crate::container::{Container, Network, Volume};
+use crate::access::{Access, ReadOnly};
+use crate::container::{Container, Network, Published, Volume};
 use crate::files::Text;
-use crate::{Launcher, LauncherKind, Member, Place, Remedy, Setting, Unreadable, for_each_string};
+use crate::{
+    Launcher, LauncherKind, Member, Place, Remedy, Restart, Setting, Unreadable, for_each_string,
+};
 
 /// The host port and the container port of an item of `ports`, or `None` if they are equal.
-fn published(port: &Value) -> Option<(String, String)> {
+fn published(port: &Value) -> Option<Published> {
     let text = port
         .get("published")
         .map_or(plain(port), |outer| format!("{}:{}", plain(outer), port["target"]));
     let mut parts = text.trim_end_matches("/tcp").rsplit(':').map(str::to_owned);
     let inner = parts.next()?;
     let outer = parts.next()?;
-    (inner != outer).then_some((outer, inner))
+    (inner != outer).then_some(Published { outer, inner })
+}
+
+/// Searches with `find` from the service's `line`, and then from the top of the file. A key that
+/// comes from a YAML anchor is written above the service.
+fn in_service_or_anchor(line: usize, find: impl Fn(usize) -> Place) -> Place {
+    let place = find(line);
+    if place.line == line { find(1) } else { place }
 }
 
 fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
     let restart = match service["restart"].as_str().unwrap_or_default() {
-        "always" | "unless-stopped" => Some("always"),
-        policy if policy.starts_with("on-failure") => Some("on-failure"),
-        _ => service["deploy"].get("restart_policy").map(|_| "always"),
+        "always" | "unless-stopped" => Some(Restart::Always),
+        policy if policy.starts_with("on-failure") => Some(Restart::OnFailure),
+        _ => service["deploy"].get("restart_policy").map(|_| Restart::Always),
     };
-    let image = Some(text.find_key("image", line))
-        .filter(|place| place.line != line)
-        .unwrap_or(text.find_key("image", 1));
+    let image = in_service_or_anchor(line, |from| text.find_key("image", from));
     let restarting =
         service["restart"].is_null().then(|| image.insert("image", "restart: unless-stopped"));
     Launcher { kind: LauncherKind::Container, restart, restarting, ..Launcher::default() }
@@ -39,12 +44,11 @@ fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
 
 fn of_service(service: &Value) -> Container {
     let host = |source: &str| Volume::Host(source.trim_start_matches("./").into());
-    let mount = |volume: &Value| match volume
-        .as_str()
-        .map(|short| short.split(':').collect::<Vec<&str>>())
-    {
-        Some(parts) if parts.len() > 1 => (parts[1].to_owned(), host(parts[0])),
-        Some(_) => (plain(volume), Volume::Scratch),
+    let mount = |volume: &Value| match volume.as_str() {
+        Some(short) => match short.split(':').collect::<Vec<_>>()[..] {
+            [source, target, ..] => (target.to_owned(), host(source)),
+            _ => (short.to_owned(), Volume::Scratch),
+        },
         None if volume["type"] == "tmpfs" => (plain(&volume["target"]), Volume::Memory),
         None => (plain(&volume["target"]), volume["source"].as_str().map_or(Volume::Scratch, host)),
     };
@@ -75,19 +79,20 @@ fn of_service(service: &Value) -> Container {
 }
 
 fn access(place: &Place, service: &Value, container: &Container) -> Access {
-    let root = (service["read_only"] == true).then(|| ("a read-only root", place.clone()));
+    let root = (service["read_only"] == true)
+        .then(|| ReadOnly { setting: "a read-only root", place: place.clone() });
     Access::of(container, root, |directory| {
-        let is_read_only = |volume: &Value| match volume
-            .as_str()
-            .map(|short| Vec::from_iter(short.split([':', ','])))
-        {
-            Some(parts) => parts.get(1) == Some(&directory) && parts[2..].contains(&"ro"),
+        let is_read_only = |volume: &Value| match volume.as_str() {
+            Some(short) => {
+                let mut parts = short.split([':', ',']);
+                parts.nth(1) == Some(directory) && parts.any(|option| option == "ro")
+            }
             None => volume["target"] == directory && plain(&volume["read_only"]) == "true",
         };
         items(&service["volumes"])
             .iter()
             .any(is_read_only)
-            .then(|| ("a read-only mount", place.clone()))
+            .then(|| ReadOnly { setting: "a read-only mount", place: place.clone() })
     })
 }
 
@@ -132,6 +137,7 @@ impl Reader<'_> {
             });
             if is_etcd(&service) {
                 let place = text.find(&format!(" {name}:"), text.find("services", 1).line);
+                // These two are usually set in the shell that runs Compose.
                 unset.retain(|name| !["PWD", "TZ"].contains(&&**name));
                 self.note_unset(&place, unset);
                 // Compose generates a container name, which the file may use as a host name.
@@ -202,6 +208,7 @@ impl Reader<'_> {
         }))
     }
 
+    /// The variables of a service's `env_file`, followed by those of its `environment`.
     fn service_environment(
         &mut self,
         text: &Text,
@@ -212,12 +219,12 @@ impl Reader<'_> {
         let mut all = Vec::new();
         for file in items(&service["env_file"]) {
             let named = file["path"].as_str().map_or_else(|| plain(file), str::to_owned);
-            let path =
-                text.path.parent().unwrap_or(Path::new("")).join(named.trim_start_matches("./"));
+            let path = text.path.with_file_name(named.trim_start_matches("./"));
             // An absolute path refers to the member's host, not to this machine.
-            let path = match named.starts_with('/') {
-                true => self.files.find(&text.path, &named),
-                false => self.files.exists(&path).then_some(path),
+            let path = if named.starts_with('/') {
+                self.files.find(&text.path, &named)
+            } else {
+                self.files.exists(&path).then_some(path)
             };
             if let Some(path) = path {
                 all.extend(variables::of_file(&self.files.read(&path)?)?);
@@ -231,20 +238,15 @@ impl Reader<'_> {
                 .map(|(name, value)| (name.clone(), items(value).first().map(plain)))
                 .collect(),
             list => {
-                let split = |entry: String| {
-                    entry
-                        .split_once('=')
-                        .map_or((entry.clone(), None), |pair| (pair.0.into(), Some(pair.1.into())))
+                let split = |entry: String| match entry.split_once('=') {
+                    Some((name, value)) => (name.into(), Some(value.into())),
+                    None => (entry, None),
                 };
                 strings(list).map(split).collect()
             }
         };
         for (name, value) in pairs {
-            // A variable that comes from a YAML anchor is written above the service, so search from
-            // the top too.
-            let place = Some(text.find(&name, line))
-                .filter(|found| found.line != line)
-                .unwrap_or(text.find(&name, 1));
+            let place = in_service_or_anchor(line, |from| text.find(&name, from));
             let value = value.or_else(|| lookup(known, &name));
             all.extend(value.map(|value| Setting::variable(place, &name, &value)));
         }

@@ -22,16 +22,19 @@ const SWITCHES: [&str; 9] = [
     "tty",
 ];
 
+/// The short options that take no value. They can be combined, as in `-it`.
+const SHORT_SWITCHES: &str = "ditP";
+
 /// Returns the Compose service that is equivalent to a command line, or `None` if the command runs
 /// no container.
 pub fn service_of(words: &[String]) -> Option<Value> {
     let (engine, rest) = words.split_first()?;
     let mut words =
         rest.iter().map(String::as_str).skip_while(|word| *word == "container").peekable();
-    words.next_if(|verb| {
-        ["docker", "podman", "nerdctl"].contains(&program(engine))
-            && ["run", "create"].contains(verb)
-    })?;
+    let ("docker" | "podman" | "nerdctl", "run" | "create") = (program(engine), words.next()?)
+    else {
+        return None;
+    };
     let mut service =
         json!({"environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": []});
     while let Some(option) = words.next_if(|word| word.starts_with('-')) {
@@ -41,7 +44,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
                 continue;
             }
             name if SWITCHES.contains(&name)
-                || name.chars().all(|letter| "ditP".contains(letter)) =>
+                || name.chars().all(|letter| SHORT_SWITCHES.contains(letter)) =>
             {
                 continue;
             }
@@ -71,6 +74,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     Some(service)
 }
 
+/// Translates the value of `--mount` into Compose's long syntax for a volume.
 fn mount(fields: &str) -> Value {
     let fields = fields.split(',').map(|field| field.split_once('=').unwrap_or((field, "true")));
     let renamed = fields.map(|(key, value)| match key {
@@ -100,11 +104,16 @@ impl Reader<'_> {
         };
         // One script may hold the commands for several hosts, so its containers need not share a
         // machine.
-        member.container.iter_mut().for_each(|container| container.is_colocated = false);
+        if let Some(container) = &mut member.container {
+            container.is_colocated = false;
+        }
         member
             .addresses
             .extend(service["ip"].as_str().and_then(|ip| ip.parse::<std::net::Ipv4Addr>().ok()));
-        member.aliases.take_if(|_| service["networks"].is_null());
+        // Docker's default network does not resolve the names of containers.
+        if service["networks"].is_null() {
+            member.aliases = None;
+        }
         let may_restart = service["restart"].is_null() && !text.text.contains("--rm");
         member.launcher.restarting =
             may_restart.then(|| text.at(line).replace(" run ", " run --restart unless-stopped "));

@@ -24,13 +24,14 @@ impl Reader<'_> {
                 .map(|key| (key, format!("{} {}", container[key], pod[key]))),
         );
         let name = plain(&container["image"]);
+        let (_, tag) = image(container);
         // Kubernetes numbers its builds of a release, as in `3.6.5-0`.
-        let build = image(container).1.split_once('-').map(|(_, build)| build.parse::<u8>());
+        let build = tag.split_once('-').map(|(_, build)| build.parse::<u8>());
         let is_plain =
             ["coreos/etcd", "etcd-development/etcd"].iter().any(|official| name.contains(official))
                 || build.is_some_and(|number| number.is_ok());
         if !is_plain {
-            let name = name.strip_suffix(&format!(":{}", image(container).1)).unwrap_or(&name);
+            let name = name.strip_suffix(&format!(":{tag}")).unwrap_or(&name);
             let what = format!("The image {name} may add a script, variables or volumes.");
             self.guess(&text.at(0), Topic::Host, &what, "Look with `docker image inspect`.");
         }
@@ -57,7 +58,7 @@ pub fn items(value: &Value) -> &[Value] {
 }
 
 /// The name and the tag of a container's image.
-pub fn image(container: &Value) -> (&str, &str) {
+fn image(container: &Value) -> (&str, &str) {
     let image = container["image"].as_str().unwrap_or_default();
     let name = program(image.split('@').next().unwrap_or_default());
     name.split_once(':').unwrap_or((name, ""))
@@ -68,7 +69,8 @@ pub fn is_etcd(container: &Value) -> bool {
     let mut words = strings(&container["entrypoint"]).chain(strings(&container["command"]));
     let first = words.next().unwrap_or_default();
     let program = first.split_whitespace().next().unwrap_or_default();
-    let name = image(container).0;
+    let (name, _) = image(container);
+    // Old releases of Kubernetes have an image for each architecture, such as `etcd-amd64`.
     let is_image = name.ends_with("etcd") || name.starts_with("etcd-a") && name.ends_with("64");
     let scripts = ["entrypoint", "command", "args"].iter().flat_map(|key| strings(&container[key]));
     let mut commands = scripts.flat_map(|script| shell::commands(&script));
@@ -82,7 +84,8 @@ pub fn is_etcd(container: &Value) -> bool {
 
 /// The release in a tag such as `v3.6.5` or `3.6.5-0`.
 pub fn release(container: &Value) -> Option<String> {
-    let version = image(container).1.trim_start_matches('v').split('-').next()?;
+    let (_, tag) = image(container);
+    let version = tag.trim_start_matches('v').split('-').next()?;
     let is_release =
         version.starts_with("3.") && version.split('.').all(|part| part.parse::<u32>().is_ok());
     is_release.then(|| version.to_owned())

@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 pub(crate) use self::variables::is_referenced;
 use crate::container::{self, Volatile};
 use crate::files::{Files, Text};
+use crate::launcher::EnvironmentFile;
 use crate::{
     Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Topic, Unreadable, secrets,
 };
@@ -115,10 +116,11 @@ impl Reader<'_> {
                 continue;
             }
             let text = self.files.read(path)?;
-            match kubernetes::objects::read(&text)? {
-                none if none.is_empty() => members.extend(self.members(&text)?),
-                some => objects.extend(some),
+            let own = kubernetes::objects::read(&text)?;
+            if own.is_empty() {
+                members.extend(self.members(&text)?);
             }
+            objects.extend(own);
         }
         Ok([members, self.kubernetes(&objects)?].concat())
     }
@@ -130,6 +132,7 @@ impl Reader<'_> {
                 .zip(text.text.lines().map(str::trim))
                 .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         };
+        // `{{.` begins a format of Docker's own commands, which a finished script may have.
         let is_template =
             |line: &str| line.contains("{{") && line.contains("}}") && !line.contains("{{.");
         if let Some(member) = self.running(text)? {
@@ -176,7 +179,7 @@ impl Reader<'_> {
                 (_, name) if name.ends_with(".env") => format!("/etc/{name}"),
                 (_, name) => format!("/etc/etcd/{name}"),
             };
-        member.launcher.environment_files.push((text.at(0).file, on_host));
+        member.launcher.environment_files.push(EnvironmentFile { local: text.at(0).file, on_host });
         Ok(member)
     }
 
@@ -186,7 +189,6 @@ impl Reader<'_> {
         if keys.contains_key("services") {
             return self.compose(text, &keys);
         }
-
         if !keys.keys().any(|key| flags::is_flag(key)) {
             return text.at(0).refuse(UNKNOWN);
         }
@@ -195,12 +197,14 @@ impl Reader<'_> {
         Ok(vec![Member { place: text.at(0), given, file, ..Member::default() }])
     }
 
+    /// Reads the configuration file that a member names, unless that has been done.
     fn read_config_file(&mut self, member: &mut Member) -> Result<(), Unreadable> {
-        let Some(named) = member.file_path().filter(|_| member.file.is_none()) else {
-            return Ok(());
-        };
-        let on_disk = locate(self.files, member, &named).map(|path| self.files.read(&path));
-        let Some(text) = self.mounted.get(&named).cloned().map(Ok).or(on_disk).transpose()? else {
+        let (Some(named), None) = (member.file_path(), &member.file) else { return Ok(()) };
+        let text = if let Some(text) = self.mounted.get(&named) {
+            text.clone()
+        } else if let Some(path) = locate(self.files, member, &named) {
+            self.files.read(&path)?
+        } else {
             let flag = member.given.iter().find(|setting| setting.flag() == CONFIG_FILE);
             return flag.map_or(&member.place, |setting| &setting.place).refuse(not_found(&named));
         };
@@ -252,7 +256,8 @@ impl Reader<'_> {
         if member.file.is_some()
             && member.get("data-dir").is_some_and(|data| data.contains("/server/db/etcd"))
         {
-            (member.launcher.kind, member.is_generated) = (LauncherKind::Rancher, true);
+            member.launcher.kind = LauncherKind::Rancher;
+            member.is_generated = true;
             member.derive_peer_url();
             let what = "k3s and RKE2 write this file at each start, and decide how a member \
                 without data joins. The cluster may have more members than the files.";
@@ -301,9 +306,10 @@ impl Reader<'_> {
         let settings = BTreeSet::from_iter(settings);
         let keys = Vec::from_iter(BTreeSet::from_iter(settings.iter().map(|(key, _)| *key)));
         let has_user = keys.iter().any(|key| ["User", "user", "securityContext"].contains(key));
-        let check = match has_user {
-            true => "Try them on one member, and check with `ls -l` that its user owns its files.",
-            false => "Try them on one member.",
+        let check = if has_user {
+            "Try them on one member, and check with `ls -l` that its user owns its files."
+        } else {
+            "Try them on one member."
         };
         if !keys.is_empty() {
             let what = format!("These settings are not simulated: {}.", keys.join(", "));

@@ -22,13 +22,18 @@ const LOGGED: &str = "name data-dir wal-dir force-new-cluster snapshot-count pre
     listen-metrics-urls initial-cluster initial-cluster-state initial-cluster-token \
     quota-backend-bytes max-request-bytes feature-gates";
 
-/// A line of a log: its number, its text, and its fields.
-type Entry<'a> = (usize, &'a str, Value);
+/// A line of a log that contains a JSON object.
+struct Entry<'a> {
+    number: usize,
+    line: &'a str,
+    fields: Value,
+}
 
 impl Reader<'_> {
     /// Reads the member from a copy of `/proc` files, the output of `ps`, or a log. Returns `None`
     /// for a file of any other format.
     pub(super) fn running(&mut self, text: &Text) -> Result<Option<Member>, Unreadable> {
+        // The command follows the CPU time in `ps`, and the process ID in `systemctl status`.
         let ps = Regex::new(r"(?m)^[^#\n]*(?:\d:\d\d|─ *\d+) +((?:\S*/)?etcd +-.*)")
             .expect("the pattern is a valid constant");
         let member = if text.text.contains(STARTING) {
@@ -64,14 +69,15 @@ impl Reader<'_> {
         let mut variables = Vec::new();
         let all = text.text.trim_end_matches('\n');
         for word in all.split_terminator(if text.text.contains('\0') { '\0' } else { '\n' }) {
+            // The values of these flags look like assignments.
             let is_value = words.last().is_some_and(|last| {
                 ["initial-cluster", "feature-gates"].contains(&last.trim_start_matches('-'))
             });
-            match assignment(word).filter(|_| !is_value) {
-                Some((name, value)) => {
+            match assignment(word) {
+                Some((name, value)) if !is_value => {
                     variables.push(Setting::variable(text.find(name, 0), name, value))
                 }
-                None => words.push(word.to_owned()),
+                _ => words.push(word.to_owned()),
             }
         }
         if !words.first().is_some_and(|first| is_server(first)) {
@@ -90,27 +96,28 @@ impl Reader<'_> {
     /// Reads the settings of the last start in a log. Lines may have a prefix, as in systemd's
     /// journal.
     fn log(&mut self, text: &Text) -> Result<Member, Unreadable> {
-        let entry = |(number, line)| Some((number, line, fields(line)?));
+        let entry = |(number, line)| Some(Entry { number, line, fields: fields(line)? });
         let entries: Vec<Entry<'_>> = (1..).zip(text.text.lines()).filter_map(entry).collect();
-        let Some(at) = entries.iter().rposition(|(_, line, _)| line.contains(STARTING)) else {
+        let Some(at) = entries.iter().rposition(|entry| entry.line.contains(STARTING)) else {
             return text
                 .find(STARTING, 1)
                 .refuse("this log line is truncated: pass the whole line");
         };
-        let first = entries[..at].iter().rposition(|(_, line, _)| line.contains(STARTING));
-        let (line, _, settings) = &entries[at];
+        let first = entries[..at].iter().rposition(|entry| entry.line.contains(STARTING));
+        let Entry { number: line, fields: settings, .. } = &entries[at];
         let entries = &entries[first.map_or(0, |first| first + 1)..];
-        let variables = Vec::from_iter(entries.iter().filter_map(|(line, _, fields)| {
-            Some(Setting::variable(
-                text.at(*line),
-                fields["variable-name"].as_str()?,
-                fields["variable-value"].as_str()?,
-            ))
-        }));
-        let arguments = entries.iter().rfind(|(_, line, _)| line.contains("Running: "));
+        let variables =
+            Vec::from_iter(entries.iter().filter_map(|Entry { number, fields, .. }| {
+                Some(Setting::variable(
+                    text.at(*number),
+                    fields["variable-name"].as_str()?,
+                    fields["variable-value"].as_str()?,
+                ))
+            }));
+        let arguments = entries.iter().rfind(|entry| entry.line.contains("Running: "));
         let mut words =
-            Vec::from_iter(arguments.iter().flat_map(|(.., fields)| strings(&fields["args"])));
-        let has_file = entries.iter().any(|(_, line, _)| {
+            Vec::from_iter(arguments.iter().flat_map(|entry| strings(&entry.fields["args"])));
+        let has_file = entries.iter().any(|Entry { line, .. }| {
             line.contains("-config-file") || line.contains("loaded server conf")
         });
         let mut member = None;
@@ -141,7 +148,7 @@ impl Reader<'_> {
     /// does not log that flag, but it logs the IDs and URLs of its peers.
     fn recover_peers(&mut self, member: &mut Member, entries: &[Entry<'_>]) {
         let mut peers = BTreeMap::new();
-        for (.., fields) in entries {
+        for Entry { fields, .. } in entries {
             for kind in ["recovered-remote-peer", "added-peer"] {
                 let urls =
                     fields.get(format!("{kind}-urls")).or(fields.get(format!("{kind}-peer-urls")));
@@ -151,7 +158,7 @@ impl Reader<'_> {
             }
             peers.remove(&plain(&fields["removed-remote-peer-id"]));
         }
-        let own = entries.iter().find_map(|(.., fields)| fields["local-member-id"].as_str());
+        let own = entries.iter().find_map(|entry| entry.fields["local-member-id"].as_str());
         match own.and_then(|id| peers.remove(id)) {
             Some(url) if !member.peer_urls().contains(&url) => {
                 member.infer("initial-advertise-peer-urls", &url, Origin::Derived)
@@ -174,6 +181,7 @@ impl Reader<'_> {
     }
 }
 
+/// The JSON object in a line of a log, if the line has one.
 fn fields(line: &str) -> Option<Value> {
     serde_json::from_str(line.get(line.find('{')?..=line.rfind('}')?)?).ok()
 }
@@ -203,14 +211,14 @@ fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
         add("experimental-initial-corrupt-check", "true".to_owned());
     }
     for (side, prefix) in [("client", ""), ("peer", "peer-")] {
-        let logged = entries
-            .iter()
-            .rfind(|(_, line, _)| line.contains(&format!("starting with {side} TLS")));
+        if !value(&format!("listen-{side}-urls")).contains("https") {
+            continue;
+        }
+        let logged =
+            entries.iter().rfind(|entry| entry.line.contains(&format!("starting with {side} TLS")));
         let assumed = format!("cert = /unlogged/{side}.crt, key = /unlogged/{side}.key");
-        let info = logged.map_or(assumed, |(.., fields)| plain(&fields["tls-info"]));
-        let parts =
-            info.split(',').filter(|_| value(&format!("listen-{side}-urls")).contains("https"));
-        for (name, value) in parts.filter_map(|part| part.trim().split_once(" = ")) {
+        let info = logged.map_or(assumed, |entry| plain(&entry.fields["tls-info"]));
+        for (name, value) in info.split(',').filter_map(|part| part.trim().split_once(" = ")) {
             match name {
                 "cert" | "key" | "trusted-ca" => {
                     add(&format!("{prefix}{name}-file"), value.to_owned())

@@ -40,7 +40,9 @@ impl Scope {
         }
         for word in &words[usize::from(is_declared)..] {
             let name = word.split(['=', '+']).next().unwrap_or_default();
-            self.exported.extend((exports || self.exports_all).then(|| name.to_owned()));
+            if exports || self.exports_all {
+                self.exported.insert(name.to_owned());
+            }
             let value = match word.split_once('=') {
                 None => continue,
                 Some(_) if command.is_conditional => shell::unknown(&format!("${name}")),
@@ -118,6 +120,7 @@ impl Reader<'_> {
             starts = Vec::from_iter(starts.into_iter().max_by_key(creates));
         }
         if starts.is_empty() {
+            // What is unknown about a script does not matter unless the script starts etcd.
             self.found.guesses.truncate(known);
         } else if has_branches || manages_members(script) {
             let what = "This script decides how a member starts, but detsim does not run it.";
@@ -155,7 +158,10 @@ impl Reader<'_> {
                 _ if scope.assign(text, line, &command, &words) => {}
                 [verb, named, ..] if verb == "source" || verb == "." => {
                     match self.named_file(text, named)?.filter(|_| depth < DEPTH_MAX) {
-                        Some(file) => drop(self.follow(&file, 1, &file.text, scope, depth + 1)?),
+                        // Only the variables of a sourced file count, and not its commands.
+                        Some(file) => {
+                            self.follow(&file, 1, &file.text, scope, depth + 1)?;
+                        }
                         None => {
                             let what = format!(
                                 "The script reads {}, which was not found.",

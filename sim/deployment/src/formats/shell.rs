@@ -107,12 +107,15 @@ pub fn commands(script: &str) -> Vec<Command> {
                 .filter(|(head, _)| first == "function" || head.trim_end().ends_with("()"));
             match (first, opens_function) {
                 (_, Some((_, body))) => {
-                    (depth, text) = (depth + 1, body);
+                    depth += 1;
+                    text = body;
                     continue;
                 }
                 ("if" | "for" | "while" | "until" | "case" | "{", _) => depth += 1,
                 ("fi" | "done" | "esac" | "}", _) => depth = depth.saturating_sub(1),
+                // `$` is the prompt before a command that was copied from a terminal.
                 ("then" | "else" | "elif" | "do" | "!" | "$", _) => {}
+                // A pattern of `case`.
                 _ if first.ends_with(')') && !first.contains('(') => {}
                 _ => break,
             }
@@ -136,6 +139,7 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
     let mut words: Vec<Option<String>> = vec![None];
     let command = command.replace(" 2>", " >").replace(" 1>", " >");
     for unit in units(&command).take_while(|unit| !["<", ">"].contains(unit)) {
+        // A shell does not split the value of an assignment into words.
         let is_assigned =
             words.iter().flatten().all(|word| assignment(word).is_some() || word == "export")
                 && words.last().is_some_and(Option::is_some);
@@ -145,7 +149,9 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
         for (index, part) in
             value.split(|character: char| !is_whole && character.is_ascii_whitespace()).enumerate()
         {
-            words.extend((index > 0).then_some(None));
+            if index > 0 {
+                words.push(None);
+            }
             if is_quoted || !part.is_empty() {
                 words
                     .last_mut()
@@ -158,6 +164,7 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
     words.into_iter().flatten().collect()
 }
 
+/// Expands one lexical unit, and removes its quotes.
 fn expand(unit: &str, variables: &[Setting]) -> String {
     let inside = |open: usize| unit.get(open..unit.len() - 1).unwrap_or_default();
     let value = match unit.as_bytes() {

@@ -15,13 +15,15 @@ pub fn is_referenced(name: &str, text: &str) -> bool {
 
 /// Splits `NAME=value`, if it begins with a valid name.
 pub fn assignment(word: &str) -> Option<(&str, &str)> {
-    word.split_once('=').filter(|(name, _)| {
-        name.starts_with(|character: char| !character.is_ascii_digit())
-            && name.chars().all(is_name_char)
-    })
+    word.split_once('=').filter(|(name, _)| is_name(name))
 }
 
-pub fn is_name_char(letter: char) -> bool {
+/// Whether a text is a valid name of a variable.
+pub fn is_name(text: &str) -> bool {
+    text.starts_with(|first: char| !first.is_ascii_digit()) && text.chars().all(is_name_char)
+}
+
+fn is_name_char(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '_'
 }
 
@@ -39,8 +41,8 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
         let Some((name, value)) = line.split_once('=') else { continue };
         let name = name.trim();
         let mut value = value.trim().to_owned();
-        // Comments fail this too. So does `export NAME`, which systemd ignores.
-        if assignment(&format!("{name}=")).is_none() {
+        // This skips comments, and also `export NAME`, which systemd ignores.
+        if !is_name(name) {
             continue;
         }
         let is_quoted = value.starts_with(['"', '\'']);
@@ -52,7 +54,7 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
             };
             value = value.strip_suffix('\\').map_or(format!("{value}\n"), str::to_owned) + next;
         }
-        if let Some(words) = shlex::split(&value).filter(|_| is_quoted) {
+        if is_quoted && let Some(words) = shlex::split(&value) {
             value = words.concat();
         }
         variables.push(Setting::variable(text.at(number), name, &value));
@@ -84,16 +86,19 @@ pub fn expand(
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         expanded += before;
-        let bare = split_name(after);
         let braced = after.strip_prefix(open).and_then(|inner| inner.split_once(close));
-        let found =
-            braced.or(Some(bare).filter(|(name, _)| syntax == Syntax::Shell && !name.is_empty()));
-        let Some((reference, after)) = found else {
-            (expanded, rest) = (expanded + "$", after.strip_prefix('$').unwrap_or(after));
-            continue;
+        let (reference, after) = match braced {
+            Some(parts) => parts,
+            None if syntax == Syntax::Shell && after.starts_with(is_name_char) => split_name(after),
+            None => {
+                expanded.push('$');
+                rest = after.strip_prefix('$').unwrap_or(after);
+                continue;
+            }
         };
         let (name, more) =
             if syntax == Syntax::Kubernetes { (reference, "") } else { split_name(reference) };
+        // `${NAME:-default}` treats an empty value as unset, and `${NAME-default}` does not.
         let value =
             lookup(variables, name).filter(|value| !value.is_empty() || !more.starts_with(':'));
         let default = more.trim_start_matches(':').strip_prefix('-').map(str::to_owned);

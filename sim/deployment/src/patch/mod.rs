@@ -35,6 +35,7 @@ impl Deployment {
             };
             let failed = Vec::from_iter(made.extract_if(.., has_failed));
             if failed.is_empty() {
+                // If the files became unreadable, all edits have failed, and nothing was patched.
                 let mut read = read.unwrap_or_else(|_| self.clone());
                 for member in read.members.iter_mut().chain(&mut read.understood) {
                     by_hand.iter().for_each(|edit| member.apply(edit));
@@ -71,46 +72,52 @@ impl Deployment {
         for edit in edits {
             let found = match edit {
                 Edit::Set { member, flag, value } => {
-                    let own =
-                        |candidate: &&Member| candidate.name() == *member && !candidate.is_derived;
+                    let Some(member) = self.member_with_file(member) else { continue };
                     // The replicas of a StatefulSet share one text, so edit each place only once.
-                    let member = self
-                        .understood
-                        .iter()
-                        .find(own)
-                        .filter(|owner| done.insert((&owner.place, flag)));
-                    let Some(member) = member else { continue };
+                    if !done.insert((&member.place, flag)) {
+                        continue;
+                    }
                     self.splice_flag(member, flag, value, edits)
                 }
-                Edit::Remove(setting) => {
-                    self.span(setting).map(|span| (setting.place.file.clone(), span.remove()))
-                }
+                Edit::Remove(setting) => self.span(setting).map(|span| span.remove()),
                 other => self.splice_text(other),
             };
-            missed.extend(found.is_none().then(|| edit.clone()));
-            splices.extend(found);
+            match found {
+                Some(splice) => splices.push(splice),
+                None => missed.push(edit.clone()),
+            }
         }
-        splices.sort_by_key(|(file, (range, new))| {
+        splices.sort_by_key(|Splice { file, range, new }| {
             (file.clone(), range.start, range.end, new.clone())
         });
+        // Of two splices that overlap, only the first is made.
         splices.dedup_by(|later, earlier| {
-            later == earlier || later.0 == earlier.0 && later.1.0.start < earlier.1.0.end
+            later == earlier || later.file == earlier.file && later.range.start < earlier.range.end
         });
         let mut texts = self.texts.clone();
-        for (file, (range, new)) in splices.into_iter().rev() {
+        for Splice { file, range, new } in splices.into_iter().rev() {
             texts.entry(file).and_modify(|text| text.replace_range(range, &new));
         }
         (texts, missed)
     }
 
+    /// The member of this name, unless it is derived and so has no file of its own.
+    fn member_with_file(&self, name: &str) -> Option<&Member> {
+        self.understood.iter().find(|member| member.name() == name && !member.is_derived)
+    }
+
+    /// Finds a setting in its file. Returns `None` for a generated file, which cannot be patched.
     fn span(&self, setting: &Setting) -> Option<Span<'_>> {
         let file = &setting.place.file;
         let is_generated =
             self.understood.iter().any(|member| member.is_generated && member.place.file == *file);
-        Span::find(self.texts.get(file).filter(|_| !is_generated)?, setting)
+        if is_generated {
+            return None;
+        }
+        Span::find(self.texts.get(file)?, setting)
     }
 
-    /// Finds the file and the splice that set or remove a flag. A new flag is written next to an
+    /// Finds the splice that sets or removes a flag. A new flag is written next to an
     /// existing setting that `all` the edits leave in place.
     fn splice_flag(
         &self,
@@ -118,15 +125,14 @@ impl Deployment {
         flag: &str,
         value: &str,
         all: &[Edit],
-    ) -> Option<(String, Splice)> {
+    ) -> Option<Splice> {
         let is_shared = self.understood.iter().all(|other| all.contains(&other.edit(flag, value)));
         let value = url::replace(value, if is_shared { &[] } else { &member.references });
         let mut written = member.written();
         written.retain(|setting| (setting.source == Source::Key) == member.file.is_some());
         if let Some(setting) = written.iter().rfind(|setting| setting.flag() == flag) {
             let span = self.span(setting)?;
-            let splice = if value.is_empty() { span.remove() } else { span.set(flag, &value) };
-            return Some((setting.place.file.clone(), splice));
+            return Some(if value.is_empty() { span.remove() } else { span.set(flag, &value) });
         }
         let stays = |setting: &&Setting| {
             let is_removed = all.contains(&member.edit(&setting.flag(), ""))
@@ -140,13 +146,13 @@ impl Deployment {
         // package.
         written
             .sort_by_key(|setting| (setting.place.file != member.place.file, setting.place.line));
-        let mut neighbours = written.iter().rev().filter(stays);
-        neighbours.find_map(|setting| {
-            Some((setting.place.file.clone(), self.span(setting)?.add(flag, &value)))
-        })
+        let neighbour =
+            written.iter().rev().filter(stays).find_map(|setting| self.span(setting))?;
+        Some(neighbour.add(flag, &value))
     }
 
-    fn splice_text(&self, edit: &Edit) -> Option<(String, Splice)> {
+    /// Finds the splice for an [`Edit::Replace`] or an [`Edit::Insert`].
+    fn splice_text(&self, edit: &Edit) -> Option<Splice> {
         let (place, sought) = match edit {
             Edit::Replace { place, old, .. } => (place, old.as_str()),
             Edit::Insert { place, beside, .. } => (place, *beside),
@@ -155,7 +161,7 @@ impl Deployment {
         let text = self.texts.get(&place.file)?;
         let from = line_start(text, place.line);
         let at = from + text[from..].find(sought)?;
-        let splice = match (edit, &text[from..at]) {
+        let (range, new) = match (edit, &text[from..at]) {
             (Edit::Replace { new, .. }, _) => (at..at + sought.len(), new.clone()),
             (Edit::Insert { line, .. }, indent) if indent.trim().is_empty() => {
                 (at..at, format!("{line}\n{indent}"))
@@ -165,7 +171,7 @@ impl Deployment {
             }
             _ => return None,
         };
-        Some((place.file.clone(), splice))
+        Some(Splice { file: place.file.clone(), range, new })
     }
 
     /// Returns the directory in which `patch -p1` must run, and the unified diff from this
@@ -232,8 +238,7 @@ impl Edit {
     pub fn words(&self, deployment: &Deployment) -> Option<Located> {
         Some(match self {
             Edit::Set { member, flag, value } => {
-                let mut members = deployment.understood.iter();
-                let member = members.find(|known| known.name() == *member && !known.is_derived)?;
+                let member = deployment.member_with_file(member)?;
                 let text = match value.as_str() {
                     "" => format!("Remove {flag}."),
                     _ if member.launcher.kind == LauncherKind::Rancher => {

@@ -8,8 +8,13 @@ use regex_lite::{Regex, escape};
 use crate::member::typed;
 use crate::{Setting, Source};
 
-/// A byte range of a text, and its replacement.
-pub type Splice = (Range<usize>, String);
+/// A byte range of a file's text, and its replacement.
+#[derive(PartialEq)]
+pub struct Splice {
+    pub file: String,
+    pub range: Range<usize>,
+    pub new: String,
+}
 
 /// The prefixes that may precede a setting that is alone on its line.
 const LEADS: [&str; 7] = ["", "-", "export", "-e", "--env", "Environment=", "- {"];
@@ -21,6 +26,7 @@ pub fn line_start(text: &str, line: usize) -> usize {
 
 /// The byte ranges at which a setting is written in a text.
 pub struct Span<'a> {
+    file: String,
     text: &'a str,
     source: Source,
     /// The whole setting, including any quotes around it.
@@ -34,6 +40,7 @@ impl<'a> Span<'a> {
     /// Finds a setting on the line that its place names, in any of the notations of its source.
     pub fn find(text: &'a str, setting: &Setting) -> Option<Span<'a>> {
         let name = escape(setting.name.rsplit('.').next()?);
+        // In each form, the first group is the name and the second is the value.
         let value =
             format!(r#"("[^"]*"|'[^']*'|{}\b|[^\s"']*[^\s"',\]]|)"#, escape(&setting.value));
         let assigned = format!("({name})={value}");
@@ -62,6 +69,7 @@ impl<'a> Span<'a> {
         })?;
         let [mut whole, name, value] =
             [found.get(0)?, found.get(1)?, found.get(2)?].map(|part| part.range());
+        // A quote before the setting closes either after its name or after its value.
         if let Some(quote) =
             text[..whole.start].chars().next_back().filter(|letter| "\"'".contains(*letter))
         {
@@ -71,7 +79,18 @@ impl<'a> Span<'a> {
                 whole = whole.start - 1..whole.end + 1;
             }
         }
-        Some(Span { text, source: setting.source, whole, name, value })
+        Some(Span {
+            file: setting.place.file.clone(),
+            text,
+            source: setting.source,
+            whole,
+            name,
+            value,
+        })
+    }
+
+    fn splice(&self, range: Range<usize>, new: String) -> Splice {
+        Splice { file: self.file.clone(), range, new }
     }
 
     /// The text between the setting's name and its value.
@@ -110,7 +129,7 @@ impl<'a> Span<'a> {
 
     /// The splice that replaces the setting's value.
     pub fn set(&self, flag: &str, value: &str) -> Splice {
-        (self.value.clone(), self.spell(flag, value))
+        self.splice(self.value.clone(), self.spell(flag, value))
     }
 
     /// The splice that inserts another setting before this one, in the same notation.
@@ -132,7 +151,7 @@ impl<'a> Span<'a> {
             lead if lead.ends_with(" -e ") || lead.ends_with(" --env ") => " -e ".to_owned(),
             _ => " ".to_owned(),
         };
-        (self.whole.start..self.whole.start, item + &separator)
+        self.splice(self.whole.start..self.whole.start, item + &separator)
     }
 
     /// The splice that removes the setting, and its whole line if nothing else is on it.
@@ -148,6 +167,6 @@ impl<'a> Span<'a> {
             "" | "\\" | "," if has_line => first..last,
             _ => self.whole.start..last - rest.trim_start_matches([',', ' ']).len(),
         };
-        (removed, String::new())
+        self.splice(removed, String::new())
     }
 }

@@ -15,7 +15,9 @@ use super::Reader;
 use super::images::{is_etcd, items, release, strings, with_program};
 use super::script::{WITHOUT_SCRIPT, manages_members};
 use super::variables::{Syntax, expand};
-use crate::{LauncherKind, Member, Origin, Remedy, Topic, Unreadable, initial_cluster, url};
+use crate::{
+    LauncherKind, Member, Origin, Remedy, Restart, Topic, Unreadable, initial_cluster, url,
+};
 
 /// The kinds of object that can run etcd.
 const WORKLOADS: [&str; 4] = ["Pod", "StatefulSet", "Deployment", "ReplicationController"];
@@ -33,10 +35,11 @@ impl Reader<'_> {
             let container = containers
                 .filter(|container| is_etcd(container))
                 .max_by_key(|container| container["name"] == "etcd");
+            let Some(container) = container else { continue };
             // If the files have a controller, a bare Pod is either one of its replicas or a client.
-            let Some(container) = container.filter(|_| !(has_controller && owner.is("Pod"))) else {
+            if has_controller && owner.is("Pod") {
                 continue;
-            };
+            }
             let replicas = owner.value["spec"]["replicas"].as_u64().unwrap_or(1);
             if !(1..=REPLICAS_MAX).contains(&replicas) {
                 return owner
@@ -52,15 +55,16 @@ impl Reader<'_> {
                 } else {
                     format!("{}-{ordinal}", owner.name())
                 },
+                // The addresses are invented, within 10.244.0.0/16, a common network for pods.
                 address: Ipv4Addr::new(10, 244, members.len() as u8, 10 + ordinal as u8),
             }));
             let mut own =
                 pods.iter().map(|pod| self.pod(pod, replicas)).collect::<Result<Vec<_>, _>>()?;
             let listed = initial_cluster(&own);
-            for member in own.iter_mut().filter(|member| {
-                member.origin("initial-cluster") == Origin::Assumed && !owner.is("Pod")
-            }) {
-                member.set("initial-cluster", &listed);
+            for member in &mut own {
+                if member.origin("initial-cluster") == Origin::Assumed && !owner.is("Pod") {
+                    member.set("initial-cluster", &listed);
+                }
             }
             self.check_replicas(&pods, &own);
             members.extend(own);
@@ -103,7 +107,8 @@ impl Reader<'_> {
             && pod.all.iter().all(|object| object.is("Pod"))
             && pod.has_host_network();
         member.launcher.kind = if is_static { LauncherKind::StaticPod } else { LauncherKind::Pod };
-        member.launcher.restart = (pod.spec()["restartPolicy"] != "Never").then_some("always");
+        member.launcher.restart =
+            (pod.spec()["restartPolicy"] != "Never").then_some(Restart::Always);
         member.launcher.stop_timeout =
             pod.spec()["terminationGracePeriodSeconds"].as_u64().map(Duration::from_secs);
         member.launcher.probes = ["livenessProbe", "startupProbe"]
@@ -111,7 +116,8 @@ impl Reader<'_> {
             .filter_map(|key| self.probe(pod, key, &member))
             .collect();
         if !pod.has_host_network() {
-            (member.addresses, member.hostname) = (vec![pod.address], Some(pod.name.clone()));
+            member.addresses = vec![pod.address];
+            member.hostname = Some(pod.name.clone());
             // A name without a dot resolves only if it is that of a Service.
             let services =
                 pod.all.iter().filter(|object| pod.is_selected_by(object)).map(Object::name);
@@ -138,13 +144,10 @@ impl Reader<'_> {
         self.note_container(&pod.owner.text, pod.container, pod.spec());
         for (key, hooks) in [("initContainers", pod.spec()), ("lifecycle", pod.container)] {
             let hooks = hooks[key].to_string();
-            if manages_members(&hooks)
-                || hooks.contains(".sh")
-                || key == "initContainers"
-                    && items(&pod.spec()[key])
-                        .iter()
-                        .any(|container| container["command"].is_null())
-            {
+            // A script file, or the default command of an image, may do anything.
+            let is_opaque = hooks.contains(".sh")
+                || items(&pod.spec()[key]).iter().any(|container| container["command"].is_null());
+            if is_opaque || manages_members(&hooks) {
                 let what = format!(
                     "{key} may change the data or the membership, but detsim does not run it."
                 );
@@ -175,12 +178,13 @@ impl Reader<'_> {
         }
         if replicas == 1 {
             // Reading the probe records its problems. The probe itself is not needed.
-            return drop(self.probe(first, "readinessProbe", &members[0]));
+            self.probe(first, "readinessProbe", &members[0]);
+            return;
         }
-        let data = members[0]
-            .get("data-dir")
-            .filter(|data| members[1].get("data-dir").as_ref() == Some(data));
-        if let Some(claim) = data.and_then(|data| first.shared_claim(&data)) {
+        if let Some(data) = members[0].get("data-dir")
+            && members[1].get("data-dir").as_ref() == Some(&data)
+            && let Some(claim) = first.shared_claim(&data)
+        {
             let what = format!("All replicas have the same data directory, in the claim {claim}.");
             let remedy =
                 Remedy::new("Give each member a volume of its own, with volumeClaimTemplates.", []);

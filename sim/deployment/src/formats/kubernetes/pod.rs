@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::objects::{Object, named};
-use crate::access::Access;
+use crate::access::{Access, ReadOnly};
 use crate::container::{Container, Network, Volume, bytes};
 use crate::files::Text;
 use crate::formats::images::{items, plain, strings};
@@ -38,9 +38,10 @@ impl Pod<'_> {
     /// The pod's namespace. If the manifest does not set one, it is taken from the `*.svc` names in
     /// the manifest's own URLs.
     pub fn namespace(&self) -> &str {
-        let before = self.owner.text.text.split(".svc").filter_map(|text| text.rsplit('.').next());
-        let in_url = before
-            .take(self.owner.text.text.matches(".svc").count())
+        let text = &self.owner.text.text;
+        let in_url = text
+            .match_indices(".svc")
+            .filter_map(|(at, _)| text[..at].rsplit('.').next())
             .find(|name| !name.contains(['$', ' ', '\n']));
         self.owner.value["metadata"]["namespace"].as_str().or(in_url).unwrap_or("default")
     }
@@ -53,6 +54,7 @@ impl Pod<'_> {
         Some(format!("{}.{service}", self.spec()["hostname"].as_str().unwrap_or(&self.name)))
     }
 
+    /// Whether an object is a Service whose selector matches this pod's labels.
     pub fn is_selected_by(&self, service: &Object) -> bool {
         let has = |(label, value): (&String, &Value)| {
             self.field(&format!("metadata.labels['{label}']")) == Some(plain(value))
@@ -87,13 +89,15 @@ impl Pod<'_> {
         let full = self
             .subdomain_name()
             .map(|name| format!("{name}.{}.svc.cluster.local", self.namespace()));
+        if self.has_host_network() {
+            return Vec::new();
+        }
         let known = [
             ("HOSTNAME", self.name.clone()),
             (shell::ADDRESS, self.address.to_string()),
             (shell::FULL_NAME, full.unwrap_or(self.name.clone())),
         ];
-        let known = known.iter().filter(|_| !self.has_host_network());
-        known.map(|(name, value)| Setting::variable(self.owner.at("kind"), name, value)).collect()
+        known.map(|(name, value)| Setting::variable(self.owner.at("kind"), name, &value)).into()
     }
 
     /// The container's environment variables. Values from Secrets are not read, and are marked as
@@ -101,9 +105,10 @@ impl Pod<'_> {
     pub fn variables(&self, guesses: &mut Vec<Guess>) -> Vec<Setting> {
         let mut all = Vec::new();
         for source in items(&self.container["envFrom"]) {
-            let (kind, reference) = source
-                .get("secretRef")
-                .map_or(("ConfigMap", &source["configMapRef"]), |secret| ("Secret", secret));
+            let (kind, reference) = match source.get("secretRef") {
+                Some(secret) => ("Secret", secret),
+                None => ("ConfigMap", &source["configMapRef"]),
+            };
             let Some(object) = named(self.all, kind, &reference["name"]) else {
                 let name = plain(&reference["name"]);
                 let what = format!("The variables of the {kind} {name} are not known.");
@@ -205,18 +210,22 @@ impl Pod<'_> {
 
     pub fn access(&self) -> Access {
         let key = "readOnlyRootFilesystem";
-        let root =
-            (self.container["securityContext"][key] == true).then(|| (key, self.owner.at(key)));
+        let root = (self.container["securityContext"][key] == true)
+            .then(|| ReadOnly { setting: key, place: self.owner.at(key) });
         Access::of(&self.describe(), root, |directory| {
             let (mount, volume) =
                 self.mounts().find(|(mount, _)| mount["mountPath"] == directory)?;
             let is_read_only = [mount, &volume["persistentVolumeClaim"]]
                 .iter()
                 .any(|object| object["readOnly"] == true);
-            is_read_only.then(|| ("a read-only mount", self.owner.at("volumeMounts")))
+            is_read_only.then(|| ReadOnly {
+                setting: "a read-only mount",
+                place: self.owner.at("volumeMounts"),
+            })
         })
     }
 
+    /// The volumes and the network of the container that runs etcd.
     pub fn describe(&self) -> Container {
         let mounts = self.mounts().map(|(mount, spec)| {
             let volume = match (spec["hostPath"]["path"].as_str(), spec.get("emptyDir")) {

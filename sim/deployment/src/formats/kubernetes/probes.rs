@@ -12,15 +12,19 @@ use crate::{Member, Place, Probe, Remedy, Topic, url};
 /// The first path components of etcd's HTTP endpoints.
 const ENDPOINTS: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
 
+/// Caps the seconds and the failure threshold of a probe, so that their product cannot overflow. The
+/// value is a chosen bound, far above those of real probes.
+const NUMBER_MAX: u64 = 3_600;
+
 impl Reader<'_> {
     /// Reads the probe under `key`, such as `livenessProbe`. Returns `None` if there is none, or if
     /// it only opens a TCP connection. It also returns `None`, after recording a problem or a
     /// guess, if the probe always fails or is not understood.
     pub(super) fn probe(&mut self, pod: &Pod<'_>, key: &str, member: &Member) -> Option<Probe> {
-        let probe = pod
-            .container
-            .get(key)
-            .filter(|probe| probe.is_object() && probe["tcpSocket"].is_null())?;
+        let probe = &pod.container[key];
+        if !probe.is_object() || !probe["tcpSocket"].is_null() {
+            return None;
+        }
         let place = pod.owner.at(key);
         let request = &probe["httpGet"];
         let command = Vec::from_iter(strings(&probe["exec"]["command"])).join(" ");
@@ -45,6 +49,7 @@ impl Reader<'_> {
         let is_served = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"]
             .into_iter()
             .any(serves);
+        // A sidecar, an unread configuration file or an image's script may open further ports.
         let is_known = items(&pod.spec()["containers"]).len() == 1
             && member.file_path().is_some() == member.file.is_some()
             && !pod.describe().has_scripts;
@@ -112,7 +117,7 @@ fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
 /// defaults.
 fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
     let number = |key: &str, default| {
-        probe[key].as_u64().filter(|value| *value > 0).unwrap_or(default).min(3_600)
+        probe[key].as_u64().filter(|value| *value > 0).unwrap_or(default).min(NUMBER_MAX)
     };
     Probe {
         place,

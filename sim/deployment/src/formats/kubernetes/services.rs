@@ -42,11 +42,10 @@ impl Reader<'_> {
             );
             self.reject(&owner.at("readinessProbe"), what, remedy.then(recreate));
         }
-        let Some(own) = pod.subdomain_name().filter(|_| host.split('.').next() == Some(&pod.name))
-        else {
-            return;
-        };
-        if named(pod.all, "Service", &pod.name.as_str().into()).is_some() {
+        let Some(own) = pod.subdomain_name() else { return };
+        // The checks below apply only if peers find the pod through its governing Service.
+        let has_own_service = named(pod.all, "Service", &pod.name.as_str().into()).is_some();
+        if has_own_service || host.split('.').next() != Some(&pod.name) {
             return;
         }
         let full = format!("{own}.{}.svc", pod.namespace());

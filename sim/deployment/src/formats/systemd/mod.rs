@@ -11,11 +11,14 @@ use systemd_unit_edit::{Parse, SpecifierContext, SystemdUnit};
 
 use super::command::program;
 use super::script::WITHOUT_SCRIPT;
-use super::variables::{self, Syntax, assignment, expand, lookup};
+use super::variables::{self, Syntax, assignment, expand, is_name, lookup};
 use super::{Reader, THIS_HOST, not_found};
 use crate::container::Container;
 use crate::files::Text;
-use crate::{Launcher, LauncherKind, Member, Place, Problem, Remedy, Setting, Topic, Unreadable};
+use crate::launcher::EnvironmentFile;
+use crate::{
+    Launcher, LauncherKind, Member, Place, Problem, Remedy, Restart, Setting, Topic, Unreadable,
+};
 
 /// The directories that hold drop-ins, from the lowest precedence to the highest.
 const UNIT_DIRECTORIES: [&str; 4] =
@@ -43,8 +46,9 @@ const READ: [&str; 11] = [
 const UNDERSTOOD: [&str; 9] =
     ["chmod", "chown", "docker", "install", "kill", "mkdir", "podman", "rm", "sleep"];
 
-/// See `Launcher::environment_files`.
-type Paths = Vec<(String, String)>;
+/// Stands for a timeout that the unit disables. A scenario needs a finite one, and runs are far
+/// shorter than a day.
+const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// A line of the section `[Service]`, or a condition, with its specifiers expanded.
 struct Directive {
@@ -85,19 +89,7 @@ fn listed<'a>(all: &'a [Directive], key: &str) -> Vec<&'a Directive> {
 impl Reader<'_> {
     pub(super) fn unit(&mut self, unit: &Text) -> Result<Member, Unreadable> {
         let name = unit.path.file_name().unwrap_or_default().to_string_lossy();
-        let mut specifiers = SpecifierContext::with_unit_name(&name);
-        specifiers.set("p", name.split(['@', '.']).next().unwrap_or_default());
-        for letter in ["H", "l", "m"] {
-            specifiers.set(letter, THIS_HOST);
-        }
-        // An instance of a template is usually named after its host.
-        if name.contains("@.") {
-            specifiers.set("i", THIS_HOST);
-            specifiers.set("I", THIS_HOST);
-        }
-        specifiers.set("S", "/var/lib");
-        specifiers.set("E", "/etc");
-        specifiers.set("t", "/run");
+        let specifiers = specifiers(&name);
         let mut all = directives(unit, &specifiers)?;
         for path in self.drop_ins(&unit.path, &name) {
             all.extend(directives(&self.files.read(&path)?, &specifiers)?);
@@ -129,7 +121,9 @@ impl Reader<'_> {
         // A container engine or a script may fork, so `Type=forking` is only wrong if the unit runs
         // etcd itself.
         let is_direct = member.container.is_none() && member.place.file == start.text.at(0).file;
-        self.found.problems.extend(fatal_directives(&all).filter(|_| is_direct));
+        if is_direct {
+            self.found.problems.extend(fatal_directives(&all));
+        }
         // The unit's sandboxing applies neither to a container, which runs outside the unit, nor to
         // a command with the prefix `+`.
         if member.container.is_none() && !start.value.starts_with('+') {
@@ -197,7 +191,7 @@ impl Reader<'_> {
         unit: &Text,
         inline: &[&Directive],
         files: &[&Directive],
-    ) -> Result<(Vec<Setting>, Paths), Unreadable> {
+    ) -> Result<(Vec<Setting>, Vec<EnvironmentFile>), Unreadable> {
         let mut all = Vec::new();
         let mut paths = Vec::new();
         for directive in inline {
@@ -214,7 +208,10 @@ impl Reader<'_> {
                     let file = self.files.read(&path)?;
                     all.extend(variables::of_file(&file)?);
                     self.found.problems.extend(exports(&file));
-                    paths.push((file.at(0).file, named.to_owned()));
+                    paths.push(EnvironmentFile {
+                        local: file.at(0).file,
+                        on_host: named.to_owned(),
+                    });
                 }
                 None if named == directive.value => return place.refuse(not_found(named)),
                 None => {
@@ -243,7 +240,7 @@ impl Reader<'_> {
         let mut words = Vec::new();
         let mut unset = Vec::new();
         for word in start.words()? {
-            match word.strip_prefix('$').filter(|name| assignment(&format!("{name}=")).is_some()) {
+            match word.strip_prefix('$').filter(|name| is_name(name)) {
                 // A variable that is not set yields no word. Units use this for optional flags.
                 Some(name) => {
                     words.extend(start.split(&lookup(variables, name).unwrap_or_default())?)
@@ -257,6 +254,24 @@ impl Reader<'_> {
         }
         Ok(words)
     }
+}
+
+/// The values of the specifiers, such as `%i`, in the unit of this name. Source: systemd.unit(5).
+fn specifiers(name: &str) -> SpecifierContext {
+    let mut specifiers = SpecifierContext::with_unit_name(name);
+    specifiers.set("p", name.split(['@', '.']).next().unwrap_or_default());
+    for letter in ["H", "l", "m"] {
+        specifiers.set(letter, THIS_HOST);
+    }
+    // An instance of a template is usually named after its host.
+    if name.contains("@.") {
+        specifiers.set("i", THIS_HOST);
+        specifiers.set("I", THIS_HOST);
+    }
+    specifiers.set("S", "/var/lib");
+    specifiers.set("E", "/etc");
+    specifiers.set("t", "/run");
+    specifiers
 }
 
 /// Reports each line of an environment file that begins with `export`.
@@ -303,15 +318,15 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
 fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     let last = |keys: &[&str]| all.iter().rfind(|directive| keys.contains(&&*directive.key));
     let timeout = |key| match &*last(&[key, "TimeoutSec"])?.value {
-        "0" | "infinity" => Some(Duration::from_secs(86_400)),
+        "0" | "infinity" => Some(NO_TIMEOUT),
         span => time_span(span),
     };
     let policy = last(&["Restart"]);
     Launcher {
         kind: LauncherKind::Systemd,
         restart: policy.and_then(|policy| match &*policy.value {
-            "always" => Some("always"),
-            "on-failure" | "on-abnormal" | "on-abort" => Some("on-failure"),
+            "always" => Some(Restart::Always),
+            "on-failure" | "on-abnormal" | "on-abort" => Some(Restart::OnFailure),
             _ => None,
         }),
         restarting: Some(match policy {
@@ -331,7 +346,8 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     }
 }
 
-/// Parses a time span such as `1min 30s`. Source: systemd.time(7).
+/// Parses a time span such as `1min 30s`. Source: systemd.time(7). Returns `None` for
+/// long forms such as `minutes` and for days, and the launcher's default then applies.
 fn time_span(text: &str) -> Option<Duration> {
     let short = text.replace(' ', "").replace("min", "m").replace("sec", "s");
     let short = if short.parse::<f64>().is_ok() { short + "s" } else { short };
@@ -359,9 +375,9 @@ fn removed(command: &str) -> Vec<String> {
     arguments.filter(|word| word.starts_with('/')).map(str::to_owned).collect()
 }
 
-fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directive>, Unreadable> {
-    // systemd skips a comment within a continued line, but the parser library does not. Blank out
-    // comments first, keeping the line numbers.
+/// Blanks out the comments of a unit, and keeps its line numbers. systemd skips a comment within a
+/// continued line, but the parser library does not. Fails if a line is not continued as intended.
+fn without_comments(text: &Text) -> Result<String, Unreadable> {
     let mut plain = String::new();
     let mut continues = false;
     for (number, whole) in (1..).zip(text.text.lines()) {
@@ -372,26 +388,28 @@ fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directiv
                 .at(number)
                 .refuse("remove the space after `\\`: with it, systemd ends the line here");
         }
-        if !(is_comment
-            || continues
-            || line.is_empty()
-            || line.starts_with('[')
-            || line.contains('=') && !line.starts_with('-'))
-        {
+        let is_directive = line.contains('=') && !line.starts_with('-');
+        let is_valid =
+            is_directive || is_comment || continues || line.is_empty() || line.starts_with('[');
+        if !is_valid {
             return text
                 .at(number)
                 .refuse("expected `Key=value`. Does the line above lack its `\\`?");
         }
-        plain += if !is_comment {
-            line
+        if !is_comment {
+            plain += line;
         } else if continues {
-            "\\"
-        } else {
-            ""
-        };
+            plain += "\\";
+        }
         continues = plain.ends_with('\\');
         plain.push('\n');
     }
+    Ok(plain)
+}
+
+/// Parses the section `[Service]` and the conditions of a unit or a drop-in.
+fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directive>, Unreadable> {
+    let plain = without_comments(text)?;
     let parsed = Parse::<SystemdUnit>::parse_unit(&plain);
     if let Some(reason) = parsed.errors().first() {
         let before = parsed

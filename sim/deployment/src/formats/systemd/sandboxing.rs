@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Directive, listed};
-use crate::access::Access;
+use crate::access::{Access, ReadOnly};
 use crate::{Problem, Remedy};
 
 const YES: &[&str] = &["yes", "true", "on", "1"];
@@ -56,6 +56,7 @@ pub fn is_read(key: &str) -> bool {
         || OTHERS.contains(&key)
 }
 
+/// The effective directive for a key, if it has one of these values.
 fn set_to<'a>(all: &'a [Directive], key: &str, values: &[&str]) -> Option<&'a Directive> {
     listed(all, key).pop().filter(|directive| values.contains(&&*directive.value))
 }
@@ -82,12 +83,13 @@ fn is_hidden(all: &[Directive], key: &str, directory: &Path) -> bool {
 
 /// Determines which directories the unit makes writable or read-only.
 pub(super) fn access(all: &[Directive]) -> Access {
+    // `ProtectSystem=strict` exempts `/dev`.
     let mut found = vec![("/dev".into(), None)];
     for (key, values, protected) in PROTECTING {
         let Some(directive) = set_to(all, key, values) else { continue };
-        found.extend(
-            protected.iter().map(|directory| (directory.into(), Some((key, directive.place())))),
-        );
+        found.extend(protected.iter().map(|directory| {
+            (directory.into(), Some(ReadOnly { setting: key, place: directive.place() }))
+        }));
     }
     if set_to(all, "PrivateTmp", YES).or(set_to(all, "DynamicUser", YES)).is_some() {
         found.extend([("/tmp".into(), None), ("/var/tmp".into(), None)]);
@@ -99,9 +101,9 @@ pub(super) fn access(all: &[Directive]) -> Access {
     }
     for key in READ_ONLY {
         for list in listed(all, key) {
-            found.extend(
-                directories(list).map(|directory| (directory.into(), Some((key, list.place())))),
-            );
+            found.extend(directories(list).map(|directory| {
+                (directory.into(), Some(ReadOnly { setting: key, place: list.place() }))
+            }));
         }
     }
     let working_dir = listed(all, "WorkingDirectory").into_iter().flat_map(directories).last();

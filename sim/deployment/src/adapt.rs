@@ -42,11 +42,11 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     }
     replace_ipv6(deployment);
     let is_tcp =
-        |url: &String| !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err();
+        |url: &&String| !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err();
     for member in &mut deployment.members {
         for flag in LISTENING {
             let given = member.list(flag);
-            let kept = distinct(given.iter().cloned().filter(is_tcp));
+            let kept = distinct(given.iter().filter(is_tcp).cloned());
             if kept.len() < given.len() {
                 let what =
                     change(member, flag, &kept.join(","), "the sandbox has only TCP over IPv4");

@@ -399,9 +399,9 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
 /// services of one Compose file are known to share a machine.
 fn conflict_on_one_machine(member: &Member, other: &Member) -> Option<Problem> {
     let name = other.name();
-    let (Some(_), Some(aliases)) = (&member.aliases, &other.aliases) else { return None };
+    let aliases = other.aliases.as_ref()?;
     let (own, theirs) = member.container.as_ref().zip(other.container.as_ref())?;
-    if member.place.file != other.place.file || !own.is_colocated {
+    if member.aliases.is_none() || member.place.file != other.place.file || !own.is_colocated {
         return None;
     }
     let data = member.mounted_from("data-dir");

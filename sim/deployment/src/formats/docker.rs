@@ -31,10 +31,10 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     let (engine, rest) = words.split_first()?;
     let mut words =
         rest.iter().map(String::as_str).skip_while(|word| *word == "container").peekable();
-    let ("docker" | "podman" | "nerdctl", "run" | "create") = (program(engine), words.next()?)
-    else {
+    let is_engine = matches!(program(engine), "docker" | "podman" | "nerdctl");
+    if !is_engine || !matches!(words.next(), Some("run" | "create")) {
         return None;
-    };
+    }
     let mut service =
         json!({"environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": []});
     while let Some(option) = words.next_if(|word| word.starts_with('-')) {

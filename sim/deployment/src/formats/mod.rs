@@ -199,7 +199,10 @@ impl Reader<'_> {
 
     /// Reads the configuration file that a member names, unless that has been done.
     fn read_config_file(&mut self, member: &mut Member) -> Result<(), Unreadable> {
-        let (Some(named), None) = (member.file_path(), &member.file) else { return Ok(()) };
+        let Some(named) = member.file_path() else { return Ok(()) };
+        if member.file.is_some() {
+            return Ok(());
+        }
         let text = if let Some(text) = self.mounted.get(&named) {
             text.clone()
         } else if let Some(path) = locate(self.files, member, &named) {

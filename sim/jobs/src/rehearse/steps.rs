@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim::language::value::show_size;
 use detsim::world::Restore;
-use detsim_deployment::{Deployment, LauncherKind, Member, Topic, initial_cluster};
+use detsim_deployment::{Deployment, LauncherKind, Member, Side, Topic, initial_cluster};
 use detsim_servers::{Server, tool};
 
 use super::Options;
@@ -406,9 +406,8 @@ impl<'a> Subject<'a> {
 
     /// Whether the clients can use a cluster that is restored from the backup.
     pub fn can_log_in(&self) -> bool {
-        let by_certificate = |member: &Member| {
-            member.has_tls(detsim_deployment::Side::Client) && member.is_on("client-cert-auth")
-        };
+        let by_certificate =
+            |member: &Member| member.has_tls(Side::Client) && member.is_on("client-cert-auth");
         self.backup.is_none_or(|backup| !backup.held.is_guarded)
             || self.deployment.members.iter().all(by_certificate)
     }

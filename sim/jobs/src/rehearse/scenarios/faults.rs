@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_deployment::Member;
+use detsim_deployment::{Member, Side};
 
 use super::super::steps::{Loss, Step};
 use super::{KEYS, MARKER, Writer};
@@ -194,10 +194,7 @@ impl Writer<'_> {
         lines!(self: "expire all", "wait 1s", "put {KEYS}/expired v", "kill {name}");
         self.start_after(Loss::Crash, &name, &first);
         self.wait_for_elections();
-        if self.names.len() > 1
-            && first.has_tls(detsim_deployment::Side::Peer)
-            && !first.is_on("peer-auto-tls")
-        {
+        if self.names.len() > 1 && first.has_tls(Side::Peer) && !first.is_on("peer-auto-tls") {
             lines!(self: "expect no-leader in {name} within=0s");
         }
         lines!(self: "renew all");

@@ -1,11 +1,11 @@
 //! Offline defragmentation of a member's database: `etcdutl defrag`.
+
 use std::sync::Arc;
 
 use super::{BackupError, NamedPath};
 use crate::report::LogLine;
 use crate::storage::backend::defragment;
 use crate::storage::bolt::{Bolt, BoltOptions};
-use crate::storage::database::DatabaseSize;
 use crate::storage::disk::Disk;
 
 /// Rewrites the database of a data directory. The copy replaces the original once it is complete.
@@ -33,9 +33,10 @@ fn rewrite(
     let snap_dir = data_dir.below("member/snap");
     let file = snap_dir.below("db");
     let copy = snap_dir.below("db.tmp.0");
+    // etcdutl reports a missing database as a failed `stat`.
     disk.open(&file.path).map_err(BackupError::io("stat", &file))?;
     let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
-    let before = size(&database);
+    let before = database.size();
     lines.push(defragment::begun(&file.named, before));
     disk.remove_if_exists(&copy.path).map_err(BackupError::io("remove", &copy))?;
     database.compact_into(Arc::clone(disk), &copy.path, BoltOptions::ETCD)?;
@@ -44,14 +45,6 @@ fn rewrite(
     renamed.map_err(BackupError::io("rename", &copy))?;
     disk.sync_dir(&snap_dir.path).map_err(BackupError::io("fsync", &snap_dir))?;
     let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
-    lines.push(defragment::finished(&file.named, before, size(&database)));
+    lines.push(defragment::finished(&file.named, before, database.size()));
     Ok(())
-}
-
-fn size(database: &Bolt) -> DatabaseSize {
-    DatabaseSize {
-        total_bytes: database.size_bytes(),
-        in_use_bytes: database.in_use_bytes(),
-        freed_bytes: 0,
-    }
 }

@@ -109,9 +109,7 @@ impl Database {
 
     /// The current size.
     pub fn size(&self) -> DatabaseSize {
-        let total_bytes = self.bolt.size_bytes();
-        let in_use_bytes = self.bolt.in_use_bytes();
-        DatabaseSize { total_bytes, in_use_bytes, freed_bytes: 0 }
+        self.bolt.size()
     }
 
     /// All rows of all buckets.

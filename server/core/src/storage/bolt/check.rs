@@ -31,6 +31,7 @@ impl fmt::Display for Finding {
 /// If the file cannot be opened, neither meta page is valid, or the file is shorter than the meta
 /// page claims.
 pub fn check(disk: &dyn Disk, path: &Path) -> Result<Vec<Finding>, BoltError> {
+    // The walk reads each page once, so it needs no cache.
     let mut pager = Pager::open_read_only(disk, path, 0)?;
     let (meta, _) = pager.read_meta()?;
     state(&pager, &meta, None)
@@ -61,6 +62,7 @@ pub(super) fn state(
         (None, page) => pager.read_freelist(page, meta.high_water).ok().map(|(ids, _)| ids),
     };
     if let Some(free) = free.or(synced.as_deref()) {
+        // A list in memory has no page, so its faults are reported for page 0.
         let page = if synced.is_some() { meta.freelist } else { 0 };
         findings.extend(compare(&reached, free, page, meta.high_water));
     }

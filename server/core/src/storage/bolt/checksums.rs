@@ -14,6 +14,7 @@ pub(super) struct Checksums {
 }
 
 impl Checksums {
+    /// The sum of the checksums of all pages.
     pub fn sum(&self) -> u64 {
         self.sum
     }
@@ -26,7 +27,10 @@ impl Checksums {
         self.sum += u64::from(self.of_pages[id]);
     }
 
+    /// Removes a page. A freelist page was never added, so removing it has no effect.
     pub fn remove(&mut self, id: u64) {
-        self.sum -= u64::from(self.of_pages.get_mut(id as usize).map_or(0, std::mem::take));
+        if let Some(checksum) = self.of_pages.get_mut(id as usize) {
+            self.sum -= u64::from(std::mem::take(checksum));
+        }
     }
 }

@@ -1,19 +1,21 @@
 //! Defragmentation: copies all rows into a new file, as etcd does. The caller replaces the original
 //! with the copy.
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::error::BoltError;
-use super::write::{Transaction, text};
+use super::node::Row;
+use super::write::Transaction;
 use super::{Bolt, BoltOptions};
 use crate::storage::disk::{Disk, Path};
 
-/// The number of rows copied per transaction.
+/// The number of rows copied per transaction, which is etcd's `defragLimit`.
 const PUTS_PER_TRANSACTION: usize = 10_000;
 
 /// A step of the copy.
-enum Copy {
+enum Step {
     Bucket(Bytes),
     Row { bucket: Bytes, key: Bytes, value: Bytes },
 }
@@ -41,18 +43,18 @@ impl Bolt {
         let mut batch = Vec::new();
         let mut puts = 0;
         for bucket in tx.buckets()? {
-            batch.push(Copy::Bucket(bucket.clone()));
+            batch.push(Step::Bucket(bucket.clone()));
             for element in tx.rows(&bucket)?.elements() {
-                let (key, value, is_bucket) = element?;
+                let Row { key, value, is_bucket } = element?;
                 if is_bucket {
-                    return Err(BoltError::IncompatibleValue { bucket: text(&bucket) });
+                    return Err(BoltError::incompatible(&bucket));
                 }
                 if puts == PUTS_PER_TRANSACTION {
                     copy.transact(|transaction| write(transaction, &mut batch))?;
                     puts = 0;
                 }
                 puts += 1;
-                batch.push(Copy::Row { bucket: bucket.clone(), key, value });
+                batch.push(Step::Row { bucket: bucket.clone(), key, value });
             }
         }
         copy.transact(|transaction| write(transaction, &mut batch))?;
@@ -60,11 +62,11 @@ impl Bolt {
     }
 }
 
-fn write(transaction: &mut Transaction<'_>, batch: &mut Vec<Copy>) -> Result<(), BoltError> {
+fn write(transaction: &mut Transaction<'_>, batch: &mut Vec<Step>) -> Result<(), BoltError> {
     for step in batch.drain(..) {
         match step {
-            Copy::Bucket(name) => transaction.create(&name)?,
-            Copy::Row { bucket, key, value } => {
+            Step::Bucket(name) => transaction.create(&name)?,
+            Step::Row { bucket, key, value } => {
                 transaction.put(&bucket, key, value)?;
                 transaction.set_sequential(&bucket)?;
             }

@@ -7,7 +7,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::node::{
-    Child, Link, PageLocation, Row, encode_header, put_branch_table, put_leaf_table, put_rows,
+    Child, Link, PageLocation, Row, StoredChild, encode_header, put_branch_table, put_leaf_table,
+    put_rows,
 };
 use super::page::{BRANCH, ELEMENT, HEADER, LEAF, Page, u32_at};
 
@@ -48,17 +49,13 @@ impl LeafEdit {
             || self.rows.iter().any(|row| row.is_bucket)
     }
 
-    fn value(&self, index: usize) -> Bytes {
-        let changed = self.values.iter().find(|(at, _)| *at == index);
-        changed.map_or_else(|| self.page.value(index), |(_, value)| value.clone())
-    }
-
+    /// The page's row with this index, with its replacement value if it has one.
     fn row(&self, index: usize) -> Row {
-        Row {
-            key: self.page.key_bytes(index),
-            value: self.value(index),
-            is_bucket: self.page.is_bucket(index),
+        let mut row = Row::at(&self.page, index);
+        if let Some((_, value)) = self.values.iter().find(|(at, _)| *at == index) {
+            row.value = value.clone();
         }
+        row
     }
 
     pub fn get(&self, key: &[u8]) -> Option<Row> {
@@ -100,6 +97,7 @@ impl LeafEdit {
         Put::Done
     }
 
+    /// Puts a row whose key follows all keys of the original page.
     fn append_row(&mut self, row: Row) -> Put {
         match self.rows.binary_search_by(|held| held.key.cmp(&row.key)) {
             Ok(at) if self.rows[at].is_bucket != row.is_bucket => return Put::Incompatible,
@@ -163,11 +161,11 @@ impl BranchEdit {
         BranchEdit { page, below: Vec::new() }
     }
 
-    /// The child that covers `key`: its link if already visited, or else its page ID.
-    pub fn find(&self, key: &[u8]) -> Result<&Link, u64> {
+    /// The link to the child that covers `key`, if that child has been visited.
+    pub fn visited(&self, key: &[u8]) -> Option<&Link> {
         let index = self.page.child_of(key);
-        let held = self.below.binary_search_by_key(&index, |(index, _)| *index);
-        held.map(|at| &self.below[at].1).map_err(|_| self.page.child(index))
+        let at = self.below.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        Some(&self.below[at].1)
     }
 
     /// The mutable link to the child that covers `key`.
@@ -193,16 +191,16 @@ impl BranchEdit {
     }
 }
 
-/// The pages (first key and ID) that replace each changed child of a branch, sorted by the child's
+/// The pages that replace each changed child of a branch, sorted by the child's
 /// element index.
-pub(super) type Spilled = [(usize, Vec<(Bytes, u64)>)];
+pub(super) type Spilled = [(usize, Vec<StoredChild>)];
 
 /// The children to append to the branch, or `None` if anything else but page IDs has changed.
-pub(super) fn appended<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [(Bytes, u64)]> {
-    let mut appended: &[(Bytes, u64)] = &[];
+pub(super) fn appended<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [StoredChild]> {
+    let mut appended: &[StoredChild] = &[];
     for (index, parts) in spilled {
-        let ((first_key, _), more) = parts.split_first()?;
-        if first_key[..] != *page.key(*index) || (!more.is_empty() && *index + 1 < page.len()) {
+        let (first, more) = parts.split_first()?;
+        if first.key[..] != *page.key(*index) || (!more.is_empty() && *index + 1 < page.len()) {
             return None;
         }
         appended = more;
@@ -211,13 +209,13 @@ pub(super) fn appended<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [(By
 }
 
 /// The first keys and page IDs of all children, with `spilled` merged in.
-pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<(Bytes, u64)>)>) -> Vec<(Bytes, u64)> {
+pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<StoredChild>)>) -> Vec<StoredChild> {
     let mut all = Vec::with_capacity(page.len() + 2);
     let mut spilled = spilled.into_iter().peekable();
     for index in 0..page.len() {
         match spilled.next_if(|(changed, _)| *changed == index) {
             Some((_, mut parts)) => all.append(&mut parts),
-            None => all.push((page.key_bytes(index), page.child(index))),
+            None => all.push(StoredChild { key: page.key_bytes(index), id: page.child(index) }),
         }
     }
     all
@@ -229,7 +227,7 @@ pub(super) fn encode_branch_edit(
     location: PageLocation,
     page: &Page,
     spilled: &Spilled,
-    appended: &[(Bytes, u64)],
+    appended: &[StoredChild],
 ) {
     let begin = to.len() + HEADER;
     encode_header(to, location, BRANCH, page.len() + appended.len());
@@ -238,14 +236,13 @@ pub(super) fn encode_branch_edit(
     for (changed, parts) in spilled {
         // A branch element has its child's page ID at byte 8.
         let at = begin + changed * ELEMENT + 8;
-        let (_, id) = parts[0];
-        to[at..at + 8].copy_from_slice(&id.to_le_bytes());
+        to[at..at + 8].copy_from_slice(&parts[0].id.to_le_bytes());
     }
     let data = &page.bytes()[HEADER + page.len() * ELEMENT..page.used()];
     put_branch_table(to, data.len() + shift, appended);
     to.extend_from_slice(data);
-    for (key, _) in appended {
-        to.extend_from_slice(key);
+    for child in appended {
+        to.extend_from_slice(&child.key);
     }
 }
 
@@ -320,11 +317,12 @@ mod tests {
 
     #[test]
     fn an_edited_branch_encodes_like_an_unpacked_one() {
-        let children: Vec<_> = (0..9).map(|n| (key(n * 7), u64::from(n) + 100)).collect();
+        let child = |key, id| StoredChild { key, id };
+        let children: Vec<_> = (0..9).map(|n| child(key(n * 7), u64::from(n) + 100)).collect();
         let page = encoded(|to| encode_branch(to, LOCATION, &children));
         let page = Page::parse(7, page).unwrap();
-        let first = |index: usize, id| (children[index].0.clone(), id);
-        let more = [(key(60), 203), (key(66), 204)];
+        let first = |index: usize, id| child(children[index].key.clone(), id);
+        let more = [child(key(60), 203), child(key(66), 204)];
         for last in [vec![first(8, 202)], [&[first(8, 202)][..], &more].concat()] {
             let spilled = vec![(0, vec![first(0, 200)]), (5, vec![first(5, 201)]), (8, last)];
             let appended = appended(&page, &spilled).unwrap();
@@ -333,7 +331,7 @@ mod tests {
             assert_eq!(edited, encoded(|to| encode_branch(to, LOCATION, &merged)));
         }
         let in_between = vec![(5, [&[first(5, 201)][..], &more].concat())];
-        let other_key = vec![(5, vec![(key(36), 201)])];
+        let other_key = vec![(5, vec![child(key(36), 201)])];
         for spilled in [in_between, other_key, vec![(5, Vec::new())]] {
             assert_eq!(appended(&page, &spilled), None);
             assert_eq!(merged(&page, spilled.clone()).len(), 8 + spilled[0].1.len());

@@ -231,6 +231,14 @@ pub enum BucketFault {
 }
 
 impl BoltError {
+    pub(super) fn incompatible(bucket: &[u8]) -> BoltError {
+        BoltError::IncompatibleValue { bucket: String::from_utf8_lossy(bucket).into() }
+    }
+
+    pub(super) fn bucket_not_found(bucket: &[u8]) -> BoltError {
+        BoltError::BucketNotFound { bucket: String::from_utf8_lossy(bucket).into() }
+    }
+
     pub(super) fn io(
         operation: &'static str,
         path: impl Into<String>,

@@ -65,6 +65,7 @@ impl Freelist {
         let last = self.free.range(..extent.id + extent.pages).next_back();
         last.is_some_and(|(from, pages)| from + pages > extent.id)
     }
+
     /// Allocates the lowest run of `pages` contiguous pages.
     pub fn take(&mut self, pages: u64) -> Option<u64> {
         let (&from, &size) = self.free.iter().find(|&(_, &size)| size >= pages)?;
@@ -101,9 +102,11 @@ impl Freelist {
             // No reader is at `state`. The next older reader keeps the pages that existed when it
             // began.
             let older = readers.range(..state).next_back().map(|(txid, _)| *txid);
-            for extent in self.pending.remove(&state).unwrap_or_default() {
+            for extent in self.pending.remove(&state).expect("the state is a key of the map") {
                 let written_by = self.written_by.get(&extent.id).copied().unwrap_or(0);
-                if let Some(reader) = older.filter(|reader| written_by <= *reader) {
+                if let Some(reader) = older
+                    && written_by <= reader
+                {
                     self.pending.entry(reader).or_default().push(extent);
                 } else if self.overlaps(extent) {
                     return Err(extent.id);

@@ -49,7 +49,9 @@ impl MetaFault {
 }
 
 impl Meta {
-    /// Reads a page that begins at the start of `bytes`.
+    /// Reads a page that begins at the start of `bytes`. The offsets after the header are those of
+    /// bbolt's `Meta`: 0 magic, 4 version, 8 page size, 12 flags, 16 root bucket, 32 freelist, 40
+    /// high water mark, 48 transaction ID, and 56 the checksum of all earlier fields.
     pub fn decode(bytes: &[u8]) -> Result<Meta, MetaFault> {
         if bytes.len() < META_END || u32_at(bytes, HEADER) != MAGIC {
             return Err(MetaFault::Magic);

@@ -30,7 +30,7 @@ pub use check::{Finding, check};
 pub use error::{BoltError, BucketFault, PageFault};
 pub use read::{Leaves, ReadTx, Rows};
 
-use super::database::BucketChange;
+use super::database::{BucketChange, DatabaseSize};
 use super::disk::{Disk, Path, parent, sync_ancestors};
 use crate::stored::Reader;
 use checksums::Checksums;
@@ -82,6 +82,14 @@ pub struct Committed {
     pub freed_bytes: u64,
 }
 
+/// How a file is read until its first write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    ByPage,
+    /// Through a memory mapping, if the disk supports that.
+    Mapped,
+}
+
 /// State shared by the database and its readers.
 #[derive(Debug)]
 struct Shared {
@@ -96,6 +104,7 @@ struct Shared {
     readers: BTreeMap<u64, usize>,
     file_bytes: u64,
     map_bytes: u64,
+    /// The state of the file is unknown after an error, so all writes are refused.
     has_failed: bool,
 }
 
@@ -113,7 +122,7 @@ impl Bolt {
     ///
     /// If the file is missing, locked, unreadable or not a valid database.
     pub fn open(disk: Arc<dyn Disk>, path: &Path, options: BoltOptions) -> Result<Bolt, BoltError> {
-        Bolt::over(Bolt::pager(&*disk, path, options)?, options, false)
+        Bolt::over(Bolt::pager(&*disk, path, options)?, options, Reading::ByPage)
     }
 
     /// Like `open`, for a caller that reads all rows next. If the disk supports mapping, the
@@ -127,7 +136,7 @@ impl Bolt {
         path: &Path,
         options: BoltOptions,
     ) -> Result<Bolt, BoltError> {
-        Bolt::over(Bolt::pager(&*disk, path, options)?, options, true)
+        Bolt::over(Bolt::pager(&*disk, path, options)?, options, Reading::Mapped)
     }
 
     /// Reads a database without writing or syncing its file, which may be on a read-only volume.
@@ -141,6 +150,7 @@ impl Bolt {
         Ok(Bolt::at(pager, meta, BoltOptions::ETCD)?.read())
     }
 
+    /// Opens and locks a file, and formats it if it is empty.
     fn pager(disk: &dyn Disk, path: &Path, options: BoltOptions) -> Result<Pager, BoltError> {
         let mut pager = Pager::open(disk, path, options.cache_bytes)?;
         if pager.file_bytes()? == 0 {
@@ -175,7 +185,7 @@ impl Bolt {
         let mut pager = built.inspect_err(|_| disk.discard(&building))?;
         sync_ancestors(&*disk, path).map_err(|(dir, error)| BoltError::io("fsync", dir)(error))?;
         pager.renamed(path);
-        Bolt::over(pager, options, false)
+        Bolt::over(pager, options, Reading::ByPage)
     }
 
     /// Opens a database, or creates it where there is none.
@@ -195,12 +205,13 @@ impl Bolt {
         }
     }
 
-    fn over(mut pager: Pager, options: BoltOptions, is_mapped: bool) -> Result<Bolt, BoltError> {
+    /// Opens the newest state of a file for writing.
+    fn over(mut pager: Pager, options: BoltOptions, reading: Reading) -> Result<Bolt, BoltError> {
         let (meta, has_both) = pager.read_meta()?;
         // The previous process may have crashed before syncing this meta page. The pages it freed
         // must not be reused while the older meta page may still be the durable one.
         pager.sync()?;
-        if is_mapped {
+        if reading == Reading::Mapped {
             pager.map(&meta);
         }
         let path = pager.path().to_owned();
@@ -307,7 +318,8 @@ impl Bolt {
 
     /// Begins a read transaction on the last committed state.
     pub fn read(&self) -> ReadTx {
-        ReadTx::pin(Rc::clone(&self.shared))
+        let meta = self.shared.borrow().meta;
+        ReadTx::pin(&self.shared, meta)
     }
 
     /// Like the `check` function, but also verifies that the in-memory freelist holds exactly the
@@ -340,6 +352,15 @@ impl Bolt {
     /// The size of all pages ever allocated, which etcd reports as the database size.
     pub fn size_bytes(&self) -> u64 {
         self.shared.borrow().meta.size_bytes()
+    }
+
+    /// The size with and without free pages.
+    pub fn size(&self) -> DatabaseSize {
+        DatabaseSize {
+            total_bytes: self.size_bytes(),
+            in_use_bytes: self.in_use_bytes(),
+            freed_bytes: 0,
+        }
     }
 
     /// The size without free pages.
@@ -406,6 +427,7 @@ impl Shared {
         Ok(Committed { txid, size_bytes, in_use_bytes: self.in_use_bytes(), freed_bytes })
     }
 
+    /// Makes a commit durable: first its pages, and then its meta page.
     fn write(&mut self, options: &BoltOptions, pending: &PendingCommit) -> Result<(), BoltError> {
         let meta = pending.meta;
         assert_eq!(meta.txid, self.meta.txid + 1, "a commit spares the durable meta page");
@@ -455,6 +477,7 @@ fn map_size(bytes: u64) -> u64 {
     }
 }
 
+/// The freelist that has all pages that the walk has not reached.
 fn unreached(reached: &PageSet, high_water: u64) -> Freelist {
     let mut free = Freelist::default();
     for id in (2..high_water).filter(|&id| !reached.contains(id)) {

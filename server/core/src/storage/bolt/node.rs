@@ -34,6 +34,15 @@ pub(super) struct Child {
     pub link: Link,
 }
 
+/// An element of a branch whose child has its final page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct StoredChild {
+    /// The first key of the child.
+    pub key: Bytes,
+    /// The child's page ID.
+    pub id: u64,
+}
+
 /// A node's content: unpacked elements, or the original page plus edits.
 #[derive(Debug)]
 pub(super) enum Elements {
@@ -138,13 +147,15 @@ impl TreeNode {
         }
     }
 
-    /// Whether the node is full enough not to need merging.
+    /// Whether the node is full enough not to need merging. As in bbolt, it must fill more than a
+    /// quarter of a page.
     pub fn is_full_enough(&self, page_bytes: usize) -> bool {
         let keys_min = if self.is_leaf() { 1 } else { 2 };
         self.len() > keys_min && self.size() > page_bytes / 4
     }
 
-    /// Encodes this node as an inline bucket, if it is a small leaf without nested buckets.
+    /// Encodes this node as an inline bucket, if it is a leaf without nested buckets that fills at
+    /// most a quarter of a page.
     pub fn inline(&self, sequence: u64, page_bytes: usize) -> Option<Bytes> {
         if !self.is_leaf() || self.size() > page_bytes / 4 {
             return None;
@@ -158,6 +169,7 @@ impl TreeNode {
             return None;
         }
         let mut value = BytesMut::with_capacity(BUCKET_HEAD + self.size());
+        // A root page of 0 marks the bucket as inline.
         value.put_u64_le(0);
         value.put_u64_le(sequence);
         let location = PageLocation { id: 0, overflow: 0 };
@@ -179,7 +191,24 @@ pub(super) fn child_of(children: &[Child], key: &[u8]) -> usize {
     }
 }
 
+impl StoredChild {
+    /// The encoded size in bytes.
+    pub fn size(&self) -> usize {
+        ELEMENT + self.key.len()
+    }
+}
+
 impl Row {
+    /// The element of a leaf page with this index.
+    pub fn at(page: &Page, index: usize) -> Row {
+        Row {
+            key: page.key_bytes(index),
+            value: page.value(index),
+            is_bucket: page.is_bucket(index),
+        }
+    }
+
+    /// The encoded size in bytes.
     pub fn size(&self) -> usize {
         ELEMENT + self.key.len() + self.value.len()
     }
@@ -233,19 +262,15 @@ pub(super) struct PageLocation {
     pub overflow: u32,
 }
 
-fn count(elements: usize) -> u16 {
-    u16::try_from(elements).expect("a page of the largest size holds fewer elements")
-}
-
+/// Appends the header of a page that has this many elements.
 pub(super) fn encode_header(
     to: &mut BytesMut,
     location: PageLocation,
     flags: u16,
     elements: usize,
 ) {
-    let header =
-        Header { id: location.id, flags, count: count(elements), overflow: location.overflow };
-    header.encode(to);
+    let count = u16::try_from(elements).expect("a page of the largest size holds fewer elements");
+    Header { id: location.id, flags, count, overflow: location.overflow }.encode(to);
 }
 
 /// Appends the page of a leaf.
@@ -274,17 +299,17 @@ pub(super) fn put_rows(to: &mut BytesMut, rows: &[Row]) {
 }
 
 /// Appends the page of a branch.
-pub(super) fn encode_branch(to: &mut BytesMut, location: PageLocation, children: &[(Bytes, u64)]) {
+pub(super) fn encode_branch(to: &mut BytesMut, location: PageLocation, children: &[StoredChild]) {
     encode_header(to, location, BRANCH, children.len());
     put_branch_table(to, ELEMENT * children.len(), children);
-    for (key, _) in children {
+    for StoredChild { key, .. } in children {
         to.put_slice(key);
     }
 }
 
 /// Appends a branch's element table. `distance` is the offset from the first element to its key.
-pub(super) fn put_branch_table(to: &mut BytesMut, mut distance: usize, children: &[(Bytes, u64)]) {
-    for (key, id) in children {
+pub(super) fn put_branch_table(to: &mut BytesMut, mut distance: usize, children: &[StoredChild]) {
+    for StoredChild { key, id } in children {
         to.put_u32_le(distance as u32);
         to.put_u32_le(key.len() as u32);
         to.put_u64_le(*id);

@@ -15,6 +15,7 @@ pub(super) const HEADER: usize = 16;
 /// `u32`s: flags, key offset, key length and value length. A branch element has the key offset and
 /// the key length as `u32`s, then the child's page ID as a `u64`.
 pub(super) const ELEMENT: usize = 16;
+// The page types, as the `flags` of a header.
 pub(super) const BRANCH: u16 = 0x01;
 pub(super) const LEAF: u16 = 0x02;
 pub(super) const META: u16 = 0x04;
@@ -76,13 +77,11 @@ pub(super) struct Page {
 impl Page {
     /// Validates a page whose header has already been checked.
     pub fn parse(id: u64, bytes: Bytes) -> Result<Page, PageFault> {
-        let header = Header::decode(&bytes);
-        let is_leaf = match header.flags {
-            BRANCH => false,
-            LEAF => true,
-            flags => return Err(PageFault::InvalidType { flags }),
-        };
-        let page = Page { id, is_leaf, count: usize::from(header.count), bytes };
+        let flags = Header::decode(&bytes).flags;
+        if !matches!(flags, BRANCH | LEAF) {
+            return Err(PageFault::InvalidType { flags });
+        }
+        let page = Page { id, ..Page::encoded(bytes) };
         page.check()?;
         Ok(page)
     }
@@ -94,6 +93,7 @@ impl Page {
         Page { id: header.id, is_leaf, count: usize::from(header.count), bytes }
     }
 
+    /// Checks that the elements lie within the page without gaps, and that their keys ascend.
     fn check(&self) -> Result<(), PageFault> {
         if HEADER + self.count * ELEMENT > self.bytes.len() {
             return Err(PageFault::Count { count: self.count as u64 });
@@ -208,6 +208,11 @@ impl Page {
     /// The page that a branch's element leads to.
     pub fn child(&self, index: usize) -> u64 {
         u64_at(&self.bytes, HEADER + index * ELEMENT + 8)
+    }
+
+    /// The child page of a branch whose subtree covers `key`.
+    pub fn child_for(&self, key: &[u8]) -> u64 {
+        self.child(self.child_of(key))
     }
 
     /// Binary search: the index of `key`, or its insertion point.

@@ -59,6 +59,10 @@ struct Map {
     is_checked: bool,
 }
 
+fn is_page_size(bytes: u32) -> bool {
+    bytes.is_power_of_two() && (PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&bytes)
+}
+
 impl Pager {
     /// Opens and locks a file. `read_meta` or `format` must set the page size before any page I/O.
     pub fn open(disk: &dyn Disk, path: &str, cache_bytes: usize) -> Result<Pager, BoltError> {
@@ -89,9 +93,16 @@ impl Pager {
             }
             Err(error) => return Err(BoltError::io("flock", path)(error)),
         }
-        let cache = Cache::new(cache_bytes);
-        let (run, ahead) = Default::default();
-        Ok(Pager { map: None, file, path: path.to_owned(), page_bytes: 0, cache, run, ahead })
+        let cache = Cache { limit: cache_bytes, ..Cache::default() };
+        Ok(Pager {
+            map: None,
+            file,
+            path: path.to_owned(),
+            page_bytes: 0,
+            cache,
+            run: Vec::new(),
+            ahead: RefCell::default(),
+        })
     }
 
     pub fn path(&self) -> &str {
@@ -116,8 +127,7 @@ impl Pager {
 
     /// Writes the pages of an empty database: two metas, an empty freelist, an empty bucket.
     pub fn format(&mut self, page_bytes: u32) -> Result<(), BoltError> {
-        let sizes = PAGE_BYTES_MIN..=PAGE_BYTES_MAX;
-        assert!(page_bytes.is_power_of_two() && sizes.contains(&page_bytes), "a page's size");
+        assert!(is_page_size(page_bytes), "a page's size");
         self.page_bytes = page_bytes as usize;
         let first = Meta { page_bytes, root: 3, freelist: 2, high_water: 4, ..Meta::default() };
         let mut bytes = first.encode(0);
@@ -132,18 +142,18 @@ impl Pager {
 
     /// Finds the newest valid meta page, and tells whether the other one is valid too.
     pub fn read_meta(&mut self) -> Result<(Meta, bool), BoltError> {
-        let mut bytes = [0; META_END];
-        let first = self.decode_meta(0, &mut bytes)?;
+        let first = self.decode_meta(0)?;
         let locations = match first {
             Ok(meta) => vec![u64::from(meta.page_bytes)],
-            // The page size is unknown, so try each from `PAGE_BYTES_MIN` to `PAGE_BYTES_MAX`.
-            Err(_) => (9..=20).map(|power| 1 << power).collect(),
+            // The page size is unknown, so try each valid one.
+            Err(_) => {
+                (PAGE_BYTES_MIN.ilog2()..=PAGE_BYTES_MAX.ilog2()).map(|power| 1 << power).collect()
+            }
         };
         let mut best = first;
         let mut has_both = false;
         for offset in locations {
-            let second = self.decode_meta(offset, &mut bytes)?;
-            let Ok(second) = second else { continue };
+            let Ok(second) = self.decode_meta(offset)? else { continue };
             if first.is_err() && u64::from(second.page_bytes) != offset {
                 continue;
             }
@@ -158,24 +168,19 @@ impl Pager {
         Ok((meta, has_both))
     }
 
-    fn decode_meta(
-        &self,
-        at: u64,
-        bytes: &mut [u8; META_END],
-    ) -> Result<Result<Meta, MetaFault>, BoltError> {
-        let read = self.file.read_at(at, bytes).map_err(BoltError::io("read", &*self.path))?;
+    /// Reads the meta page at a byte offset. The inner error says why the page is not valid.
+    fn decode_meta(&self, at: u64) -> Result<Result<Meta, MetaFault>, BoltError> {
+        let mut bytes = [0; META_END];
+        let read = self.read_at(at, &mut bytes)?;
         Ok(Meta::decode(&bytes[..read]))
     }
 
     /// Checks that a meta page's values are plausible and fit the file's size.
     fn accept(&self, meta: &Meta) -> Result<(), BoltError> {
-        let invalid = || BoltError::Invalid { path: self.path.clone() };
-        let sizes = PAGE_BYTES_MIN..=PAGE_BYTES_MAX;
-        if !meta.page_bytes.is_power_of_two() || !sizes.contains(&meta.page_bytes) {
-            return Err(invalid());
-        }
-        if meta.txid >= u64::MAX / 2 || meta.high_water < 3 {
-            return Err(invalid());
+        // Commits must not overflow the transaction ID, and a file has at least two meta pages and
+        // a root page.
+        if !is_page_size(meta.page_bytes) || meta.txid >= u64::MAX / 2 || meta.high_water < 3 {
+            return Err(BoltError::Invalid { path: self.path.clone() });
         }
         let size = self.file_bytes()?;
         let needed = meta.high_water.checked_mul(u64::from(meta.page_bytes));
@@ -281,7 +286,10 @@ impl Pager {
         let len = pages as usize * self.page_bytes;
         let mut ahead = self.ahead.borrow_mut();
         match at.checked_sub(ahead.at).filter(|skipped| *skipped <= ahead.bytes.len() as u64) {
-            Some(skipped) => (ahead.at, ahead.bytes) = (at, ahead.bytes.slice(skipped as usize..)),
+            Some(skipped) => {
+                ahead.at = at;
+                ahead.bytes = ahead.bytes.slice(skipped as usize..);
+            }
             None => *ahead = ReadAhead { at, ..ReadAhead::default() },
         }
         let known = ahead.bytes.len();
@@ -404,9 +412,11 @@ impl Pager {
 }
 
 /// A page cache with a byte limit and second-chance eviction.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Cache {
+    /// The most bytes that the cached pages may have.
     limit: usize,
+    /// The bytes that the cached pages have.
     held: usize,
     pages: BTreeMap<u64, Slot>,
     eviction_queue: VecDeque<u64>,
@@ -421,16 +431,6 @@ struct Slot {
 }
 
 impl Cache {
-    fn new(limit: usize) -> Cache {
-        Cache {
-            limit,
-            held: 0,
-            pages: BTreeMap::new(),
-            eviction_queue: VecDeque::new(),
-            spare: Vec::new(),
-        }
-    }
-
     fn get(&mut self, id: u64) -> Option<Page> {
         let slot = self.pages.get_mut(&id)?;
         slot.is_used = true;

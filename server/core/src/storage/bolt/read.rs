@@ -8,9 +8,9 @@ use bytes::{Bytes, BytesMut};
 use super::Shared;
 use super::error::{BoltError, PageFault};
 use super::meta::Meta;
+use super::node::Row;
 use super::page::{BucketValue, Page};
 use super::tree::DEPTH_MAX;
-use super::write::text;
 
 /// A read transaction. It stays valid when the database is dropped, and when its file is renamed
 /// or removed; the file stays locked as long as it lives.
@@ -27,14 +27,10 @@ enum Start {
 }
 
 impl ReadTx {
-    pub(super) fn pin(shared: Rc<RefCell<Shared>>) -> ReadTx {
-        let meta = {
-            let mut held = shared.borrow_mut();
-            let meta = held.meta;
-            *held.readers.entry(meta.txid).or_insert(0) += 1;
-            meta
-        };
-        ReadTx { shared, meta }
+    /// Registers a reader of the state `meta`, which must be the newest or have another reader.
+    pub(super) fn pin(shared: &Rc<RefCell<Shared>>, meta: Meta) -> ReadTx {
+        *shared.borrow_mut().readers.entry(meta.txid).or_default() += 1;
+        ReadTx { shared: Rc::clone(shared), meta }
     }
 
     /// The ID of the transaction whose state this reader sees.
@@ -56,7 +52,7 @@ impl ReadTx {
         let rows = Rows::begin(self, Start::Root(self.meta.root), b"");
         let mut names = Vec::new();
         for row in rows.elements() {
-            let (key, _, is_bucket) = row?;
+            let Row { key, is_bucket, .. } = row?;
             if is_bucket {
                 names.push(key);
             }
@@ -161,6 +157,7 @@ impl ReadTx {
         })
     }
 
+    /// The two meta pages of a snapshot.
     fn metas(&self) -> BytesMut {
         // A snapshot has only what bbolt would write.
         let meta = Meta { pages_sum: 0, ..self.meta };
@@ -184,7 +181,7 @@ impl ReadTx {
             if page.is_leaf() {
                 return Ok(page);
             }
-            id = page.child(page.child_of(key));
+            id = page.child_for(key);
         }
         Err(self.fault(id, PageFault::TooDeep))
     }
@@ -192,7 +189,7 @@ impl ReadTx {
     fn start(&self, bucket: &[u8]) -> Result<Start, BoltError> {
         let leaf = self.leaf(self.meta.root, bucket)?;
         let index = leaf.find(bucket).ok().filter(|&index| leaf.is_bucket(index));
-        let index = index.ok_or_else(|| BoltError::BucketNotFound { bucket: text(bucket) })?;
+        let index = index.ok_or_else(|| BoltError::bucket_not_found(bucket))?;
         let value = BucketValue::parse(leaf.value(index))
             .map_err(|cause| self.fault(leaf.id(), PageFault::Bucket { index, cause }))?;
         Ok(value.inline.map_or(Start::Root(value.root), Start::Inline))
@@ -201,8 +198,7 @@ impl ReadTx {
 
 impl Clone for ReadTx {
     fn clone(&self) -> ReadTx {
-        *self.shared.borrow_mut().readers.entry(self.meta.txid).or_insert(0) += 1;
-        ReadTx { shared: Rc::clone(&self.shared), meta: self.meta }
+        ReadTx::pin(&self.shared, self.meta)
     }
 }
 
@@ -239,6 +235,7 @@ impl<'t> Rows<'t> {
         rows
     }
 
+    /// Pushes the path from the page `id` down to the first row at or after `key`.
     fn descend(&mut self, mut id: u64, key: &[u8]) -> Result<(), BoltError> {
         while self.stack.len() < DEPTH_MAX {
             let page = self.tx.load(id)?;
@@ -257,7 +254,7 @@ impl<'t> Rows<'t> {
     }
 
     /// The next element, buckets included.
-    fn element(&mut self) -> Result<Option<(Bytes, Bytes, bool)>, BoltError> {
+    fn element(&mut self) -> Result<Option<Row>, BoltError> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
@@ -269,7 +266,7 @@ impl<'t> Rows<'t> {
             let at = *index;
             *index += 1;
             if page.is_leaf() {
-                return Ok(Some((page.key_bytes(at), page.value(at), page.is_bucket(at))));
+                return Ok(Some(Row::at(page, at)));
             }
             let child = page.child(at);
             self.descend(child, b"")?;
@@ -295,9 +292,8 @@ impl<'t> Rows<'t> {
         Ok(None)
     }
 
-    pub(super) fn elements(
-        mut self,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes, bool), BoltError>> {
+    /// Iterates over all elements, including nested buckets.
+    pub(super) fn elements(mut self) -> impl Iterator<Item = Result<Row, BoltError>> {
         std::iter::from_fn(move || self.element().inspect_err(|_| self.stack.clear()).transpose())
     }
 }
@@ -308,8 +304,8 @@ impl Iterator for Rows<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             match self.element() {
-                Ok(Some((_, _, true))) => {}
-                Ok(Some((key, value, false))) => return Some(Ok((key, value))),
+                Ok(Some(row)) if row.is_bucket => {}
+                Ok(Some(row)) => return Some(Ok((row.key, row.value))),
                 Ok(None) => return None,
                 Err(error) => {
                     self.stack.clear();
@@ -337,8 +333,9 @@ impl Leaves {
     pub fn placed_rows(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<u64>)> {
         self.positions().map(|(page, index)| {
             let range = page.value_range(index);
-            let start = (page.id() != 0).then(|| page.id() * u64::from(self.page_bytes));
-            let offset = start.map(|start| start + range.start as u64);
+            let is_inline = page.id() == 0;
+            let offset =
+                (!is_inline).then(|| page.id() * u64::from(self.page_bytes) + range.start as u64);
             (page.key(index), &page.bytes()[range], offset)
         })
     }

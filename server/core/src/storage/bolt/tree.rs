@@ -10,10 +10,10 @@ use super::edit::{self, BranchEdit, LeafEdit, encode_branch_edit};
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::node::{
-    Child, Elements, Link, PageLocation, Row, TreeNode, child_of, encode_branch, encode_leaf,
-    fits_one_page, split,
+    Child, Elements, Link, PageLocation, Row, StoredChild, TreeNode, child_of, encode_branch,
+    encode_leaf, fits_one_page, split,
 };
-use super::page::{BRANCH, ELEMENT, HEADER, LEAF, Page};
+use super::page::{BRANCH, HEADER, LEAF};
 use super::pager::Pager;
 
 /// No valid tree is this deep, because every branch has at least two children.
@@ -34,14 +34,7 @@ pub(super) struct Work<'a> {
     pub pages: Vec<(u64, Bytes)>,
 }
 
-/// The key holds a bucket where a value is expected, or the reverse.
-pub(super) struct Incompatible;
-
 impl Work<'_> {
-    fn load(&mut self, id: u64) -> Result<Page, BoltError> {
-        self.pager.load(id, self.base)
-    }
-
     /// The node of a link, loaded on first use.
     pub fn node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
         if let Link::Page(id) = *link {
@@ -77,9 +70,9 @@ impl Work<'_> {
                     }
                     Elements::EditedLeaf(edit) => return Ok(edit.get(key)),
                     Elements::Branch(children) => link = &children[child_of(children, key)].link,
-                    Elements::EditedBranch(edit) => match edit.find(key) {
-                        Ok(below) => link = below,
-                        Err(page) => return self.get_from_page(page, key),
+                    Elements::EditedBranch(edit) => match edit.visited(key) {
+                        Some(below) => link = below,
+                        None => return self.get_from_page(edit.page.child_for(key), key),
                     },
                 },
             }
@@ -89,16 +82,12 @@ impl Work<'_> {
 
     fn get_from_page(&mut self, mut id: u64, key: &[u8]) -> Result<Option<Row>, BoltError> {
         for _ in 0..DEPTH_MAX {
-            let page = self.load(id)?;
+            let page = self.pager.load(id, self.base)?;
             if !page.is_leaf() {
-                id = page.child(page.child_of(key));
+                id = page.child_for(key);
                 continue;
             }
-            return Ok(page.find(key).ok().map(|index| Row {
-                key: page.key_bytes(index),
-                value: page.value(index),
-                is_bucket: page.is_bucket(index),
-            }));
+            return Ok(page.find(key).ok().map(|index| Row::at(&page, index)));
         }
         Err(self.pager.fault(id, PageFault::TooDeep))
     }
@@ -116,17 +105,13 @@ impl Work<'_> {
         Err(self.too_deep(link))
     }
 
-    /// Puts a row. A bucket cannot replace a value, or the reverse.
-    pub fn put(
-        &mut self,
-        root: &mut Link,
-        mut row: Row,
-    ) -> Result<Result<(), Incompatible>, BoltError> {
+    /// Puts a row into the tree of the bucket `name`. A bucket cannot replace a value, or the reverse.
+    pub fn put(&mut self, name: &[u8], root: &mut Link, mut row: Row) -> Result<(), BoltError> {
         let leaf = self.leaf(root, &row.key)?;
         if let Elements::EditedLeaf(edit) = &mut leaf.elements {
             row = match edit.put(row) {
-                edit::Put::Done => return Ok(Ok(())),
-                edit::Put::Incompatible => return Ok(Err(Incompatible)),
+                edit::Put::Done => return Ok(()),
+                edit::Put::Incompatible => return Err(BoltError::incompatible(name)),
                 edit::Put::Refused(row) => row,
             };
         }
@@ -134,23 +119,26 @@ impl Work<'_> {
         // Fast path: most keys are appended.
         if rows.last().is_none_or(|last| last.key < row.key) {
             rows.push(row);
-            return Ok(Ok(()));
+            return Ok(());
         }
         match rows.binary_search_by(|held| held.key.cmp(&row.key)) {
-            Ok(index) if rows[index].is_bucket != row.is_bucket => return Ok(Err(Incompatible)),
+            Ok(index) if rows[index].is_bucket != row.is_bucket => {
+                return Err(BoltError::incompatible(name));
+            }
             Ok(index) => rows[index] = row,
             Err(index) => rows.insert(index, row),
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Deletes rows and returns whether any existed. Keys of consecutive rows in one leaf need only
     /// one descent of the tree.
     pub fn delete(
         &mut self,
+        name: &[u8],
         root: &mut Link,
         keys: impl Iterator<Item = Bytes>,
-    ) -> Result<Result<bool, Incompatible>, BoltError> {
+    ) -> Result<bool, BoltError> {
         let mut keys = keys.peekable();
         let mut has_deleted = false;
         while let Some(key) = keys.next() {
@@ -160,16 +148,12 @@ impl Work<'_> {
             let is_next = |row: &&Row| keys.next_if_eq(&row.key).is_some();
             let last = from + rows[from + 1..].iter().take_while(is_next).count();
             if rows.drain(from..=last).any(|row| row.is_bucket) {
-                return Ok(Err(Incompatible));
+                return Err(BoltError::incompatible(name));
             }
             has_deleted = true;
             leaf.is_unbalanced = true;
         }
-        Ok(Ok(has_deleted))
-    }
-
-    fn free_pending(&mut self, source: Option<Extent>) {
-        self.freed.extend(source);
+        Ok(has_deleted)
     }
 
     /// Merges underfull nodes, and reduces the tree's height where possible.
@@ -190,7 +174,7 @@ impl Work<'_> {
                     let source = node.source;
                     let below = self.node(&mut only.link)?;
                     below.is_unbalanced = true;
-                    self.free_pending(source);
+                    self.freed.extend(source);
                     *root = only.link;
                 }
                 None => node.elements = Elements::Leaf(Vec::new()),
@@ -222,7 +206,7 @@ impl Work<'_> {
             if !is_unbalanced || child.is_full_enough(self.pager.page_bytes()) {
                 index += 1;
             } else if child.len() == 0 {
-                self.free_pending(child.source);
+                self.freed.extend(child.source);
                 children.remove(index);
                 node.is_unbalanced = true;
             } else if children.len() == 1 {
@@ -253,7 +237,7 @@ impl Work<'_> {
                 return Err(self.pager.fault(page, PageFault::InvalidType { flags }));
             }
         }
-        self.free_pending(right.source);
+        self.freed.extend(right.source);
         Ok(())
     }
 
@@ -268,7 +252,7 @@ impl Work<'_> {
             parts = self.write_branches(&parts, fill_percent);
         }
         match parts.pop() {
-            Some((_, id)) => Ok(id),
+            Some(root) => Ok(root.id),
             None => Ok(self.write_leaf(&[])),
         }
     }
@@ -278,8 +262,8 @@ impl Work<'_> {
         &mut self,
         node: TreeNode,
         fill_percent: usize,
-    ) -> Result<Vec<(Bytes, u64)>, BoltError> {
-        self.free_pending(node.source);
+    ) -> Result<Vec<StoredChild>, BoltError> {
+        self.freed.extend(node.source);
         match node.elements {
             Elements::EditedLeaf(edit) => Ok(self.spill_leaf_edit(edit, fill_percent)),
             Elements::EditedBranch(edit) => self.spill_branch_edit(edit, fill_percent),
@@ -288,7 +272,7 @@ impl Work<'_> {
                 let mut below = Vec::with_capacity(children.len() + 2);
                 for child in children {
                     match child.link {
-                        Link::Page(id) => below.push((child.key, id)),
+                        Link::Page(id) => below.push(StoredChild { key: child.key, id }),
                         Link::TreeNode(node) => {
                             below.append(&mut self.spill_node(*node, fill_percent)?)
                         }
@@ -299,21 +283,21 @@ impl Work<'_> {
         }
     }
 
-    fn spill_leaf_edit(&mut self, edit: LeafEdit, fill_percent: usize) -> Vec<(Bytes, u64)> {
-        let Some(first) = edit.first_key() else { return Vec::new() };
+    fn spill_leaf_edit(&mut self, edit: LeafEdit, fill_percent: usize) -> Vec<StoredChild> {
+        let Some(key) = edit.first_key() else { return Vec::new() };
         let size = edit.size();
         if !fits_one_page(edit.len(), size, self.pager.page_bytes()) {
             return self.write_leaves(&edit.unpack(), fill_percent);
         }
         let id = self.write_page(size, |page, location| edit.encode(page, location));
-        vec![(first, id)]
+        vec![StoredChild { key, id }]
     }
 
     fn spill_branch_edit(
         &mut self,
         edit: BranchEdit,
         fill_percent: usize,
-    ) -> Result<Vec<(Bytes, u64)>, BoltError> {
+    ) -> Result<Vec<StoredChild>, BoltError> {
         let BranchEdit { page, below } = edit;
         let mut spilled = Vec::with_capacity(below.len());
         for (index, link) in below {
@@ -322,7 +306,7 @@ impl Work<'_> {
             }
         }
         if let Some(appended) = edit::appended(&page, &spilled) {
-            let more = appended.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
+            let more = appended.iter().map(StoredChild::size).sum::<usize>();
             let len = page.len() + appended.len();
             let size = page.used() + more;
             if fits_one_page(len, size, self.pager.page_bytes()) {
@@ -330,13 +314,13 @@ impl Work<'_> {
                     encode_branch_edit(to, location, &page, &spilled, appended)
                 };
                 let id = self.write_page(size, encode);
-                return Ok(vec![(page.key_bytes(0), id)]);
+                return Ok(vec![StoredChild { key: page.key_bytes(0), id }]);
             }
         }
         Ok(self.write_branches(&edit::merged(&page, spilled), fill_percent))
     }
 
-    fn write_leaves(&mut self, mut rows: &[Row], fill_percent: usize) -> Vec<(Bytes, u64)> {
+    fn write_leaves(&mut self, mut rows: &[Row], fill_percent: usize) -> Vec<StoredChild> {
         if rows.is_empty() {
             return Vec::new();
         }
@@ -344,7 +328,7 @@ impl Work<'_> {
         let mut written = Vec::with_capacity(parts.len());
         for part in parts {
             let (these, rest) = rows.split_at(part);
-            written.push((these[0].key.clone(), self.write_leaf(these)));
+            written.push(StoredChild { key: these[0].key.clone(), id: self.write_leaf(these) });
             rows = rest;
         }
         assert!(rows.is_empty(), "a split loses no row");
@@ -358,26 +342,27 @@ impl Work<'_> {
 
     fn write_branches(
         &mut self,
-        mut below: &[(Bytes, u64)],
+        mut below: &[StoredChild],
         fill_percent: usize,
-    ) -> Vec<(Bytes, u64)> {
+    ) -> Vec<StoredChild> {
         if below.is_empty() {
             return Vec::new();
         }
-        let sizes = below.iter().map(|(key, _)| ELEMENT + key.len());
+        let sizes = below.iter().map(StoredChild::size);
         let parts = split(sizes, self.pager.page_bytes(), fill_percent);
         let mut written = Vec::with_capacity(parts.len());
         for part in parts {
             let (these, rest) = below.split_at(part);
-            let size = HEADER + these.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
+            let size = HEADER + these.iter().map(StoredChild::size).sum::<usize>();
             let id = self.write_page(size, |page, location| encode_branch(page, location, these));
-            written.push((these[0].0.clone(), id));
+            written.push(StoredChild { key: these[0].key.clone(), id });
             below = rest;
         }
         assert!(below.is_empty(), "a split loses no child");
         written
     }
 
+    /// Allocates pages for `size` bytes, encodes a node into them, and returns the first page ID.
     fn write_page(&mut self, size: usize, encode: impl FnOnce(&mut BytesMut, PageLocation)) -> u64 {
         let pages = size.div_ceil(self.pager.page_bytes());
         let id = self.allocate(pages as u64);
@@ -389,6 +374,7 @@ impl Work<'_> {
         id
     }
 
+    /// Takes contiguous pages from the freelist, or else from above the high water mark.
     fn allocate(&mut self, pages: u64) -> u64 {
         if let Some(id) = self.free.take(pages) {
             assert!(id + pages <= self.base, "free pages lie below the high water mark");

@@ -1,8 +1,9 @@
 //! Visits each reachable page once, to rebuild the freelist on open and to check for corruption. On
 //! any input the walk terminates, and needs only a few bytes per page plus the path from the root.
 
-use bytes::Bytes;
 use std::collections::BTreeMap;
+
+use bytes::Bytes;
 
 use super::checksums::Checksums;
 use super::error::{BoltError, PageFault};
@@ -84,6 +85,7 @@ impl<'a> Walk<'a> {
             leaves,
             root,
         };
+        // The two meta pages are always in use.
         walk.reached.insert(0);
         walk.reached.insert(1);
         if meta.freelist != NO_FREELIST {
@@ -104,6 +106,7 @@ impl<'a> Walk<'a> {
         }
     }
 
+    /// Marks pages as reached, and reports those that were reached before.
     fn reach(&mut self, extent: Extent) -> Result<(), BoltError> {
         for id in extent.id..extent.id + extent.pages {
             if !self.reached.insert(id) {
@@ -113,6 +116,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    /// Visits the subtree below a page, whose keys must be within `bounds`.
     fn page(&mut self, id: u64, bounds: &Bounds, depth: usize) -> Result<(), BoltError> {
         if id < self.high_water && self.reached.contains(id) {
             return (self.report)(id, PageFault::MultipleReferences);
@@ -165,6 +169,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    /// Visits the buckets that a leaf holds.
     fn buckets(&mut self, page: &Page, depth: usize) -> Result<(), BoltError> {
         for index in (0..page.len()).filter(|&index| page.is_bucket(index)) {
             match BucketValue::parse(page.value(index)) {

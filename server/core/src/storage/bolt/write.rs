@@ -10,12 +10,17 @@ use super::page::{BUCKET_HEAD, BucketValue, Page};
 use super::pager::Pager;
 use super::tree::Work;
 
+/// The root bucket, which holds the other buckets, has no name.
+const ROOT_NAME: &[u8] = b"";
+
+/// bbolt's `MaxKeySize`.
 pub(super) const KEY_BYTES_MAX: usize = 32_768;
+/// bbolt's `MaxValueSize`.
 pub(super) const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
-/// The fill factor for page splits.
+/// The fill factor for page splits: bbolt's default.
 const FILL_PERCENT: usize = 50;
-/// The fill factor when keys are inserted in ascending order.
+/// The fill factor when keys are inserted in ascending order, as etcd sets it.
 pub(super) const FILL_PERCENT_SEQUENTIAL: usize = 90;
 
 /// A bucket that the transaction changes.
@@ -79,8 +84,7 @@ impl<'a> Transaction<'a> {
         let row = Row { key, value, is_bucket: false };
         let open = &mut self.open[index];
         open.is_changed = true;
-        let done = self.work.put(&mut open.tree, row)?;
-        done.map_err(|_| incompatible(bucket))
+        self.work.put(bucket, &mut open.tree, row)
     }
 
     /// Deletes rows from an existing bucket.
@@ -91,8 +95,7 @@ impl<'a> Transaction<'a> {
     ) -> Result<(), BoltError> {
         let index = self.bucket(bucket)?;
         let open = &mut self.open[index];
-        let done = self.work.delete(&mut open.tree, keys)?;
-        open.is_changed |= done.map_err(|_| incompatible(bucket))?;
+        open.is_changed |= self.work.delete(bucket, &mut open.tree, keys)?;
         Ok(())
     }
 
@@ -117,13 +120,14 @@ impl<'a> Transaction<'a> {
         }
         let tree = Link::TreeNode(Box::new(TreeNode::empty_leaf()));
         let name = Bytes::copy_from_slice(bucket);
-        self.add(Open { name, tree, sequence: 0, fill_percent: FILL_PERCENT, is_changed: true });
+        self.open.push(Open {
+            name,
+            tree,
+            sequence: 0,
+            fill_percent: FILL_PERCENT,
+            is_changed: true,
+        });
         Ok(())
-    }
-
-    fn add(&mut self, open: Open) -> usize {
-        self.open.push(open);
-        self.open.len() - 1
     }
 
     /// Opens a bucket if needed, and returns its index in `open`.
@@ -133,11 +137,12 @@ impl<'a> Transaction<'a> {
             return Ok(position);
         }
         let Some(row) = self.work.get(&self.root, name)? else {
-            return Err(BoltError::BucketNotFound { bucket: text(name) });
+            return Err(BoltError::bucket_not_found(name));
         };
         if !row.is_bucket {
-            return Err(incompatible(b""));
+            return Err(BoltError::incompatible(ROOT_NAME));
         }
+        // The row's own page and index are not known here, so a fault names the root bucket's.
         let page = self.meta.root;
         let value = BucketValue::parse(row.value)
             .map_err(|cause| self.work.pager.fault(page, PageFault::Bucket { index: 0, cause }))?;
@@ -145,13 +150,14 @@ impl<'a> Transaction<'a> {
             Some(page) => Link::TreeNode(Box::new(TreeNode::from_page(page, None))),
             None => Link::Page(value.root),
         };
-        Ok(self.add(Open {
+        self.open.push(Open {
             name: row.key,
             tree,
             sequence: value.sequence,
             fill_percent: FILL_PERCENT,
             is_changed: false,
-        }))
+        });
+        Ok(self.open.len() - 1)
     }
 
     /// Rebalances and spills all changes to pages, and collects the new leaves of `bucket`. An
@@ -180,12 +186,12 @@ impl<'a> Transaction<'a> {
                 leaves.extend(pages.chain(inline).map(Page::encoded).filter(Page::is_leaf));
             }
             let row = Row { key: open.name, value, is_bucket: true };
-            let done = self.work.put(&mut self.root, row)?;
-            done.map_err(|_| incompatible(b""))?;
+            self.work.put(ROOT_NAME, &mut self.root, row)?;
         }
         self.work.rebalance(&mut self.root)?;
         let root = std::mem::replace(&mut self.root, Link::Page(0));
         let root = self.work.spill(root, FILL_PERCENT)?;
+        // A freelist that bbolt has persisted is dropped by the first commit.
         if self.meta.freelist != NO_FREELIST {
             let id = self.meta.freelist;
             let base = self.work.base;
@@ -215,17 +221,6 @@ impl<'a> Transaction<'a> {
             return Ok(value);
         }
         let root = self.work.spill(tree, fill_percent)?;
-        let mut value = Vec::with_capacity(BUCKET_HEAD);
-        value.extend_from_slice(&root.to_le_bytes());
-        value.extend_from_slice(&sequence.to_le_bytes());
-        Ok(value.into())
+        Ok([root, sequence].map(u64::to_le_bytes).concat().into())
     }
-}
-
-pub(super) fn text(name: &[u8]) -> String {
-    String::from_utf8_lossy(name).into_owned()
-}
-
-fn incompatible(bucket: &[u8]) -> BoltError {
-    BoltError::IncompatibleValue { bucket: text(bucket) }
 }

@@ -6,6 +6,7 @@ use super::restore::HashCheck;
 use super::{BackupError, HASH_BYTES, NamedPath, has_hash};
 use crate::storage::disk::{Disk, File, parent};
 
+/// The size of one read or write, which bounds the memory that a copy needs.
 const CHUNK_BYTES: u64 = 1 << 16;
 
 /// Verifies a snapshot against its trailing hash, as a restore does.
@@ -36,6 +37,7 @@ pub(super) fn copy(
 ) -> Result<(), BackupError> {
     let source = disk.open_read_only(&from.path).map_err(BackupError::io("open", from))?;
     let size_bytes = source.len().map_err(BackupError::io("stat", from))?;
+    // etcdutl fails here, when it seeks to the hash.
     if size_bytes < HASH_BYTES {
         let invalid = std::io::ErrorKind::InvalidInput.into();
         return Err(BackupError::io("seek", from)(invalid));

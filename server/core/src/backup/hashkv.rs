@@ -2,6 +2,7 @@
 //!
 //! etcd's tool opens the file as a member would and writes to it, which invalidates a snapshot's
 //! hash. This one leaves the file unchanged.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +60,7 @@ pub fn hash_keys(
     let store = Store::restore(Store::new(), &image, &mut Lessor::new(config))?;
     let hash = store.view().hash_kv(revision).map_err(|error| match error {
         ApiError::Compacted => BackupError::Compacted,
+        // `hash_kv` has no third error.
         _ => BackupError::FutureRevision,
     })?;
     Ok(KeysHash {

@@ -52,6 +52,7 @@ pub fn migrate(
     disk.open(&file.path).map_err(BackupError::io("stat", &file))?;
     let mut database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
     let meta = DatabaseImage::read_buckets(&database.read(), &[bucket::META])?;
+    // As in etcd, a version that cannot be parsed counts as missing.
     let current = match meta.storage_version().ok().flatten() {
         Some(version) => version.major_minor(),
         None if meta.mark()?.term > 0 => UNWRITTEN_VERSION,
@@ -74,26 +75,21 @@ pub fn migrate(
         let line = LogLine::error(text).with("storage-version", &current);
         lines.push(line.with("target-storage-version", target));
     }
-    let refusal = refusal(&current, target, needed, compat);
-    let changes = match refusal {
-        None => schema::migration(&current, target),
-        Some(text) if !is_forced => return Err(BackupError::Migrate(text)),
-        Some(text) => {
-            let line = LogLine::info("normal migrate failed, trying with force");
-            lines.push(line.with("error", text));
-            let is_written = *target > UNWRITTEN_VERSION;
-            let change = schema::storage_version(Some(target).filter(|_| is_written));
-            lines.push(if is_written {
-                LogLine::warn("forcefully set storage version")
-                    .with("storage-version", target.short())
-            } else {
-                LogLine::warn("forcefully cleared storage version")
-            });
-            database.commit([change])?;
-            return Ok(());
+    if let Some(text) = refusal(&current, target, needed, compat) {
+        if !is_forced {
+            return Err(BackupError::Migrate(text));
         }
-    };
-    for (version, change) in changes {
+        lines.push(LogLine::info("normal migrate failed, trying with force").with("error", text));
+        let is_written = *target > UNWRITTEN_VERSION;
+        lines.push(if is_written {
+            LogLine::warn("forcefully set storage version").with("storage-version", target.short())
+        } else {
+            LogLine::warn("forcefully cleared storage version")
+        });
+        database.commit([schema::storage_version(is_written.then_some(target))])?;
+        return Ok(());
+    }
+    for (version, change) in schema::migration(&current, target) {
         database.commit([change])?;
         lines.push(LogLine::info("updated storage version").with("new-storage-version", version));
     }
@@ -111,7 +107,7 @@ fn refusal(
     if current.major != target.major {
         return plan("changing major storage version is not supported".to_owned());
     }
-    let newest = Version::parse(compat.cluster_version()).ok()?;
+    let newest = Version::parse(compat.cluster_version()).expect("the constant is a version");
     let highest = current.max(target);
     if *highest > newest {
         let unknown = if target > current { newest.next_minor() } else { current.clone() };

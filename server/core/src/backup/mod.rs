@@ -37,23 +37,15 @@ use crate::storage::schema::{DatabaseImage, bucket};
 /// The length of the SHA-256 that ends a snapshot.
 pub const HASH_BYTES: u64 = 32;
 
+const SECTOR_BYTES: u64 = 512;
+
 /// Whether a file of this length ends in a SHA-256: databases are made of whole sectors.
 fn has_hash(file_bytes: u64) -> bool {
-    file_bytes % 512 == HASH_BYTES
+    file_bytes % SECTOR_BYTES == HASH_BYTES
 }
 
-/// The buckets of every etcd database that this one lacks.
-///
-/// # Errors
-///
-/// If a page cannot be read, or is damaged.
-pub fn missing_buckets(tx: &ReadTx) -> Result<Vec<&'static str>, BoltError> {
-    let present = tx.buckets()?;
-    let is_missing = |name: &&str| present.iter().all(|it| it != name.as_bytes());
-    Ok(bucket::CREATED.into_iter().filter(is_missing).collect())
-}
-
-/// A database's storage version; empty if it is missing or cannot be parsed.
+/// A database's storage version; empty if it is missing. As in etcd, a version that cannot be
+/// parsed counts as missing.
 fn stored_version(tx: &ReadTx) -> Result<String, BoltError> {
     let meta = DatabaseImage::read_buckets(tx, &[bucket::META])?;
     let version = meta.storage_version().ok().flatten();

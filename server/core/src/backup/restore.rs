@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::copy::copy;
-use super::{BackupError, NamedPath, missing_buckets};
+use super::{BackupError, NamedPath};
 use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::member::bootstrap::{
@@ -134,6 +134,7 @@ pub fn restore(
     Ok(())
 }
 
+/// Fails unless the data directory is empty or missing, and a separate WAL directory is missing.
 fn check_directories(disk: &dyn Disk, settings: &RestoreSettings) -> Result<(), BackupError> {
     let is_free = match disk.list(&settings.data_dir.path) {
         Ok(names) => names.is_empty(),
@@ -161,6 +162,7 @@ fn mark(cluster: &RestoredCluster, compat: CompatVersion) -> SnapshotMark {
     SnapshotMark { index, term: 1, conf_state: Some(conf_state) }
 }
 
+/// Replaces the membership and the log position in the copied database, and bumps its revision.
 fn change_database(
     disk: &Arc<dyn Disk>,
     file: &NamedPath,
@@ -172,7 +174,7 @@ fn change_database(
     let options = BoltOptions { map_bytes: settings.map_bytes, ..BoltOptions::ETCD };
     let mut database = Bolt::open(Arc::clone(disk), &file.path, options)?;
     // `meta` is the only bucket that etcdutl writes to without creating it.
-    if missing_buckets(&database.read())?.contains(&bucket::META) {
+    if bucket::missing(&database.read().buckets()?).contains(&bucket::META) {
         return Err(BackupError::NoBucket(bucket::META));
     }
     database.create_buckets(&[
@@ -184,16 +186,14 @@ fn change_database(
     let tx = database.read();
     let mut changes = Vec::new();
     lines.push(LogLine::info("Trimming membership information from the backend..."));
-    for name in [bucket::MEMBERS, bucket::MEMBERS_REMOVED] {
+    let mut emptied = vec![bucket::MEMBERS, bucket::MEMBERS_REMOVED];
+    if settings.planted.is(Defect::BackupLeasesLost) {
+        emptied.push(bucket::LEASE);
+    }
+    for name in emptied {
         for row in tx.rows(name.as_bytes())? {
             let (key, _) = row?;
             changes.push(BucketChange::delete(name, key));
-        }
-    }
-    if settings.planted.is(Defect::BackupLeasesLost) {
-        for row in tx.rows(bucket::LEASE.as_bytes())? {
-            let (key, _) = row?;
-            changes.push(BucketChange::delete(bucket::LEASE, key));
         }
     }
     if settings.planted.is(Defect::BackupHistoryLost) {
@@ -215,7 +215,7 @@ fn change_database(
     Ok(())
 }
 
-/// Keeps only the newest row of each key.
+/// For a planted defect: keeps only the newest row of each key.
 fn forget_history(tx: &ReadTx, changes: &mut Vec<BucketChange>) -> Result<(), BackupError> {
     let mut newest = BTreeMap::new();
     for row in tx.rows(bucket::KEY.as_bytes())? {
@@ -289,6 +289,7 @@ fn write_log(
     let saved = LogWrite::Save { entries, hard_state: Some(hard_state), sync: true };
     wal.append(LogNumber(1), &saved)?;
     wal.commit()?;
+    // etcdutl counts one failed lookup in the v2 store since 3.6, and the file must match its own.
     let lookups_failed = u64::from(settings.compat > CompatVersion::V3_5);
     let members = MembersImage::founded(&cluster.members, lookups_failed);
     let file = snap_dir.below(&snap::file_name(mark));

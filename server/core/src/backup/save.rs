@@ -25,19 +25,19 @@ pub fn save(
     messages: impl Iterator<Item = Result<SnapshotResponse, BackupError>>,
 ) -> Result<Saved, BackupError> {
     let part = file.beside(".part");
-    let saved = receive(disk, &part, messages).and_then(|saved| {
-        let renamed = disk.rename(&part.path, &file.path);
-        renamed.map_err(BackupError::io("rename", &part)).map_err(|cause| {
-            let from = part.clone();
-            let to = file.clone();
-            BackupError::Rename { from, to, cause: Box::new(cause) }
-        })?;
-        disk.sync_dir(parent(&file.path)).map_err(BackupError::io("fsync", file))?;
-        Ok(saved)
-    });
+    let saved =
+        receive(disk, &part, messages).and_then(|saved| {
+            let renamed = disk.rename(&part.path, &file.path);
+            renamed.map_err(BackupError::io("rename", &part)).map_err(|cause| {
+                BackupError::Rename { from: part.clone(), to: file.clone(), cause: Box::new(cause) }
+            })?;
+            disk.sync_dir(parent(&file.path)).map_err(BackupError::io("fsync", file))?;
+            Ok(saved)
+        });
     saved.inspect_err(|_| disk.discard(&part.path))
 }
 
+/// Writes the messages to the temporary file, and syncs it.
 fn receive(
     disk: &dyn Disk,
     part: &NamedPath,

@@ -101,13 +101,9 @@ pub(super) fn table(compat: CompatVersion, cells: &[(&'static str, String)]) -> 
         let inner = texts.join(&format!(" {vertical} "));
         format!("{vertical} {inner} {vertical}")
     };
-    let centred = |((head, _), width): (&(&str, String), &usize)| {
-        let missing = width - head.len();
-        // With odd padding, the extra space goes to the right.
-        let left = missing / 2;
-        format!("{}{head}{}", " ".repeat(left), " ".repeat(missing - left))
-    };
-    let heads = cells.iter().zip(&widths).map(centred).collect();
+    // With odd padding, the extra space goes to the right, as in etcdutl.
+    let heads =
+        cells.iter().zip(&widths).map(|((head, _), width)| format!("{head:^width$}")).collect();
     let row = cells.iter().zip(&widths).map(|((_, cell), width)| format!("{cell:>width$}"));
     let [first, middle, last] = borders.rules;
     let lines = [rule(first), line(heads), rule(middle), line(row.collect()), rule(last)];

@@ -8,7 +8,7 @@ use crate::config::CompatVersion;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::storage::bolt::{BoltError, ReadTx};
 
-/// How many bytes of the database one message carries.
+/// How many bytes of the database one message carries, as in etcd.
 pub const BLOB_BYTES: usize = 32_768;
 
 /// A snapshot being sent. It holds a read transaction open until it is dropped.
@@ -42,8 +42,9 @@ impl SnapshotStream {
         let Some(hash) = &mut self.hash else { return Ok(None) };
         let left = self.tx.size_bytes() - self.sent;
         let blob = if left == 0 {
-            let hash = self.hash.take().expect("it was just there");
-            Bytes::copy_from_slice(&hash.finalize())
+            let digest = hash.finalize_reset();
+            self.hash = None;
+            Bytes::copy_from_slice(&digest)
         } else {
             let mut chunk = vec![0; left.min(BLOB_BYTES as u64) as usize];
             self.tx.read_body(self.sent, &mut chunk)?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::status::require_content;
-use super::{BackupError, HashCheck, RestoreSettings, missing_buckets};
+use super::{BackupError, HashCheck, RestoreSettings};
 use crate::config::Config;
 use crate::id::MemberId;
 use crate::member::bootstrap::listed_members;
@@ -15,14 +15,14 @@ use crate::storage::bolt::Bolt;
 use crate::storage::disk::Disk;
 use crate::storage::schema::{DatabaseImage, bucket};
 
-/// The warnings for a planned restore. There are none if the snapshot cannot be read.
+/// The warnings for a planned restore. There are none if the snapshot cannot be read, and rows
+/// that cannot be decoded give none. Warnings are only advice, so they never stop a restore.
 pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine> {
     let Ok((image, missing)) = cluster_rows(disk, settings) else { return Vec::new() };
-    let warn = |text: &str| LogLine::warn(text);
     let mut lines = Vec::new();
     if !missing.is_empty() {
         lines.push(
-            warn(
+            LogLine::warn(
                 "the file lacks buckets of an etcd database: the server would refuse it, or start \
                  without their data",
             )
@@ -33,20 +33,22 @@ pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine
         && let Err(stop) = check_downgrade(settings.compat, &version)
     {
         lines.push(
-            warn("the snapshot is of a newer version: this server version cannot start from it")
-                .with("server-version", settings.compat.server_version())
-                .with("cluster-version", version.short())
-                .with("error", stop.reason),
+            LogLine::warn(
+                "the snapshot is of a newer version: this server version cannot start from it",
+            )
+            .with("server-version", settings.compat.server_version())
+            .with("cluster-version", version.short())
+            .with("error", stop.reason),
         );
     }
     if settings.hash_check == HashCheck::Skipped {
-        lines.push(warn(
+        lines.push(LogLine::warn(
             "the snapshot's hash is not checked: corruption goes undetected, as do writes that \
              were in progress while the database was copied",
         ));
     }
     if settings.bump_revision == 0 {
-        lines.push(warn(
+        lines.push(LogLine::warn(
             "revisions restart at the snapshot's: clients that have seen later ones miss changes, \
              and caches such as those of Kubernetes stay out of date; --bump-revision and \
              --mark-compacted prevent this",
@@ -56,7 +58,7 @@ pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine
     let alarms: BTreeSet<&str> = alarms.collect();
     if !alarms.is_empty() {
         lines.push(
-            warn(
+            LogLine::warn(
                 "alarms are restored too: the new cluster refuses writes until `etcdctl alarm \
                  disarm`, however much space it has",
             )
@@ -65,14 +67,16 @@ pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine
     }
     if let Some(why) = shared_token(&image, settings) {
         lines.push(
-            warn("members of two clusters with one token and the same addresses mix their data")
-                .with("initial-cluster-token", &settings.token)
-                .with("reason", why),
+            LogLine::warn(
+                "members of two clusters with one token and the same addresses mix their data",
+            )
+            .with("initial-cluster-token", &settings.token)
+            .with("reason", why),
         );
     }
     if settings.data_dir.path.rsplit('/').next() == Some("member") {
         lines.push(
-            warn(
+            LogLine::warn(
                 "the server appends `member` itself: given the parent directory, it would start \
                  an empty cluster",
             )
@@ -92,7 +96,7 @@ fn cluster_rows(
     require_content(&**disk, file)?;
     let tx = Bolt::inspect(&**disk, &file.path)?;
     let names = [bucket::ALARM, bucket::CLUSTER, bucket::MEMBERS];
-    Ok((DatabaseImage::read_buckets(&tx, &names)?, missing_buckets(&tx)?))
+    Ok((DatabaseImage::read_buckets(&tx, &names)?, bucket::missing(&tx.buckets()?)))
 }
 
 /// Why another cluster may have the new one's token.

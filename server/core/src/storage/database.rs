@@ -5,8 +5,7 @@ use bytes::Bytes;
 
 use super::snap::MembersImage;
 use crate::id::MemberId;
-use crate::message::RaftMessage;
-use crate::message::SnapshotMark;
+use crate::message::{RaftMessage, SnapshotMark};
 
 /// A change of one key of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -76,7 +75,8 @@ pub struct DatabaseWrite {
 impl DatabaseWrite {
     /// The receipt for this and all earlier writes. Call only once they are durable.
     pub(crate) fn committed(&self, size: DatabaseSize) -> DatabaseReceipt {
-        DatabaseReceipt { up_to: self.number, consistent_index: self.consistent.0, size }
+        let (consistent_index, _) = self.consistent;
+        DatabaseReceipt { up_to: self.number, consistent_index, size }
     }
 }
 

@@ -9,6 +9,11 @@ use super::disk::{Disk, Path};
 use crate::config::CompatVersion;
 use crate::report::{LogLine, Stop};
 
+/// etcd's exit code after a fatal log line.
+const FATAL: u8 = 1;
+/// etcd's exit code after a panic.
+const PANIC: u8 = 2;
+
 /// The result of inspecting a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
@@ -25,7 +30,8 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => {
-            directory.fail(1, format!("failed to list data directory: {error}"));
+            let reason = format!("failed to list data directory: {error}");
+            directory.refusal = Some(Stop { exit_code: FATAL, reason });
             let line = LogLine::fatal("failed to list data directory");
             directory.lines.push(line.with("dir", data_dir).with("error", error));
             return directory;
@@ -39,30 +45,27 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
         );
     }
     let has = |sought: &str| names.iter().any(|name| name == sought);
+    let initialized = match compat {
+        CompatVersion::V3_5 => "server has been already initialized",
+        _ => "server has already been initialized",
+    };
     match (has("member"), has("proxy")) {
         (true, true) => {
-            let text = "invalid datadir; both member and proxy directories exist";
-            directory.lines.push(LogLine::fatal(text));
-            directory.fail(1, text.to_owned());
+            directory.refuse(
+                FATAL,
+                LogLine::fatal("invalid datadir; both member and proxy directories exist"),
+            );
         }
-        (true, false) => {
-            let text = match compat {
-                CompatVersion::V3_5 => "server has been already initialized",
-                _ => "server has already been initialized",
-            };
-            directory.log(text, data_dir, "member");
-        }
-        (false, true) if compat == CompatVersion::V3_5 => {
-            directory.log("server has been already initialized", data_dir, "proxy");
-            let text = "a v2 proxy is not supported by this server";
-            directory.lines.push(LogLine::fatal(text).with("data-dir", data_dir));
-            directory.fail(1, text.to_owned());
-        }
+        (true, false) => directory.log(initialized, data_dir, "member"),
         (false, true) => {
-            directory.log("server has already been initialized", data_dir, "proxy");
-            let text = "v2 http proxy has already been deprecated in 3.6";
-            directory.lines.push(LogLine::fatal(text).with("dir-type", "proxy"));
-            directory.fail(2, text.to_owned());
+            directory.log(initialized, data_dir, "proxy");
+            if compat == CompatVersion::V3_5 {
+                let line = LogLine::fatal("a v2 proxy is not supported by this server");
+                directory.refuse(FATAL, line.with("data-dir", data_dir));
+            } else {
+                let line = LogLine::fatal("v2 http proxy has already been deprecated in 3.6");
+                directory.refuse(PANIC, line.with("dir-type", "proxy"));
+            }
         }
         (false, false) if compat == CompatVersion::V3_5 => {}
         (false, false) => directory.log("Initialize and start etcd server", data_dir, "empty"),
@@ -75,8 +78,10 @@ impl Directory {
         self.lines.push(LogLine::info(text).with("data-dir", data_dir).with("dir-type", kind));
     }
 
-    fn fail(&mut self, exit_code: u8, reason: String) {
-        self.refusal = Some(Stop { exit_code, reason });
+    /// Logs a fatal line, and refuses the directory with its message.
+    fn refuse(&mut self, exit_code: u8, line: LogLine) {
+        self.refusal = Some(Stop { exit_code, reason: line.message.clone() });
+        self.lines.push(line);
     }
 }
 

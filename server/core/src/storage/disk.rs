@@ -33,7 +33,7 @@ pub fn go_error_text(error: &io::Error) -> String {
 }
 
 /// A file's path in a directory.
-pub(crate) fn join(dir: &Path, name: &str) -> String {
+pub fn join(dir: &Path, name: &str) -> String {
     if dir.is_empty() { name.to_owned() } else { format!("{dir}/{name}") }
 }
 

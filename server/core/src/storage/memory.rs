@@ -81,8 +81,8 @@ impl Tree {
 
 /// The path relative to `dir`, if `path` is inside it.
 fn below<'a>(path: &'a Path, dir: &Path) -> Option<&'a str> {
-    if dir.is_empty() {
-        return Some(path).filter(|path| !path.is_empty());
+    if dir.is_empty() && !path.is_empty() {
+        return Some(path);
     }
     path.strip_prefix(dir)?.strip_prefix('/')
 }
@@ -134,8 +134,8 @@ impl Disk for MemoryDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let removed = lock(&self.tree).files.remove(path);
-        removed.map(|_| ()).ok_or_else(|| ErrorKind::NotFound.into())
+        lock(&self.tree).files.remove(path).ok_or(ErrorKind::NotFound)?;
+        Ok(())
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -54,16 +54,15 @@ pub fn encode(mark: &SnapshotMark, members: &MembersImage) -> Vec<u8> {
 ///
 /// If the file is empty, is not protobuf, or fails its checksum.
 pub fn decode(bytes: &[u8]) -> Result<(SnapshotMark, Bytes), SnapError> {
-    let file = match walpb::SnapFile::decode(bytes) {
-        Ok(_) if bytes.is_empty() => return Err(SnapError::Empty),
-        file => file?,
-    };
+    let file = walpb::SnapFile::decode(bytes)?;
+    let crc = file.crc();
     let data = file.data.unwrap_or_default();
-    match file.crc {
-        None | Some(0) => return Err(SnapError::Empty),
-        _ if data.is_empty() => return Err(SnapError::Empty),
-        Some(crc) if crc != crc32c::crc32c(&data) => return Err(SnapError::Checksum),
-        Some(_) => {}
+    // etcd takes a checksum of 0 for a missing one.
+    if crc == 0 || data.is_empty() {
+        return Err(SnapError::Empty);
+    }
+    if crc != crc32c::crc32c(&data) {
+        return Err(SnapError::Checksum);
     }
     let snapshot = raftpb::Snapshot::decode(data)?;
     let metadata = snapshot.metadata.unwrap_or_default();

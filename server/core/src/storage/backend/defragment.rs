@@ -31,6 +31,7 @@ pub(crate) fn finished(path: &str, before: DatabaseSize, now: DatabaseSize) -> L
         .with("current-db-size-in-use", size(now.in_use_bytes))
 }
 
+/// Adds the fields with the current size to a log line.
 fn sizes(line: LogLine, now: DatabaseSize) -> LogLine {
     line.with("current-db-size-bytes", now.total_bytes)
         .with("current-db-size", size(now.total_bytes))

@@ -54,9 +54,7 @@ impl BoltEngine {
         // Like etcd, treat a zero-length file as an empty database.
         if buckets.is_empty() {
             schema::initialize(&mut bolt)?;
-        } else if let Some(bucket) =
-            bucket::CREATED.into_iter().find(|name| buckets.iter().all(|it| it != name.as_bytes()))
-        {
+        } else if let [bucket, ..] = bucket::missing(&buckets)[..] {
             // Recreating the bucket would hide the loss of its rows.
             return Err(DatabaseError::NoBucket { path: path.to_owned(), bucket });
         }
@@ -124,8 +122,8 @@ impl Database {
     }
 
     /// Pins the current state.
-    pub fn pin(&mut self) -> Result<Pinned, DatabaseError> {
-        Ok(Pinned { state: self.bolt.read(), chunk_bytes: self.engine.chunk_bytes })
+    pub fn pin(&self) -> Pinned {
+        Pinned { state: self.bolt.read(), chunk_bytes: self.engine.chunk_bytes }
     }
 
     /// Writes a compact copy to a new file. Syncs the file, but not its directory.

@@ -104,7 +104,8 @@ pub struct Failure {
     pub exit_code: u8,
     /// The underlying error.
     pub cause: Cause,
-    /// The WAL directory or database being opened, if the error message does not name it.
+    /// The WAL directory or database being opened, if the error message does not name it. It is
+    /// boxed to keep the results that carry a `Failure` small.
     pub location: Option<Box<Location>>,
 }
 

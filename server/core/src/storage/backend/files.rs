@@ -130,8 +130,15 @@ pub(super) struct Chosen {
     pub mark: SnapshotMark,
     /// The JSON of its v2 store, if its `.snap` file was read.
     pub v2_store: Option<Bytes>,
-    /// The paths of newer `.snap` files that are unreadable, with their errors.
-    pub broken: Vec<(String, String)>,
+    /// The newer `.snap` files that are unreadable.
+    pub broken: Vec<Broken>,
+}
+
+/// A `.snap` file that cannot be read.
+#[derive(Debug)]
+pub(super) struct Broken {
+    path: String,
+    error: String,
 }
 
 /// The newest of `marks` (sorted oldest first) that has a readable `.snap` file.
@@ -149,7 +156,7 @@ pub(super) fn newest_snapshot(
         let (known, v2_store) = match read_snapshot(disk, &path) {
             Ok(content) => content,
             Err(error) => {
-                chosen.broken.push((path, error));
+                chosen.broken.push(Broken { path, error });
                 continue;
             }
         };
@@ -168,10 +175,10 @@ pub(super) fn newest_snapshot(
 /// Renames unreadable `.snap` files to `.broken`.
 pub(super) fn set_aside(
     disk: &dyn Disk,
-    broken: &[(String, String)],
+    broken: &[Broken],
     lines: &mut Vec<LogLine>,
 ) -> Result<(), Cause> {
-    for (path, error) in broken {
+    for Broken { path, error } in broken {
         let broken = format!("{path}.broken");
         let line = LogLine::warn("failed to read a snap file");
         lines.push(line.with("path", path).with("error", error));
@@ -224,10 +231,9 @@ pub(super) fn purge_snapshots(
     lines: &mut Vec<LogLine>,
 ) -> Result<(), Cause> {
     let names = list(disk, dir)?;
-    let files: Vec<&String> = names.iter().filter(|name| name.ends_with(SNAPSHOT)).collect();
-    let is_known = |name: &&String| snapshot_index(name).is_none_or(&is_recorded);
-    let (known, mut files): (Vec<&String>, Vec<&String>) = files.into_iter().partition(is_known);
-    files.extend(known);
+    let mut files: Vec<&String> = names.iter().filter(|name| name.ends_with(SNAPSHOT)).collect();
+    // The sort is stable, so both groups stay in the order of their age.
+    files.sort_by_key(|name| snapshot_index(name).is_none_or(&is_recorded));
     purge(disk, dir, files, keep, lines)
 }
 
@@ -252,6 +258,7 @@ pub(super) fn purge_received(
     purge(disk, dir, files, keep, lines)
 }
 
+/// Removes all but the last `keep` of these files; zero keeps all.
 fn purge(
     disk: &dyn Disk,
     dir: &Path,

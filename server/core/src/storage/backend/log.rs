@@ -1,4 +1,5 @@
 //! The WAL and the `.snap` files: the half of a member's storage that never waits for the database.
+
 use std::sync::Arc;
 
 use super::Layout;
@@ -11,7 +12,7 @@ use crate::report::LogLine;
 use crate::storage::disk::Disk;
 use crate::storage::log::{LogReceipt, LogWrite, Staged};
 use crate::storage::snap::MembersImage;
-use crate::storage::wal::{LogWriter, WalError};
+use crate::storage::wal::LogWriter;
 
 /// The WAL and `.snap` files of a running member.
 #[derive(Debug)]
@@ -123,7 +124,7 @@ impl LogStore {
             "segments are released only below a durable snapshot record"
         );
         let wal = self.writer.wal().expect("a snapshot was recorded in the log");
-        wal.release_to(index).map_err(Failure::panic::<WalError>("failed to release WAL"))
+        wal.release_to(index).map_err(Failure::panic("failed to release WAL"))
     }
 
     /// Removes the oldest snapshots and released segments beyond the retention limits. Snapshots
@@ -142,11 +143,13 @@ impl LogStore {
         let disk = &*self.disk;
         let lines = &mut self.lines;
         let purged = files::purge_snapshots(disk, snap_dir, *max_snapshots, is_recorded, lines);
-        purged.map_err(Failure::fatal::<Cause>("failed to purge snap file"))?;
-        let Some(wal) = self.writer.wal().filter(|_| *max_wals > 0) else { return Ok(()) };
-        let purged = wal.purge(*max_wals);
-        for path in purged.map_err(Failure::fatal::<WalError>("failed to purge wal file"))? {
-            self.lines.push(LogLine::info("purged").with("path", path));
+        purged.map_err(Failure::fatal("failed to purge snap file"))?;
+        if *max_wals > 0
+            && let Some(wal) = self.writer.wal()
+        {
+            for path in wal.purge(*max_wals).map_err(Failure::fatal("failed to purge wal file"))? {
+                self.lines.push(LogLine::info("purged").with("path", path));
+            }
         }
         Ok(())
     }

@@ -152,7 +152,7 @@ impl Backend {
     ///
     /// If the database cannot be read, or its log position is malformed.
     pub fn pin(&mut self, pin: PinId) -> Result<SnapshotMark, Failure> {
-        let pinned = self.database.pin().map_err(Failure::fatal("failed to begin tx"))?;
+        let pinned = self.database.pin();
         let meta = pinned.meta().map_err(Failure::fatal("failed to begin tx"))?;
         let mark = meta.mark().map_err(Failure::fatal("failed to begin tx"))?;
         let replaced = self.pins.insert(pin, pinned);
@@ -225,25 +225,24 @@ impl Backend {
         index: u64,
         chunk: &Chunk,
     ) -> Result<Option<DatabaseImage>, Cause> {
-        let written = self.append(id, chunk);
-        if written.is_err() {
-            // The write error is more useful than a failure to clean up.
-            let _ = self.abandon(id);
-        }
-        match written? {
-            None => Ok(None),
-            Some(file) => self
-                .load_received(index, &file)
-                .inspect_err(|_| self.disk.discard(file.path()))
-                .map(Some),
+        match self.append(id, chunk) {
+            Ok(None) => Ok(None),
+            Ok(Some(file)) => {
+                let image = self.load_received(index, &file);
+                image.inspect_err(|_| self.disk.discard(file.path())).map(Some)
+            }
+            Err(error) => {
+                // The write error is more useful than a failure to clean up.
+                let _ = self.abandon(id);
+                Err(error)
+            }
         }
     }
 
     /// Appends a chunk. Returns the file once it is complete.
     fn append(&mut self, id: CallId, chunk: &Chunk) -> Result<Option<NewFile>, Cause> {
         if !self.arriving.contains_key(&id) {
-            self.building += 1;
-            let building = self.at(&format!("{}{}", files::BUILDING, self.building));
+            let building = self.temporary_path(files::BUILDING);
             self.arriving.insert(id, NewFile::create(&*self.disk, building)?);
         }
         let file = self.arriving.get_mut(&id).expect("it was just put there");
@@ -261,8 +260,12 @@ impl Backend {
     ///
     /// If the partial file cannot be removed.
     pub fn abandon(&mut self, id: CallId) -> Result<(), Cause> {
-        let file = self.arriving.remove(&id).filter(|_| !self.defect.is(Defect::SnapTmpKept));
-        file.map_or(Ok(()), |file| files::remove(&*self.disk, file.path()))
+        match self.arriving.remove(&id) {
+            Some(file) if !self.defect.is(Defect::SnapTmpKept) => {
+                files::remove(&*self.disk, file.path())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Gives a completely received file its final name, opens it and reads its rows.
@@ -276,7 +279,10 @@ impl Backend {
             files::remove(&*self.disk, file.path())?;
         }
         let open = self.received.remove(&index).filter(|_| !is_new);
-        let opened = open.map_or_else(|| self.engine.open(&self.disk, &path), Ok);
+        let opened = match open {
+            Some(database) => Ok(database),
+            None => self.engine.open(&self.disk, &path),
+        };
         let opened = opened.and_then(|database| Ok((database.image()?, database)));
         if opened.is_err() && is_new {
             // Do not let a corrupt file block a retry that sends a valid one.
@@ -321,8 +327,7 @@ impl Backend {
     /// Writes a compact copy of the database and switches to it. A failure while copying leaves the
     /// database unchanged.
     fn defragment(&mut self) -> Result<DatabaseAnswer, Failure> {
-        self.building += 1;
-        let copy = self.at(&format!("{}{}", files::DEFRAGMENTING, self.building));
+        let copy = self.temporary_path(files::DEFRAGMENTING);
         self.lines.push(defragment::begun(&start::named(&self.layout), self.size()));
         if let Err(error) = self.database.copy_into(&copy) {
             return Ok(DatabaseAnswer::Failed(error.to_string()));
@@ -353,8 +358,10 @@ impl Backend {
         std::mem::take(&mut self.lines)
     }
 
-    fn at(&self, name: &str) -> String {
-        join(&self.layout.snap_dir, name)
+    /// A new path for a temporary file whose name begins with `prefix`.
+    fn temporary_path(&mut self, prefix: &str) -> String {
+        self.building += 1;
+        join(&self.layout.snap_dir, &format!("{prefix}{}", self.building))
     }
 }
 

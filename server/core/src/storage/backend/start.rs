@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::engine::{BoltEngine, Database};
 use super::error::{Cause, Failure};
-use super::files::{self, Chosen, DATABASE};
+use super::files::{self, Broken, Chosen, DATABASE};
 use super::{Backend, Layout, LogStore, defragment, replace, take_received};
 use crate::config::CompatVersion;
 use crate::membership::Membership;
@@ -16,7 +16,7 @@ use crate::storage::disk::{Disk, Path, join};
 use crate::storage::log::{EntryKind, LogImage};
 use crate::storage::schema::DatabaseImage;
 use crate::storage::snap::V2Store;
-use crate::storage::wal::{self, LogWriter, WalError, WalSettings};
+use crate::storage::wal::{self, LogWriter, WalSettings};
 
 /// etcd's log message when startup fails.
 pub(super) const REFUSED: &str = "discovery failed";
@@ -58,6 +58,7 @@ pub fn open(
     opened.map_err(|failure| failure.opening(&wal_dir, &database))
 }
 
+/// Does the work of [`open`], which adds the path to an error.
 fn begin(
     disk: &Arc<dyn Disk>,
     engine: &BoltEngine,
@@ -108,8 +109,10 @@ fn begin(
     // Without a log, the member either gets its state from peers or refuses to bootstrap again.
     let last = log.as_ref().map(LogImage::last_index);
     let consistent = consistent_index(&image)?;
-    let is_ahead = |last: &u64| *last < consistent && !defect.is(Defect::BootDatabaseAhead);
-    if let Some(last) = last.filter(is_ahead) {
+    if let Some(last) = last
+        && last < consistent
+        && !defect.is(Defect::BootDatabaseAhead)
+    {
         let cause = Cause::Ahead { path: named(&layout), consistent, last };
         return Err(Failure::panic("database is ahead of the raft log")(cause));
     }
@@ -156,14 +159,18 @@ fn survey(
 ) -> Result<Survey, Failure> {
     let path = join(&layout.snap_dir, DATABASE);
     let exists = disk.exists(&path).map_err(Cause::io("stat", &*path));
-    let database = exists.map_err(Failure::fatal(REFUSED))?.then(|| engine.open(disk, &path));
-    let mut database = database.transpose().map_err(Failure::panic(UNOPENED))?;
+    let mut database = None;
+    if exists.map_err(Failure::fatal(REFUSED))? {
+        database = Some(engine.open(disk, &path).map_err(Failure::panic(UNOPENED))?);
+    }
     let has_log = wal::exists(&**disk, &layout.wal_dir)?;
     if !has_log {
         return Ok(Survey { database, has_log, chosen: Chosen::default(), v2_members: None });
     }
-    let meta = database.as_mut().map(|database| database.pin()?.meta()).transpose();
-    let meta = meta.map_err(Failure::panic(UNOPENED))?.unwrap_or_default();
+    let meta = match &database {
+        Some(database) => database.pin().meta().map_err(Failure::panic(UNOPENED))?,
+        None => DatabaseImage::new(),
+    };
     let chosen = choose(&**disk, layout, &meta, defect)?;
     let v2_members = if meta.has_storage_version() {
         None
@@ -203,7 +210,7 @@ fn read_v2_store(
 fn prepare(
     disk: &dyn Disk,
     dir: &Path,
-    broken: &[(String, String)],
+    broken: &[Broken],
     lines: &mut Vec<LogLine>,
 ) -> Result<(), Cause> {
     files::make_dir(disk, dir)?;
@@ -244,8 +251,7 @@ fn choose(
     meta: &DatabaseImage,
     defect: Planted,
 ) -> Result<Chosen, Failure> {
-    let mut marks =
-        wal::snapshots(disk, &layout.wal_dir).map_err(Failure::fatal::<WalError>(REFUSED))?;
+    let mut marks = wal::snapshots(disk, &layout.wal_dir).map_err(Failure::fatal(REFUSED))?;
     let last = marks.last().cloned().unwrap_or_default();
     if defect.is(Defect::SnapOrder) {
         marks.retain(|mark| mark.index == last.index);
@@ -258,7 +264,8 @@ fn choose(
         CompatVersion::V3_7 if meta.has_storage_version() => recorded,
         // 3.7 needs no file, but an older database needs the v2 store in it.
         CompatVersion::V3_7 => {
-            Some(newest_file()?).filter(|file| file.mark.index == last.index).unwrap_or(recorded)
+            let file = newest_file()?;
+            if file.mark.index == last.index { file } else { recorded }
         }
     };
     if chosen.mark.index < last.index && defect.is(Defect::SnapOrder) {

@@ -1,7 +1,6 @@
 //! Errors for malformed database rows.
 
 use bytes::Bytes;
-use std::fmt::Write as _;
 use thiserror::Error;
 
 use crate::mvcc::RestoreError;
@@ -60,10 +59,8 @@ fn shown(key: &[u8]) -> String {
     if !key.is_empty() && key.iter().all(u8::is_ascii_graphic) {
         return String::from_utf8_lossy(key).into_owned();
     }
-    key.iter().fold(String::from("0x"), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a text takes all");
-        text
-    })
+    let digits: Vec<String> = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("0x{}", digits.concat())
 }
 
 /// Decodes an eight-byte big-endian number.

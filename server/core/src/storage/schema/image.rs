@@ -3,13 +3,13 @@
 //! Unknown buckets are preserved. Clones are copy-on-write, so changing one does not affect the
 //! others.
 
-use bytes::Bytes;
-use imbl::{OrdMap, ordmap};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use super::auth;
-use super::bucket;
+use bytes::Bytes;
+use imbl::{OrdMap, ordmap};
+
+use super::{auth, bucket};
 use crate::storage::bolt::Leaves;
 use crate::storage::database::BucketChange;
 use crate::stored::Places;

@@ -4,8 +4,7 @@ use super::bucket::{MEMBERS, MEMBERS_REMOVED};
 use super::error::{Problem, SchemaError};
 use super::image::DatabaseImage;
 use crate::id::MemberId;
-use crate::membership::MemberInfo;
-use crate::membership::json;
+use crate::membership::{MemberInfo, json};
 use crate::storage::database::BucketChange;
 
 /// A member was added or changed.

@@ -176,12 +176,10 @@ impl DatabaseImage {
                 Problem::Length { expected: Revision::BUCKET_KEY_LEN, found: value.len() },
             ));
         }
-        let (revision, _) =
-            Revision::from_bucket_key(value).ok_or_else(|| wrong(key, Problem::Revision))?;
-        if revision.main > Revision::LOADED_MAX {
-            return Err(wrong(key, Problem::Revision));
+        match Revision::from_bucket_key(value) {
+            Some((revision, _)) if revision.main <= Revision::LOADED_MAX => Ok(Some(revision.main)),
+            _ => Err(wrong(key, Problem::Revision)),
         }
-        Ok(Some(revision.main))
     }
 }
 

@@ -17,14 +17,14 @@ pub fn migration(from: &Version, to: &Version) -> Vec<(Version, BucketChange)> {
     };
     let step = |minor| {
         let version = Version::new(from.major, minor, 0);
-        let change =
-            storage_version(Some(&version).filter(|version| **version > UNWRITTEN_VERSION));
+        let change = storage_version((version > UNWRITTEN_VERSION).then_some(&version));
         (version, change)
     };
     minors.into_iter().map(step).collect()
 }
 
-/// The error message if the log has entries too new for a downgrade to `target`.
+/// The error message if the log has entries too new for a downgrade to `target`. `log` is the
+/// oldest version that can read all entries, if they need a particular one.
 pub fn refusal(target: &Version, log: Option<Version>) -> Option<String> {
     let newest = log.filter(|newest| target < newest)?;
     Some(format!(

@@ -50,4 +50,9 @@ pub mod bucket {
     /// The buckets of a new database, in order. Even empty buckets contribute to the database hash.
     pub const CREATED: [&str; 10] =
         [ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, KEY, LEASE, MEMBERS, MEMBERS_REMOVED, META];
+
+    /// The buckets of every etcd database that are not among the `present` ones.
+    pub fn missing(present: &[bytes::Bytes]) -> Vec<&'static str> {
+        CREATED.into_iter().filter(|name| present.iter().all(|other| other != name)).collect()
+    }
 }

@@ -4,13 +4,13 @@
 //! Only the parts that a member reads at startup are included: members, removed IDs and the cluster
 //! version.
 
-use bytes::Bytes;
-use serde::Serialize;
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use serde::Serialize;
+
 use crate::id::MemberId;
-use crate::membership::MemberInfo;
-use crate::membership::{Membership, json};
+use crate::membership::{MemberInfo, Membership, json};
 use crate::message::SnapshotMark;
 
 /// How many events the store keeps.
@@ -34,40 +34,44 @@ struct Draft {
     stats: Stats,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize)]
+/// A key or a directory of the store.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct EncodedNode {
-    #[serde(rename = "Path")]
     path: String,
-    #[serde(rename = "CreatedIndex")]
-    created: usize,
-    #[serde(rename = "ModifiedIndex")]
-    modified: usize,
-    #[serde(rename = "ExpireTime")]
-    expires: &'static str,
-    #[serde(rename = "Value")]
+    created_index: usize,
+    modified_index: usize,
+    expire_time: &'static str,
     value: String,
-    #[serde(rename = "Children")]
+    /// This is `None` for a key.
     children: Option<BTreeMap<String, EncodedNode>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize)]
+/// The kind of request that has written a key.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Create,
+    Set,
+}
+
+#[derive(Serialize)]
 struct Event {
-    action: &'static str,
+    action: Action,
     node: EventNode,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct EventNode {
     key: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     value: String,
-    #[serde(rename = "modifiedIndex")]
-    modified: usize,
-    #[serde(rename = "createdIndex")]
-    created: usize,
+    modified_index: usize,
+    created_index: usize,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Stats {
     gets_success: u64,
@@ -140,13 +144,11 @@ struct Attributes<'a> {
 
 impl EncodedNode {
     fn new(path: String, index: usize) -> EncodedNode {
-        let created = index;
-        let modified = index;
         EncodedNode {
             path,
-            created,
-            modified,
-            expires: NEVER,
+            created_index: index,
+            modified_index: index,
+            expire_time: NEVER,
             value: String::new(),
             children: None,
         }
@@ -166,6 +168,7 @@ impl Default for MembersImage {
 impl Default for Draft {
     fn default() -> Draft {
         let mut root = EncodedNode::directory("/".to_owned(), 0);
+        // The membership is below `/0`, and the keys of the v2 API would be below `/1`.
         for name in ["0", "1"] {
             let children = root.children.get_or_insert_default();
             children.insert(name.to_owned(), EncodedNode::directory(format!("/{name}"), 0));
@@ -195,14 +198,14 @@ impl MembersImage {
                 let attributes =
                     Attributes { name: &member.name, client_urls: &member.client_urls };
                 let path = format!("/0/members/{}/attributes", member.id);
-                image.put("set", path, json::to_json(&attributes));
+                image.put(Action::Set, path, json::to_json(&attributes));
             }
         }
         for id in membership.removed() {
-            image.put("create", format!("/0/removed_members/{id}"), String::new());
+            image.put(Action::Create, format!("/0/removed_members/{id}"), String::new());
         }
         if let Some(version) = membership.cluster_version() {
-            image.put("set", "/0/version".to_owned(), version.to_string());
+            image.put(Action::Set, "/0/version".to_owned(), version.to_string());
         }
         image.finish()
     }
@@ -243,11 +246,11 @@ impl Draft {
             is_learner: member.is_learner,
         };
         let path = format!("/0/members/{}/raftAttributes", member.id);
-        self.put("create", path, json::to_json(&attributes));
+        self.put(Action::Create, path, json::to_json(&attributes));
     }
 
     /// Puts a value at a path, creating parent directories.
-    fn put(&mut self, action: &'static str, path: String, value: String) {
+    fn put(&mut self, action: Action, path: String, value: String) {
         let index = self.events.len() + 1;
         let mut node = &mut self.root;
         let ends = path.match_indices('/').skip(1).map(|(at, _)| at);
@@ -267,10 +270,10 @@ impl Draft {
         }
         node.value.clone_from(&value);
         match action {
-            "create" => self.stats.create_success += 1,
-            _ => self.stats.sets_success += 1,
+            Action::Create => self.stats.create_success += 1,
+            Action::Set => self.stats.sets_success += 1,
         }
-        let node = EventNode { key: path, value, modified: index, created: index };
+        let node = EventNode { key: path, value, modified_index: index, created_index: index };
         self.events.push(Event { action, node });
     }
 

@@ -54,12 +54,15 @@ impl V2Store {
     pub fn parse(data: &[u8]) -> Result<V2Store, V2StoreError> {
         let Store { root } = serde_json::from_slice(data)
             .map_err(|error| V2StoreError { path: "/".to_owned(), problem: error.to_string() })?;
-        let membership =
-            root.child("0").map(DecodedNode::membership).transpose()?.unwrap_or_default();
+        let membership = match root.child("0") {
+            Some(cluster) => cluster.membership()?,
+            None => Membership::default(),
+        };
         let mut data = V2Data::default();
         let mut pending = vec![&root];
         while let Some(node) = pending.pop() {
             let expires: jiff::Timestamp = node.expire_time.parse().map_err(node.invalid())?;
+            // A permanent node has the year 1, which does not fit. `add` takes 0 for no expiry.
             let expires_ns = i64::try_from(expires.as_nanosecond()).unwrap_or(0);
             let is_directory = node.children.is_some();
             data.add(&node.path, v2_data::V2Node { is_directory, expires_ns });

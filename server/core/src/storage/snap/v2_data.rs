@@ -118,7 +118,11 @@ impl V2Data {
 
     fn delete(&mut self, request: &Request) {
         let path = request.path();
-        let Some(node) = self.nodes.get(path).filter(|_| !compares(request)) else { return };
+        let Some(node) = self.nodes.get(path) else { return };
+        // The comparison may have failed, so the node is assumed to stay.
+        if compares(request) {
+            return;
+        }
         // `0` follows `/` in ASCII, so this range holds exactly the paths below `path`.
         let inside = self.nodes.range(format!("{path}/")..format!("{path}0"));
         let inside: Vec<String> = inside.map(|(path, _)| path.clone()).collect();
@@ -150,8 +154,9 @@ impl V2Data {
     }
 }
 
+/// The v2 request in an entry's payload, if it has one.
 fn decode(payload: &[u8]) -> Option<Request> {
-    Request::decode(Some(payload).filter(|payload| payload.first() == Some(&ID_TAG))?).ok()
+    if payload.starts_with(&[ID_TAG]) { Request::decode(payload).ok() } else { None }
 }
 
 /// Whether a request is a compare-and-swap or a compare-and-delete.

@@ -15,12 +15,13 @@ mod record;
 mod replay;
 mod segment;
 mod writer;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 pub use error::WalError;
-pub use open::{entries, exists, records, snapshots};
+pub use open::{REPAIRED, entries, exists, records, snapshots};
 pub use replay::LogRecord;
 pub use writer::LogWriter;
 
@@ -178,6 +179,7 @@ impl Wal {
             assert!(state.term >= self.state.term, "the log's term never decreases");
         }
     }
+
     /// Makes everything appended durable with one sync, unless no write requires it.
     ///
     /// # Errors
@@ -338,6 +340,7 @@ impl Wal {
         let sequence = sequence.ok_or(WalError::Sequence { from: self.held.len() })?;
         self.tail.finish()?;
         let name = SegmentName { sequence, first_index: self.last_index.saturating_add(1) };
+        // Like etcd, alternate between the temporary names `0.tmp` and `1.tmp`.
         let building = join(&self.dir, &format!("{}.tmp", name.sequence % 2));
         self.disk.remove_if_exists(&building).map_err(WalError::io("remove", &building))?;
         let bytes = self.settings.segment_bytes;

@@ -5,16 +5,19 @@ use std::sync::Arc;
 
 use super::error::WalError;
 use super::read::{Reader, Source};
-use super::replay::{self, End, LogRecord, SnapshotScan, replay};
+use super::replay::{self, End, LogRecord, replay};
 use super::segment::{self, SegmentName, Tail};
-use super::sync_ancestors;
-use super::{Wal, WalSettings};
+use super::{Wal, WalSettings, sync_ancestors};
 use crate::message::SnapshotMark;
 use crate::planted::Defect;
 use crate::storage::disk::{Disk, File, Path, join};
 use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber};
 
+/// The size of the blocks in which a torn segment is backed up.
 const COPY_BYTES: usize = 64 * 1024;
+
+/// etcd's log message after it has truncated a torn tail.
+pub const REPAIRED: &str = "repaired WAL";
 
 /// etcd's log messages when it cannot start from a log.
 const UNOPENED: &str = "failed to open WAL";
@@ -40,10 +43,7 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
 /// If there is no log, or a segment is unreadable or damaged.
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotMark>, WalError> {
     let (names, _) = segment::list(disk, dir)?;
-    let survey = SnapshotScan::read(&open_all(disk, dir, &names)?)?;
-    let mut marks = survey.snapshots;
-    marks.retain(|mark| mark.index <= survey.state.commit);
-    Ok(marks)
+    replay::committed_snapshots(&open_all(disk, dir, &names)?)
 }
 
 /// The newest snapshot that a log may be started from; {0, 0} where there is none.
@@ -133,6 +133,7 @@ impl Wal {
         }
     }
 
+    /// Prepares a log that has been replayed for appending.
     fn resume(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -191,6 +192,7 @@ fn following(names: &[SegmentName], index: u64) -> Result<&[SegmentName], WalErr
     if is_continuous { Ok(chosen) } else { Err(WalError::Sequence { from }) }
 }
 
+/// Opens segments only for reading, without locking them.
 fn open_all(disk: &dyn Disk, dir: &Path, names: &[SegmentName]) -> Result<Vec<Source>, WalError> {
     open_with(dir, names, |path| disk.open_read_only(path))
 }
@@ -249,7 +251,7 @@ fn repair(
         file.sync_data().map_err(WalError::io("fsync", &path))?;
         notes.push(format!("repaired: {path}: {error} at {end}"));
     }
-    notes.push("repaired WAL".to_owned());
+    notes.push(REPAIRED.to_owned());
     Ok(())
 }
 

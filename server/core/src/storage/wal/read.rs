@@ -35,11 +35,13 @@ pub(super) struct Record<'a> {
 pub(super) struct Reader<'a> {
     sources: &'a [Source],
     current: usize,
+    /// The length of the current segment in bytes.
     length: u64,
     /// The end offset of the last valid record in the current segment.
     offset: u64,
     /// The running checksum. `None` before the first record, which may continue an earlier chain.
     chain: Option<u32>,
+    /// The bytes of the current segment that were read last, from the offset `window_start`.
     window: Vec<u8>,
     window_start: u64,
 }
@@ -110,6 +112,14 @@ impl<'a> Reader<'a> {
         Ok(Some(Record { kind, data, file: &source.name, position }))
     }
 
+    /// Like `next`, but takes a torn tail for the end of the log.
+    pub fn next_unless_torn(&mut self) -> Result<Option<Record<'_>>, WalError> {
+        match self.next() {
+            Err(WalError::UnexpectedEof { .. }) => Ok(None),
+            other => other,
+        }
+    }
+
     /// Finds the next record, moving to later segments as needed, and updates the checksum chain.
     fn advance(&mut self) -> Result<Option<(Frame, Parsed, RecordKind)>, WalError> {
         loop {
@@ -148,6 +158,8 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let frame = Frame::decode(field);
+        // This is etcd's limit, which its message prints. It ignores the frame's own eight bytes, so
+        // `parse` checks the length again.
         let limit = self.length as i64 - at as i64 - frame.padding as i64;
         if i64::try_from(frame.record).is_ok_and(|record| record <= limit) {
             if frame.has_valid_padding() {
@@ -165,6 +177,7 @@ impl<'a> Reader<'a> {
         )))
     }
 
+    /// Parses the record in a frame, and verifies its checksum.
     fn parse(&mut self, frame: Frame) -> Result<Parsed, WalError> {
         let body = self.bytes(self.offset + HEADER, frame.body())?;
         if (body.len() as u64) < frame.body() {
@@ -189,6 +202,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Checks a record's type and position, and continues the checksum chain with it.
     fn follow_chain(&mut self, parsed: &Parsed) -> Result<RecordKind, WalError> {
         let Some(kind) = RecordKind::from_number(parsed.kind) else {
             let file = self.sources[self.current].name.clone();

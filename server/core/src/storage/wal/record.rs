@@ -52,10 +52,12 @@ pub(super) struct Frame {
 }
 
 impl Frame {
+    /// The frame of a record with this many bytes.
     pub fn of(record: u64) -> Frame {
         Frame { record, padding: record.wrapping_neg() % 8 }
     }
 
+    /// Decodes a length prefix. If its highest bit is set, its top byte also holds the padding.
     pub fn decode(field: u64) -> Frame {
         let padding = if field >> 63 == 1 { field >> 56 & 7 } else { 0 };
         Frame { record: field & (u64::MAX >> 8), padding }
@@ -94,6 +96,7 @@ fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
         return Some((byte.into(), 1));
     }
     let mut value = 0;
+    // 64 bits need ten bytes of seven bits, and the tenth has only one of them.
     for (at, &byte) in bytes.iter().enumerate().take(10) {
         if at == 9 && byte > 1 {
             return None;
@@ -118,6 +121,7 @@ fn field(bytes: &[u8], from: usize) -> Result<(u64, Field, usize), &'static str>
             Err("a field reaches past the record")
         }
     };
+    // The wire types are 0 for a varint, 1 for 64 bits, 2 for a length with data, and 5 for 32 bits.
     match tag & 7 {
         _ if tag >> 3 == 0 => Err("field number 0"),
         0 => {
@@ -137,6 +141,7 @@ fn field(bytes: &[u8], from: usize) -> Result<(u64, Field, usize), &'static str>
     }
 }
 
+/// The value of a protobuf field. No record has a field of fixed size, so those are only skipped.
 enum Field {
     Varint(u64),
     Data(Range<usize>),
@@ -248,6 +253,7 @@ impl Encoder {
         self.chain
     }
 
+    /// Appends a record whose data is `scratch` followed by `payload`.
     fn put(&mut self, buffer: &mut Vec<u8>, kind: RecordKind, payload: &[u8]) {
         self.chain = crc32c::crc32c_append(self.chain, &self.scratch);
         self.chain = crc32c::crc32c_append(self.chain, payload);

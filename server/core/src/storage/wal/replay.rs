@@ -14,19 +14,11 @@ use crate::message::SnapshotMark;
 use crate::proto::{raftpb, walpb};
 use crate::storage::log::{EntryKind, HardState, LogEntry, LogImage};
 
-/// A log's snapshot records and its last hard state.
-#[derive(Debug)]
-pub(super) struct SnapshotScan {
-    pub snapshots: Vec<SnapshotMark>,
-    pub state: HardState,
-}
-
-impl SnapshotScan {
-    /// Reads all segments; a torn tail is tolerated.
-    pub fn read(sources: &[Source]) -> Result<SnapshotScan, WalError> {
-        let replay = Replay::new(None).until_torn(sources)?;
-        Ok(SnapshotScan { snapshots: replay.snapshots, state: replay.state })
-    }
+/// The snapshot records at or below the last commit index; a torn tail is tolerated.
+pub(super) fn committed_snapshots(sources: &[Source]) -> Result<Vec<SnapshotMark>, WalError> {
+    let Replay { mut snapshots, state, .. } = Replay::default().until_torn(sources)?;
+    snapshots.retain(|mark| mark.index <= state.commit);
+    Ok(snapshots)
 }
 
 /// The entries after a snapshot and the last hard state; a torn tail is tolerated.
@@ -34,7 +26,7 @@ pub(super) fn entries(
     sources: &[Source],
     start: &SnapshotMark,
 ) -> Result<(Vec<LogEntry>, HardState), WalError> {
-    let replay = Replay::new(Some(start.clone())).until_torn(sources)?;
+    let replay = Replay::after(start).until_torn(sources)?;
     Ok((replay.entries, replay.state))
 }
 
@@ -55,7 +47,7 @@ pub(super) fn replay(
     start: &SnapshotMark,
 ) -> Result<(LogImage, End), WalError> {
     let mut reader = Reader::new(sources)?;
-    let mut replay = Replay::new(Some(start.clone()));
+    let mut replay = Replay::after(start);
     while let Some(record) = reader.next()? {
         replay.take(&record)?;
     }
@@ -87,12 +79,7 @@ pub enum LogRecord {
 pub(super) fn records(sources: &[Source]) -> Result<Vec<LogRecord>, WalError> {
     let mut reader = Reader::new(sources)?;
     let mut records = Vec::new();
-    loop {
-        let record = match reader.next() {
-            Ok(Some(record)) => record,
-            Ok(None) | Err(WalError::UnexpectedEof { .. }) => return Ok(records),
-            Err(error) => return Err(error),
-        };
+    while let Some(record) = reader.next_unless_torn()? {
         records.push(match record.kind {
             RecordKind::Crc => continue,
             RecordKind::Metadata => LogRecord::Metadata(Bytes::copy_from_slice(record.data)),
@@ -101,12 +88,15 @@ pub(super) fn records(sources: &[Source]) -> Result<Vec<LogRecord>, WalError> {
             RecordKind::Snapshot => LogRecord::Snapshot(decode_snapshot(&record)?),
         });
     }
+    Ok(records)
 }
 
-#[derive(Debug)]
+/// The state of a log after the records that have been read so far.
+#[derive(Debug, Default)]
 struct Replay {
     /// The snapshot after which entries are collected; `None` when only scanning for snapshots.
     start: Option<SnapshotMark>,
+    /// The log's own record of `start`, once it has been read.
     matched: Option<SnapshotMark>,
     /// The term of the entry at the snapshot's index, or 0 if none was read.
     term_at_start: u64,
@@ -118,28 +108,18 @@ struct Replay {
 }
 
 impl Replay {
-    fn new(start: Option<SnapshotMark>) -> Replay {
-        Replay {
-            start,
-            matched: None,
-            term_at_start: 0,
-            metadata: None,
-            state: HardState::default(),
-            entries: Vec::new(),
-            last_index: 0,
-            snapshots: Vec::new(),
-        }
+    /// A replay that collects the entries after a snapshot.
+    fn after(start: &SnapshotMark) -> Replay {
+        Replay { start: Some(start.clone()), ..Replay::default() }
     }
 
+    /// Takes all records, up to the end of the log or a torn tail.
     fn until_torn(mut self, sources: &[Source]) -> Result<Replay, WalError> {
         let mut reader = Reader::new(sources)?;
-        loop {
-            match reader.next() {
-                Ok(Some(record)) => self.take(&record)?,
-                Ok(None) | Err(WalError::UnexpectedEof { .. }) => return Ok(self),
-                Err(error) => return Err(error),
-            }
+        while let Some(record) = reader.next_unless_torn()? {
+            self.take(&record)?;
         }
+        Ok(self)
     }
 
     fn take(&mut self, record: &Record<'_>) -> Result<(), WalError> {

@@ -60,6 +60,7 @@ pub(super) fn list(
     Ok((segments, ignored))
 }
 
+/// Locks a segment, or fails if another handle has locked it.
 pub(super) fn lock(file: &mut dyn File, path: &Path) -> Result<(), WalError> {
     file.try_lock().map_err(|error| match error.kind() {
         std::io::ErrorKind::WouldBlock => WalError::Locked { path: path.to_owned() },
@@ -72,6 +73,7 @@ pub(super) fn lock(file: &mut dyn File, path: &Path) -> Result<(), WalError> {
 pub(super) struct Tail {
     file: Box<dyn File>,
     path: String,
+    /// The offset in the file at which `buffer` begins.
     written: u64,
     buffer: Vec<u8>,
     encoder: Encoder,
@@ -114,6 +116,7 @@ impl Tail {
         Ok(())
     }
 
+    /// Moves the first `length` bytes of the buffer to the file.
     fn write(&mut self, length: usize) -> Result<(), WalError> {
         if length == 0 {
             return Ok(());
@@ -121,11 +124,7 @@ impl Tail {
         let bytes = &self.buffer[..length];
         self.file.write_at(self.written, bytes).map_err(WalError::io("write", &self.path))?;
         self.written += length as u64;
-        if length == self.buffer.len() {
-            self.buffer.clear();
-        } else {
-            self.buffer.drain(..length);
-        }
+        self.buffer.drain(..length);
         Ok(())
     }
 

@@ -1,4 +1,5 @@
 //! A log writer whose directory may not exist yet: a new member's first write creates it.
+
 use std::sync::Arc;
 
 use super::open::newest;

@@ -88,6 +88,8 @@ pub(super) struct Machine {
     pub optional: Vec<EquivalentOps>,
     /// The initial value of each cell.
     pub initial: Vec<Value>,
+    /// The key of the register or text that each cell belongs to.
+    pub keys: Vec<String>,
     pub values: Values,
     /// Texts that are appended, by number.
     pub texts: Vec<String>,
@@ -285,7 +287,9 @@ impl<'a> Draft<'a> {
     fn machine(self) -> (Machine, Vec<Violation>) {
         let mut values = self.values();
         let mut initial = vec![UNOBSERVED; self.cells.len()];
-        for (&(_, kind), &cell) in &self.cells {
+        let mut keys = vec![String::new(); self.cells.len()];
+        for (&(key, kind), &cell) in &self.cells {
+            keys[cell] = key.to_owned();
             initial[cell] = match kind {
                 CellKind::Value => values.of(cell, &Content::Text(self.initial.to_owned())),
                 CellKind::Version => values.of(cell, &Content::Version(0)),
@@ -307,7 +311,7 @@ impl<'a> Draft<'a> {
             EquivalentOps { steps, members }
         };
         let optional = alike.into_iter().map(gather).collect();
-        (Machine { required, optional, initial, values, texts: self.texts }, self.violations)
+        (Machine { required, optional, initial, keys, values, texts: self.texts }, self.violations)
     }
 
     fn values(&self) -> Values {
@@ -358,7 +362,7 @@ fn unwritten(
     operations: &[Operation],
     accesses: &[Vec<CellAccess>],
 ) -> Vec<Violation> {
-    let Machine { required, initial, values, .. } = machine;
+    let Machine { required, initial, keys, values, .. } = machine;
     let mut is_given = vec![false; values.count()];
     let mut give = |value: Value| values.reach(value).for_each(|it| is_given[it as usize] = true);
     initial.iter().for_each(|value| give(*value));
@@ -375,7 +379,7 @@ fn unwritten(
                 && !std::mem::replace(&mut is_given[value as usize], true)
                 && let Content::Text(text) = values.content(value)
             {
-                found.push(no_writer(operations, accesses, item.operation, text));
+                found.push(no_writer(operations, accesses, item.operation, &keys[step.cell], text));
             }
         }
     }
@@ -387,10 +391,11 @@ fn no_writer(
     operations: &[Operation],
     accesses: &[Vec<CellAccess>],
     reader: usize,
+    key: &str,
     value: &str,
 ) -> Violation {
     let writes = |touch: &CellAccess| match &touch.access {
-        Access::Write(new) | Access::Swap(_, new) => new == value,
+        Access::Write(new) | Access::Swap(_, new) => touch.key == key && new == value,
         _ => false,
     };
     let writer = accesses.iter().position(|accesses| accesses.iter().any(writes));

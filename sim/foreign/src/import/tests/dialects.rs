@@ -144,3 +144,11 @@ fn a_violation_that_depends_on_an_unrecorded_fact_is_undecided() {
         assert_eq!(passes(&imported), is_valid);
     }
 }
+
+#[test]
+fn a_write_to_another_key_does_not_explain_a_read() {
+    let write = ("txn", "[[:w 1 5]]", "[[:w 1 5]]");
+    let read = ("txn", "[[:r 2 nil]]", "[[:r 2 5]]");
+    let text = super::explanation(&imported(&sequence(&[write, read])));
+    assert!(text.ends_with("no write of 5 was ever invoked"), "{text}");
+}

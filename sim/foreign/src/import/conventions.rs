@@ -55,10 +55,12 @@ pub fn dissent(conventions: &[Convention], history: &History) -> Option<Dissent>
 }
 
 impl Convention {
+    /// Whether the convention assumes a fact that the file omits, rather than a weaker property.
     fn is_about_facts(self) -> bool {
         matches!(self, Convention::Initially(_) | Convention::OrderedByTime | Convention::Unordered)
     }
 
+    /// The explanation for the user.
     fn text(self) -> String {
         let text = match self {
             Convention::Initially(value) => {
@@ -100,20 +102,24 @@ impl Convention {
         match (self, effects) {
             (Convention::Initially(value), Effects::States(initial, accesses)) => {
                 let mut accesses = accesses.iter().flatten().map(|it| &it.access);
-                accesses.find(
+                if !accesses.any(
                     |it| matches!(it, Access::Read(old) | Access::Swap(old, _) if old == value),
-                )?;
+                ) {
+                    return None;
+                }
                 value.clone_into(initial);
             }
             (Convention::OrderedByTime, _) => {
                 for operation in operations {
                     let (invoked, returned) = operation.times;
-                    (operation.invoked, operation.returned) = (invoked, returned.max(invoked));
+                    operation.invoked = invoked;
+                    operation.returned = returned.max(invoked);
                 }
             }
             (Convention::Unordered | Convention::Serializable, _) => {
                 for operation in operations {
-                    (operation.invoked, operation.returned) = (0, u64::MAX);
+                    operation.invoked = 0;
+                    operation.returned = u64::MAX;
                 }
             }
             (Convention::NilMatchesAnything, Effects::States(_, accesses)) => {
@@ -128,7 +134,8 @@ impl Convention {
                 });
                 let mut reads: Vec<_> = reads.collect();
                 reads.sort_by_key(|(operation, _)| operation.returned);
-                if let [Growth::Read(_, elements)] = &mut reads.pop()?.1[..] {
+                let (_, last) = reads.pop()?;
+                if let [Growth::Read(_, elements)] = &mut last[..] {
                     elements.sort_unstable();
                     elements.dedup();
                 }

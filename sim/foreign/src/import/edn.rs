@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde_json::Value;
 
+use super::Wrong;
+
 /// An EDN value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Edn {
@@ -122,15 +124,6 @@ fn sorted(texts: impl Iterator<Item = String>, separator: &str) -> String {
     texts.join(separator)
 }
 
-/// A syntax error with its 1-based line number.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EdnError {
-    /// The 1-based line number.
-    pub line: usize,
-    /// What was expected and found.
-    pub what: String,
-}
-
 /// How deep values may be nested: far beyond any history, and well within the stack.
 const DEPTH_MAX: usize = 100;
 
@@ -151,7 +144,7 @@ impl<'a> Reader<'a> {
 
     /// The next item and its first line; `None` at the end. Items may be at the top level or in one
     /// enclosing list.
-    pub(crate) fn item(&mut self) -> Result<Option<(usize, Edn)>, EdnError> {
+    pub(super) fn item(&mut self) -> Result<Option<(usize, Edn)>, Wrong> {
         loop {
             self.skip(0)?;
             self.closing = match (self.peek(), self.closing) {
@@ -166,7 +159,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next value and the line on which it begins; `None` at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<(usize, Edn)>, EdnError> {
+    pub(super) fn next(&mut self) -> Result<Option<(usize, Edn)>, Wrong> {
         self.skip(0)?;
         let line = self.line;
         match self.peek() {
@@ -186,12 +179,12 @@ impl<'a> Reader<'a> {
         Some(next)
     }
 
-    fn fail<T>(&self, what: impl Into<String>) -> Result<T, EdnError> {
-        Err(EdnError { line: self.line, what: what.into() })
+    fn fail<T>(&self, what: impl Into<String>) -> Result<T, Wrong> {
+        Err(Wrong { line: self.line, what: what.into() })
     }
 
     /// Skips blanks, commas, comments and discarded values.
-    fn skip(&mut self, depth: usize) -> Result<(), EdnError> {
+    fn skip(&mut self, depth: usize) -> Result<(), Wrong> {
         loop {
             match self.peek() {
                 Some(next) if next.is_whitespace() || next == ',' => {
@@ -207,7 +200,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn value(&mut self, depth: usize) -> Result<Edn, EdnError> {
+    fn value(&mut self, depth: usize) -> Result<Edn, Wrong> {
         if depth > DEPTH_MAX {
             return self.fail(format!("values are nested deeper than {DEPTH_MAX}"));
         }
@@ -243,7 +236,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn items(&mut self, closing: char, depth: usize) -> Result<Vec<Edn>, EdnError> {
+    fn items(&mut self, closing: char, depth: usize) -> Result<Vec<Edn>, Wrong> {
         self.take();
         let mut items = Vec::new();
         loop {
@@ -256,7 +249,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn map(&mut self, depth: usize) -> Result<Edn, EdnError> {
+    fn map(&mut self, depth: usize) -> Result<Edn, Wrong> {
         let items = self.items('}', depth)?;
         if items.len() % 2 != 0 {
             return self.fail("a map has a key without a value");
@@ -269,7 +262,7 @@ impl<'a> Reader<'a> {
         Ok(Edn::Map(entries))
     }
 
-    fn string(&mut self) -> Result<Edn, EdnError> {
+    fn string(&mut self) -> Result<Edn, Wrong> {
         self.take();
         let mut text = String::new();
         loop {
@@ -289,6 +282,7 @@ impl<'a> Reader<'a> {
                 Some('r') => '\r',
                 Some('b') => '\u{8}',
                 Some('f') => '\u{c}',
+                // An escape that is no character, such as half of a surrogate pair, stays as text.
                 Some('u') => self.code_point().unwrap_or('u'),
                 Some(other) => other,
                 None => return self.fail("unterminated string"),
@@ -318,6 +312,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Interprets a word as nil, a Boolean, a keyword or an integer, if it is one.
 fn atom(word: &str) -> Edn {
     match word {
         "nil" => Edn::Nil,

@@ -27,6 +27,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use detsim_json::Json;
+use detsim_judge::check::Checker;
 use detsim_record::{History, Internals, Outcome, RunRecord, Verdict};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -34,7 +35,6 @@ use thiserror::Error;
 
 pub use self::conventions::{Convention, Dissent, dissent};
 use crate::objects::{self, Effects, End};
-use detsim_judge::check::Checker;
 
 /// A file cannot be read as a history.
 #[derive(Debug, Error)]
@@ -59,6 +59,21 @@ impl ImportError {
                     robustness test operations in JSON, or a Jepsen or Elle history in EDN, in \
                     JSON or in a log";
         ImportError::new(path, None, what)
+    }
+}
+
+/// Something that is malformed or not understood in a text.
+#[derive(Debug)]
+struct Wrong {
+    /// The 1-based line number.
+    line: usize,
+    what: String,
+}
+
+impl Wrong {
+    /// The error for the file that has the text.
+    fn in_file(self, path: &Path) -> ImportError {
+        ImportError::new(path, Some(self.line), self.what)
     }
 }
 
@@ -240,6 +255,7 @@ struct Shape {
     operations: Option<IgnoredAny>,
 }
 
+/// Imports a record or a history that detsim has written.
 fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     // The error names line and column.
     let broken = |error: serde_json::Error| ImportError::new(path, None, error);

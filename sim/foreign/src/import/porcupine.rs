@@ -50,13 +50,20 @@ impl<'a> Envelope<'a> {
             .as_i64()
             .ok_or_else(|| format!("expected a time as `Call`, found `{called}`"))?;
         let returned = match field(record, "Return").unwrap_or(&Value::Null) {
+            // A time before the call, such as -1, also means that there was no answer.
             Value::Number(at) => at.as_i64().filter(|at| (called..NEVER).contains(at)),
             Value::Null => None,
             other => return Err(format!("expected a time as `Return`, found `{other}`")),
         };
+        // Porcupine's client IDs are optional, and serve only for display.
         let client = field(record, "ClientId").or(field(record, "Client")).and_then(Value::as_u64);
         let output = field(record, "Output").unwrap_or(&Value::Null);
         Ok(Envelope { client: client.unwrap_or(0) as u32, input, called, returned, output })
+    }
+
+    /// The output, if the call was answered.
+    fn answer(&self) -> Option<&'a Value> {
+        self.returned.and(Some(self.output))
     }
 }
 
@@ -175,7 +182,7 @@ impl<'a> Request<'a> {
             _ => &["Op", "Key", "Value"],
         };
         let request = Request { envelope, location: location.to_owned(), kind };
-        let answer = request.envelope.returned.map_or(&Value::Null, |_| request.envelope.output);
+        let answer = request.envelope.answer().unwrap_or(&Value::Null);
         let others = other_fields(request.envelope.input, known);
         let others = others.chain(other_fields(answer, &["Value", "Ok"]));
         others.for_each(|name| unsupported.field(name, location));
@@ -209,7 +216,7 @@ impl<'a> Request<'a> {
 
     /// The value that the call returned, if it was answered.
     fn result(&self) -> Option<&'a Value> {
-        let output = self.envelope.returned.map(|_| self.envelope.output)?;
+        let output = self.envelope.answer()?;
         Some(if output.is_object() {
             field(output, "Value").unwrap_or(&Value::Null)
         } else {
@@ -219,7 +226,7 @@ impl<'a> Request<'a> {
 
     /// Whether the call reports success. `None` if its output does not say.
     fn is_ok(&self) -> Option<bool> {
-        let output = self.envelope.returned.map(|_| self.envelope.output)?;
+        let output = self.envelope.answer()?;
         let bare = (self.kind != InputKind::Get).then_some(output);
         field(output, "Ok").or(bare)?.as_bool()
     }
@@ -252,15 +259,17 @@ impl<'a> Request<'a> {
     /// The operation, with times that count from `first`.
     fn operation(&self, text: String, first: i64) -> Operation {
         let Envelope { client, called, returned, .. } = self.envelope;
-        let times = (called.abs_diff(first), returned.map_or(u64::MAX, |at| at.abs_diff(first)));
+        let invoked = called.abs_diff(first);
+        let end = if returned.is_some() { End::Done } else { End::Unknown };
+        let returned = returned.map_or(u64::MAX, |at| at.abs_diff(first));
         Operation {
             process: client,
             text,
             location: self.location.clone(),
-            invoked: times.0,
-            returned: times.1,
-            times,
-            end: if returned.is_some() { End::Done } else { End::Unknown },
+            invoked,
+            returned,
+            times: (invoked, returned),
+            end,
         }
     }
 }

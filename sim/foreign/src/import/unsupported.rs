@@ -5,10 +5,17 @@ use std::collections::BTreeMap;
 
 use super::{Assumptions, Imported};
 
-/// Each kind of content that is not understood, with its first location and its number of repeats.
+/// Each kind of content that is not understood, with its occurrences.
 pub(super) struct Unsupported<'a> {
     assumptions: &'a Assumptions,
-    found: BTreeMap<String, (String, usize)>,
+    found: BTreeMap<String, Occurrences>,
+}
+
+struct Occurrences {
+    /// The location of the first occurrence.
+    location: String,
+    /// The number of later occurrences.
+    repeats: usize,
 }
 
 impl<'a> Unsupported<'a> {
@@ -18,8 +25,8 @@ impl<'a> Unsupported<'a> {
 
     /// Notes content at a location such as `line 12`.
     pub fn note(&mut self, what: String, location: &str) {
-        let entry = self.found.entry(what).and_modify(|(_, repeats)| *repeats += 1);
-        entry.or_insert_with(|| (location.to_owned(), 0));
+        let entry = self.found.entry(what).and_modify(|known| known.repeats += 1);
+        entry.or_insert_with(|| Occurrences { location: location.to_owned(), repeats: 0 });
     }
 
     /// Notes an unknown field that is set, unless the user has said that it can be ignored.
@@ -38,10 +45,11 @@ impl<'a> Unsupported<'a> {
     pub fn result(&self, format: &'static str) -> Option<Imported> {
         /// The most kinds of content to list.
         const SHOWN_MAX: usize = 10;
-        let line = |(what, (location, repeats)): (&String, &(String, usize))| match repeats {
-            0 => format!("{location}: {what}"),
-            _ => format!("{location} and {repeats} more: {what}"),
-        };
+        let line =
+            |(what, Occurrences { location, repeats }): (&String, &Occurrences)| match repeats {
+                0 => format!("{location}: {what}"),
+                _ => format!("{location} and {repeats} more: {what}"),
+            };
         let lines: Vec<String> = self.found.iter().take(SHOWN_MAX).map(line).collect();
         (!lines.is_empty()).then(|| Imported::not_understood(format, lines))
     }

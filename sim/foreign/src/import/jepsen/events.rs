@@ -62,7 +62,8 @@ pub(super) struct Done {
     invoked: u64,
     returned: u64,
     /// The invocation and completion times, in nanoseconds.
-    times: (u64, u64),
+    invoked_ns: u64,
+    returned_ns: u64,
     pub end: End,
     /// The invocation's value.
     pub requested: Edn,
@@ -73,8 +74,14 @@ pub(super) struct Done {
 impl Done {
     /// Converts to an `Operation` that is displayed as `text`.
     pub fn operation(&self, text: String) -> Operation {
-        let Done { process, invoked, returned, times, end, line, .. } = *self;
+        let Done { process, invoked, returned, end, line, .. } = *self;
+        let times = (self.invoked_ns, self.returned_ns);
         Operation { process, text, location: format!("line {line}"), invoked, returned, times, end }
+    }
+
+    /// An error that says `what` is not understood about this operation.
+    pub fn wrong(&self, what: impl Into<String>) -> Wrong {
+        Wrong { line: self.line, what: what.into() }
     }
 
     /// Whether this reads one object and changes nothing.
@@ -91,21 +98,27 @@ impl Done {
             line: event.line,
             invoked: at,
             returned: u64::MAX,
-            times: (time, u64::MAX),
+            invoked_ns: time,
+            returned_ns: u64::MAX,
             end: End::Unknown,
             requested: event.value.clone(),
             answered: None,
         }
     }
 
+    /// Applies the completion at a position of the file. After `:info`, the outcome stays unknown.
     fn complete(&mut self, event: Event, at: u64, time: u64) {
         self.key = self.key.take().or(event.key);
-        (self.end, self.answered) = match event.kind {
-            EventType::Ok => (End::Done, Some(event.value)),
-            EventType::Fail => (End::Failed, None),
+        match event.kind {
+            EventType::Ok => {
+                self.end = End::Done;
+                self.answered = Some(event.value);
+            }
+            EventType::Fail => self.end = End::Failed,
             EventType::Info | EventType::Invoke => return,
-        };
-        (self.returned, self.times.1) = (at, time);
+        }
+        self.returned = at;
+        self.returned_ns = time;
     }
 }
 
@@ -116,11 +129,13 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
     let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
     // Each process's pending operation, with the `:f` of its invocation.
     let mut open: BTreeMap<String, (usize, Option<String>)> = BTreeMap::new();
+    // The position of each process's last completion, if the file has no invocations.
     let mut last: BTreeMap<String, u64> = BTreeMap::new();
+    // Named processes are numbered from the top down, to stay apart from the numbered ones.
     let mut numbers: BTreeMap<String, u32> = BTreeMap::new();
     let mut done: Vec<Done> = Vec::new();
     for (event, at) in events.into_iter().zip(1..) {
-        let wrong = |what: String| Err((event.line, what));
+        let wrong = |what: String| Err(Wrong { line: event.line, what });
         if event.process.is_none() && has_invocations {
             return wrong("expected an operation with `:process`".to_owned());
         }

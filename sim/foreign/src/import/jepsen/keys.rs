@@ -21,7 +21,7 @@ impl Keyed<'_> {
     pub(crate) fn read(&self) -> Result<&Edn, Wrong> {
         let answered = self.answered.as_ref().unwrap_or(&self.requested);
         if !self.requested.is_default() && self.requested != *answered {
-            return Err(self.wrong(format!("a read with the argument `{}`", self.requested)));
+            return Err(self.done.wrong(format!("a read with the argument `{}`", self.requested)));
         }
         Ok(self.answered.as_ref().unwrap_or(&Edn::Nil))
     }
@@ -35,9 +35,9 @@ impl Keyed<'_> {
         };
         let function = &self.done.function;
         match (&self.requested, &self.answered) {
-            (Edn::Nil, None) if self.done.end == End::Unknown => {
-                Err(self.wrong(format!("a `:{function}` of unknown outcome and unknown value")))
-            }
+            (Edn::Nil, None) if self.done.end == End::Unknown => Err(self
+                .done
+                .wrong(format!("a `:{function}` of unknown outcome and unknown value"))),
             (requested, None) => Ok(requested),
             (requested, Some(answered))
                 if requested == answered || is_acknowledgement(answered) =>
@@ -45,16 +45,10 @@ impl Keyed<'_> {
                 Ok(requested)
             }
             (Edn::Nil, Some(answered)) => Ok(answered),
-            (requested, Some(answered)) => {
-                Err(self
-                    .wrong(format!("a `:{function}` of `{requested}` that returns `{answered}`")))
-            }
+            (requested, Some(answered)) => Err(self
+                .done
+                .wrong(format!("a `:{function}` of `{requested}` that returns `{answered}`"))),
         }
-    }
-
-    /// An error that says `what` is not understood about this operation.
-    pub fn wrong(&self, what: String) -> Wrong {
-        (self.done.line, what)
     }
 }
 
@@ -74,6 +68,7 @@ pub(super) fn of_one<'a>(done: &'a [Done], name: &str) -> Vec<Keyed<'a>> {
     done.iter().map(|done| whole(done, name.to_owned())).collect()
 }
 
+/// An operation whose values do not contain its key.
 fn whole(done: &Done, key: String) -> Keyed<'_> {
     Keyed { done, key, requested: done.requested.clone(), answered: done.answered.clone() }
 }
@@ -82,6 +77,7 @@ fn whole(done: &Done, key: String) -> Keyed<'_> {
 pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, Wrong> {
     let has_field = done.iter().any(|done| done.key.is_some());
     let has_updates = done.iter().any(|done| !done.is_read());
+    // The invocation of a read often lacks its key, so updates decide the form if there are any.
     let mut telling = done.iter().filter(|done| !done.is_read() || !has_updates);
     if !has_field && !telling.any(|done| tuple(done, &done.requested).is_some()) {
         return Ok(of_one(done, name));
@@ -95,11 +91,11 @@ pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, 
         };
         match keyed {
             Some(keyed) => all.push(keyed),
+            // These operations neither changed nor showed anything, so they need no key.
             None if done.end == End::Failed || done.is_read() && done.end == End::Unknown => {}
             None => {
-                let what = "an operation that does not name exactly one key, although others do"
-                    .to_owned();
-                return Err((done.line, what));
+                let what = "an operation that does not name exactly one key, although others do";
+                return Err(done.wrong(what));
             }
         }
     }

@@ -41,14 +41,18 @@ pub(super) fn event(
     unsupported: &mut Unsupported<'_>,
 ) -> Result<Option<Event>, &'static str> {
     let Edn::Map(entries) = map else { return Err("expected an operation, which is a map") };
-    let function = map.get("f").filter(|it| **it != Edn::Nil);
-    let function = function.map(|it| it.name().map_or_else(|| it.to_string(), str::to_owned));
+    let function = match map.get("f") {
+        None | Some(Edn::Nil) => None,
+        Some(Edn::Keyword(name) | Edn::Text(name)) => Some(name.clone()),
+        Some(other) => Some(other.to_string()),
+    };
     let process = map.get("process").map(Edn::to_string);
     let kind = map.get("type").and_then(Edn::name).and_then(EventType::of);
     let time = map.get("time").and_then(Edn::integer);
     let event = Event {
         line,
         process,
+        // A missing type is refused below, once the event is known to be a client's.
         kind: kind.unwrap_or(EventType::Info),
         f: function,
         key: map.get("key").filter(|key| **key != Edn::Nil).cloned(),

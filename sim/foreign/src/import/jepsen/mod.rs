@@ -25,7 +25,7 @@ use std::path::Path;
 use self::events::{Done, Event, EventType};
 use super::edn::{Edn, Reader};
 use super::unsupported::Unsupported;
-use super::{Assumptions, Convention, ImportError, Imported, Part, json};
+use super::{Assumptions, Convention, ImportError, Imported, Part, Wrong, json};
 
 const FORMAT: &str = "Jepsen";
 
@@ -35,9 +35,6 @@ const FUNCTIONS: [&str; 8] = ["read", "write", "cas", "get", "put", "append", "a
 /// The initial value of a register.
 const EMPTY: &str = "nil";
 
-/// A line number, and what is wrong or not understood there.
-type Wrong = (usize, String);
-
 /// Reads a history in EDN.
 pub(super) fn edn(
     path: &Path,
@@ -45,8 +42,8 @@ pub(super) fn edn(
     assumptions: &Assumptions,
 ) -> Result<Imported, ImportError> {
     let mut reader = Reader::new(text);
-    let items = std::iter::from_fn(|| reader.item().map_err(|it| (it.line, it.what)).transpose());
-    of_maps(items, assumptions).map_err(|wrong| error(path, wrong))
+    let items = std::iter::from_fn(|| reader.item().transpose());
+    of_maps(items, assumptions).map_err(|wrong| wrong.in_file(path))
 }
 
 /// Reads a history in JSON.
@@ -57,7 +54,7 @@ pub(super) fn json(
 ) -> Result<Imported, ImportError> {
     let records = json::records(path, text)?;
     let items = records.iter().map(|record| Ok((record.line, Edn::from(&record.value))));
-    of_maps(items, assumptions).map_err(|wrong| error(path, wrong))
+    of_maps(items, assumptions).map_err(|wrong| wrong.in_file(path))
 }
 
 /// Reads a history from Jepsen's log. A text without events is reported as an unknown format.
@@ -66,17 +63,15 @@ pub(super) fn log(
     text: &str,
     assumptions: &Assumptions,
 ) -> Result<Imported, ImportError> {
-    let events = log::events(text).map_err(|wrong| error(path, wrong))?;
+    let events = log::events(text).map_err(|wrong| wrong.in_file(path))?;
     if events.is_empty() {
         return Err(ImportError::unknown(path));
     }
-    of_events(events, Unsupported::new(assumptions), assumptions).map_err(|it| error(path, it))
+    of_events(events, Unsupported::new(assumptions), assumptions)
+        .map_err(|wrong| wrong.in_file(path))
 }
 
-fn error(path: &Path, (line, what): Wrong) -> ImportError {
-    ImportError::new(path, Some(line), what)
-}
-
+/// Reads a history from its events, each of which is a map with its line number.
 fn of_maps(
     maps: impl Iterator<Item = Result<(usize, Edn), Wrong>>,
     assumptions: &Assumptions,
@@ -85,7 +80,10 @@ fn of_maps(
     let mut events = Vec::new();
     for map in maps {
         let (line, map) = map?;
-        events.extend(maps::event(line, &map, &mut unsupported).map_err(|it| (line, it.into()))?);
+        events.extend(
+            maps::event(line, &map, &mut unsupported)
+                .map_err(|what| Wrong { line, what: what.into() })?,
+        );
     }
     of_events(events, unsupported, assumptions)
 }
@@ -109,7 +107,7 @@ fn of_events(
     let times: Option<Vec<u64>> = events.iter().map(|event| event.time).collect();
     let (parts, mut conventions) = match parts(&events::pair(events)?, assumptions) {
         Ok(understood) => understood,
-        Err((line, what)) => {
+        Err(Wrong { line, what }) => {
             return Ok(Imported::not_understood(FORMAT, vec![format!("line {line}: {what}")]));
         }
     };
@@ -143,6 +141,6 @@ fn parts(done: &[Done], assumptions: &Assumptions) -> Result<(Vec<Part>, Vec<Con
         Ok((registers::parts(done, &register)?, initially(Convention::NilMatchesAnything)))
     } else {
         let functions = Vec::from_iter(functions).join(", :");
-        Err((done[0].line, format!("no supported model has all of the functions :{functions}")))
+        Err(done[0].wrong(format!("no supported model has all of the functions :{functions}")))
     }
 }

@@ -18,8 +18,10 @@ pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
         Some([Edn::Nil, inner]) => it.done.function != "cas" || inner.is_collection(),
         _ => false,
     });
-    let versions: Vec<Option<u64>> =
-        all.iter_mut().map(|it| are_versioned.then(|| take_version(it))?).collect();
+    let versions: Vec<Option<u64>> = all
+        .iter_mut()
+        .map(|keyed| if are_versioned { take_version(keyed) } else { None })
+        .collect();
     let has_collections =
         all.iter().any(|it| match (it.done.function.as_str(), it.requested.list()) {
             ("cas", Some(pair)) => pair.iter().any(Edn::is_collection),
@@ -32,7 +34,7 @@ pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
             // A map may show some of several registers, or the accounts of a bank.
             if matches!(read, Edn::Map(_)) || read.is_collection() && !has_collections {
                 let what = "a read of a collection, which is not a register's value";
-                return Err(keyed.wrong(what.to_owned()));
+                return Err(keyed.done.wrong(what));
             }
             Access::Read(read.to_string())
         } else {
@@ -43,13 +45,14 @@ pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
     Ok(by_key(accesses, |accesses| Effects::States(initial.to_owned(), accesses)))
 }
 
+/// The access of a write or a compare-and-set.
 fn update(keyed: &Keyed<'_>) -> Result<Access, Wrong> {
     let written = keyed.written()?;
     match (keyed.done.function.as_str(), written.list()) {
         ("cas", Some([old, new])) => Ok(Access::Swap(old.to_string(), new.to_string())),
-        ("cas", _) => {
-            Err(keyed.wrong(format!("a `:cas` whose value is `{written}` instead of `[old new]`")))
-        }
+        ("cas", _) => Err(keyed
+            .done
+            .wrong(format!("a `:cas` whose value is `{written}` instead of `[old new]`"))),
         _ => Ok(Access::Write(written.to_string())),
     }
 }
@@ -77,14 +80,14 @@ pub(super) fn are_strings(done: &[Done]) -> bool {
 pub(super) fn strings(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
     let mut accesses = Vec::with_capacity(done.len());
     for keyed in &keys::split(done, "text")? {
-        let content =
-            |value: &Edn| match value {
-                Edn::Text(text) => Ok(text.clone()),
-                Edn::Nil => Ok(String::new()),
-                Edn::Integer(number) => Ok(number.to_string()),
-                _ => Err(keyed
-                    .wrong(format!("a `:{}` whose value is not a string", keyed.done.function))),
-            };
+        let content = |value: &Edn| match value {
+            Edn::Text(text) => Ok(text.clone()),
+            Edn::Nil => Ok(String::new()),
+            Edn::Integer(number) => Ok(number.to_string()),
+            _ => Err(keyed
+                .done
+                .wrong(format!("a `:{}` whose value is not a string", keyed.done.function))),
+        };
         let access = match keyed.done.function.as_str() {
             "get" => Access::Read(content(keyed.read()?)?),
             "put" => Access::Write(content(keyed.written()?)?),

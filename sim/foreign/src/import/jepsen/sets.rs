@@ -53,6 +53,7 @@ fn has_pairs(done: &[Done]) -> bool {
     })
 }
 
+/// The elements that a read returned.
 fn elements(keyed: &Keyed<'_>) -> Result<Vec<String>, Wrong> {
     let what = match keyed.read()? {
         Edn::Nil => return Ok(Vec::new()),
@@ -64,7 +65,7 @@ fn elements(keyed: &Keyed<'_>) -> Result<Vec<String>, Wrong> {
         }
         _ => "`:add` with a read that is not a whole set",
     };
-    Err(keyed.wrong(what.to_owned()))
+    Err(keyed.done.wrong(what))
 }
 
 /// Whether Clojure's `*print-length*` has truncated a collection.

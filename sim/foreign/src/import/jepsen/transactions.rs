@@ -54,14 +54,14 @@ pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
     let mut elements = BTreeSet::new();
     for (done, step) in of_kind(MicroOpKind::Append).filter(|(done, _)| done.end != End::Failed) {
         if !elements.insert((step.key.to_string(), step.value.to_string())) {
-            return Err((done.line, format!("{} is appended to {} twice", step.value, step.key)));
+            return Err(done.wrong(format!("{} is appended to {} twice", step.value, step.key)));
         }
     }
     let collection = |kind: MicroOpKind| of_kind(kind).find(|(_, step)| step.value.is_collection());
     let are_lists = match (of_kind(MicroOpKind::Append).next(), of_kind(MicroOpKind::Write).next())
     {
         (Some(_), Some((done, _))) => {
-            return Err((done.line, "`:w` in a history of `:append`".to_owned()));
+            return Err(done.wrong("`:w` in a history of `:append`"));
         }
         (Some(_), None) => true,
         (None, None) => collection(MicroOpKind::Read).is_some(),
@@ -75,12 +75,9 @@ pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
     } else if let Some((done, _)) = collection(MicroOpKind::Read)
         && collection(MicroOpKind::Write).is_none()
     {
-        return Err((
-            done.line,
-            "a read of a collection, although no `:w` writes a collection".to_owned(),
-        ));
+        return Err(done.wrong("a read of a collection, although no `:w` writes a collection"));
     } else {
-        Effects::States(initial, all.iter().map(|it| it.iter().map(touch).collect()).collect())
+        Effects::States(initial, all.iter().map(|it| it.iter().map(access).collect()).collect())
     };
     let shown = |done: &Done| done.answered.as_ref().unwrap_or(&done.requested).to_string();
     let operations = done.iter().map(|done| done.operation(shown(done))).collect();
@@ -89,25 +86,26 @@ pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
 
 /// The steps of the completion if the transaction succeeded, otherwise those of the invocation.
 fn steps(done: &Done) -> Result<Vec<Step<'_>>, Wrong> {
-    let wrong = |what: String| (done.line, what);
+    let wrong = |what: String| done.wrong(what);
     if done.key.is_some() {
-        return Err(wrong("a transaction with a `:key`".to_owned()));
+        return Err(done.wrong("a transaction with a `:key`"));
     }
-    let requested = read(&done.requested).map_err(wrong)?;
+    let requested = parse_steps(&done.requested).map_err(wrong)?;
     let Some(answered) = &done.answered else { return Ok(requested) };
-    let answered = read(answered).map_err(wrong)?;
+    let answered = parse_steps(answered).map_err(wrong)?;
     let is_same = |(requested, answered): (&Step<'_>, &Step<'_>)| {
         (requested.kind, requested.key) == (answered.kind, answered.key)
             && (requested.kind == MicroOpKind::Read || requested.value == answered.value)
     };
     if answered.len() != requested.len() || !requested.iter().zip(&answered).all(is_same) {
         let what = "a transaction that completes with other operations than it was invoked with";
-        return Err(wrong(what.to_owned()));
+        return Err(done.wrong(what));
     }
     Ok(answered)
 }
 
-fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
+/// Parses the steps of a transaction. An error says what is not understood.
+fn parse_steps(value: &Edn) -> Result<Vec<Step<'_>>, String> {
     let step = |step| {
         let parts = Edn::list(step).unwrap_or_default();
         match (parts.first().and_then(MicroOpKind::of), parts) {
@@ -116,10 +114,11 @@ fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
             _ => Err(format!("`{step}` in a transaction; supported are :r, :w and :append")),
         }
     };
-    let steps = value.list().ok_or_else(|| format!("`{value}` as a transaction"));
-    steps.and_then(|steps| steps.iter().map(step).collect())
+    let steps = value.list().ok_or_else(|| format!("`{value}` as a transaction"))?;
+    steps.iter().map(step).collect()
 }
 
+/// A step as an access to a list.
 fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
     let key = step.key.to_string();
     let value = step.value;
@@ -130,12 +129,13 @@ fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
             Growth::Read(key, items.iter().map(Edn::to_string).collect())
         }
         (MicroOpKind::Read, _) => {
-            return Err((done.line, format!("a read of {key} that is not a whole list")));
+            return Err(done.wrong(format!("a read of {key} that is not a whole list")));
         }
     })
 }
 
-fn touch(step: &Step<'_>) -> CellAccess {
+/// A step as an access to a register.
+fn access(step: &Step<'_>) -> CellAccess {
     let value = step.value.to_string();
     let access =
         if step.kind == MicroOpKind::Read { Access::Read(value) } else { Access::Write(value) };

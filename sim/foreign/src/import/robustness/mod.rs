@@ -10,6 +10,7 @@ mod watches;
 
 use std::path::{Path, PathBuf};
 
+use detsim_judge::check::Checker;
 use detsim_record::{
     Call, ClientId, History, MemberIndex, MemberName, OpId, Operation, Outcome, PerMember, Time,
     UNRECORDED, WatchMessage, Watched,
@@ -19,7 +20,6 @@ use super::json::{Record, records};
 use super::porcupine::Envelope;
 use super::unsupported::Unsupported;
 use super::{Assumptions, Evidence, ImportError, Imported, text};
-use detsim_judge::check::Checker;
 
 const FORMAT: &str = "etcd's robustness tests";
 const OPERATIONS: &str = "operations.json";
@@ -57,6 +57,7 @@ pub(super) fn file(
     records: Vec<Record>,
     assumptions: &Assumptions,
 ) -> Result<Imported, ImportError> {
+    // A path that cannot be resolved, such as a pipe's, belongs to no report.
     let whole = path.canonicalize().unwrap_or_default();
     let report = whole.parent().filter(|it| client(it).is_some()).and_then(Path::parent);
     if let Some(report) = report
@@ -112,7 +113,13 @@ pub(super) fn import(
     Ok(report.finish())
 }
 
-type Messages = Vec<(Time, WatchMessage)>;
+/// An operation of the report. It gets its ID once all operations are sorted.
+struct Entry {
+    operation: Operation,
+    location: String,
+    /// The messages of a watch, each with the time of its arrival.
+    messages: Vec<(Time, WatchMessage)>,
+}
 
 /// A report that is being read.
 struct Report<'a> {
@@ -120,8 +127,8 @@ struct Report<'a> {
     /// The members that responded. The first entry has no name, and stands for all members that the
     /// report does not name.
     members: Vec<MemberName>,
-    /// The operations, each with its location and, if it is a watch, its messages.
-    operations: Vec<(Operation, String, Messages)>,
+    operations: Vec<Entry>,
+    /// The latest time in the records so far.
     ended: Time,
 }
 
@@ -143,10 +150,13 @@ impl Report<'_> {
             (_, Some(_)) => requests::outcome(&call, &response).map(|it| Some((call, it))),
             (_, None) => Ok(Some((call, Outcome::Unknown("it did not return".to_owned())))),
         });
-        let Ok(Some((call, outcome))) =
-            converted.map_err(|what| unsupported.note(what, &full_location))
-        else {
-            return Ok(());
+        let (call, outcome) = match converted {
+            Ok(Some(converted)) => converted,
+            Ok(None) => return Ok(()),
+            Err(what) => {
+                unsupported.note(what, &full_location);
+                return Ok(());
+            }
         };
         let last = Time(returned.map_or(invoked, i64::unsigned_abs));
         self.ended = self.ended.max(last);
@@ -161,10 +171,15 @@ impl Report<'_> {
             login: None,
             sequence: Default::default(),
         };
-        self.operations.push((operation, location(path, record), Vec::new()));
+        self.operations.push(Entry {
+            operation,
+            location: location(path, record),
+            messages: Vec::new(),
+        });
         Ok(())
     }
 
+    /// The index of the member with this ID, which is added if it is new. An empty ID has index 0.
     fn member(&mut self, id: String) -> MemberIndex {
         let known = self.members.index_where(|name| id.is_empty() || name.0 == id);
         known.unwrap_or_else(|| {
@@ -181,8 +196,8 @@ impl Report<'_> {
             Err(what) => self.unsupported.note(what, &full_location),
             Ok(None) => {}
             Ok(Some((watch, messages))) => {
-                let invoked = messages[0].0;
-                let completed = messages[messages.len() - 1].0;
+                let (invoked, _) = messages[0];
+                let (completed, _) = messages[messages.len() - 1];
                 self.ended = self.ended.max(completed);
                 let operation = Operation {
                     id: OpId(0),
@@ -195,7 +210,11 @@ impl Report<'_> {
                     login: None,
                     sequence: Default::default(),
                 };
-                self.operations.push((operation, location(path, record), messages));
+                self.operations.push(Entry {
+                    operation,
+                    location: location(path, record),
+                    messages,
+                });
             }
         }
         Ok(())
@@ -205,8 +224,9 @@ impl Report<'_> {
         let revisions = self
             .operations
             .iter()
-            .filter_map(|(it, ..)| it.revision())
+            .filter_map(|entry| entry.operation.revision())
             .filter(|revision| *revision != UNRECORDED);
+        // An empty store has revision 1, so the first response has 1, or 2 if it is a write's.
         if let Some(oldest @ 3..) = revisions.min() {
             let what = format!(
                 "the oldest revision is {oldest}, so the store may not have been empty at the \
@@ -217,11 +237,13 @@ impl Report<'_> {
         if let Some(undecided) = self.unsupported.result(FORMAT) {
             return undecided;
         }
-        self.operations.sort_by_cached_key(|(operation, ..)| operation.invoked);
+        self.operations.sort_by_cached_key(|entry| entry.operation.invoked);
         let mut history =
             History { members: self.members, ended: self.ended, ..History::default() };
         let mut locations = Vec::with_capacity(self.operations.len());
-        for ((operation, location, messages), number) in self.operations.into_iter().zip(0..) {
+        for (Entry { operation, location, messages }, number) in
+            self.operations.into_iter().zip(0..)
+        {
             locations.push(location);
             let op = OpId(number);
             history.operations.push(Operation { id: op, ..operation });

@@ -7,10 +7,10 @@ use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, Header, KeyValue, Operator, Outcome, Put, Range,
     RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply, UNRECORDED,
 };
-
-use super::schema::{self, Condition, Found, Pair, Request, Response, TxnOperation, ValueOrHash};
 use detsim_spec::deadlines::ENDLESS_TTL_S;
 use detsim_spec::model::Refusal;
+
+use super::schema::{self, Condition, Found, Pair, Request, Response, TxnOperation, ValueOrHash};
 
 /// Values of at least this length are recorded as hashes.
 const HASHED_FROM: usize = 20;
@@ -114,8 +114,10 @@ pub(super) fn outcome(call: &Call, response: &Response) -> Result<Outcome, Strin
     }
     if !response.client_error.is_empty() {
         let text = format!("etcdserver: {}", response.client_error);
-        let unknown = || format!("the `ClientError` {:?}", response.client_error);
-        return Refusal::from_text(&text).map(|_| Outcome::Fail(text)).ok_or_else(unknown);
+        return match Refusal::from_text(&text) {
+            Some(_) => Ok(Outcome::Fail(text)),
+            None => Err(format!("the `ClientError` {:?}", response.client_error)),
+        };
     }
     let mut revision = response.revision;
     let body = match call {
@@ -161,14 +163,17 @@ fn txn_reply(txn: &Txn, reply: &schema::TxnResponse) -> TxnReply {
         let revision = UNRECORDED;
         let reply = range_reply(found);
         let deleted = found.deleted;
-        match (ops.get(nth), reply == RangeReply::default(), deleted) {
-            (Some(TxnOp::Range(_)), _, 0) | (_, false, 0) => TxnOpReply::Range { revision, reply },
-            (Some(TxnOp::DeleteRange(_)), true, _) | (_, true, 1..) => {
-                TxnOpReply::DeleteRange { revision, deleted, prev_kvs: Vec::new() }
-            }
-            (_, true, 0) => TxnOpReply::Put { revision, prev_kv: None },
+        let has_keys = reply != RangeReply::default();
+        let op = ops.get(nth);
+        if deleted == 0 && (has_keys || matches!(op, Some(TxnOp::Range(_)))) {
+            TxnOpReply::Range { revision, reply }
+        } else if !has_keys && (deleted > 0 || matches!(op, Some(TxnOp::DeleteRange(_)))) {
+            TxnOpReply::DeleteRange { revision, deleted, prev_kvs: Vec::new() }
+        } else if deleted == 0 {
+            TxnOpReply::Put { revision, prev_kv: None }
+        } else {
             // No request can have such a result, so produce a reply that the model will reject.
-            _ => TxnOpReply::Txn(TxnReply { succeeded: false, responses: Vec::new() }),
+            TxnOpReply::Txn(TxnReply { succeeded: false, responses: Vec::new() })
         }
     };
     let responses = reply.results.iter().flatten().enumerate().map(response).collect();

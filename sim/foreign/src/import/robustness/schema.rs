@@ -9,18 +9,15 @@ use super::super::json::is_default;
 use super::super::unsupported::Unsupported;
 
 /// Reads a value at `location`, and notes each field that is set and that `T` lacks.
-pub(super) fn read<T: DeserializeOwned + Serialize>(
+pub(super) fn read<T: Default + DeserializeOwned + Serialize>(
     value: &Value,
     location: &str,
     unsupported: &mut Unsupported<'_>,
 ) -> serde_json::Result<T> {
-    let known = Option::<T>::deserialize(value)?.map_or_else(|| T::deserialize(&empty()), Ok)?;
+    // Go writes null for a value that was never set.
+    let known = Option::<T>::deserialize(value)?.unwrap_or_default();
     lost(value, &serde_json::to_value(&known)?, &mut |name| unsupported.field(name, location));
     Ok(known)
-}
-
-fn empty() -> Value {
-    Value::Object(serde_json::Map::new())
 }
 
 /// Calls `visit` with each field that is set in `given` and missing from `kept`.

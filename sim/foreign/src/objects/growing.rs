@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::Rule;
 
-use super::order::{Order, Version};
+use super::order::{Interval, Order, Version};
 use super::{End, Judgement, Operation, Violation};
 
 /// What an operation did with a list or a set.
@@ -48,8 +48,10 @@ pub(super) fn judge(operations: &[Operation], growths: &[Vec<Growth>], shape: Sh
     let mut flaws = Vec::new();
     let objects = objects(operations, growths, shape, &mut flaws);
     let has_effect = with_effect(operations, &objects);
-    let mut intervals: Vec<(u64, u64)> =
-        operations.iter().map(|operation| (operation.invoked, operation.returned)).collect();
+    let mut intervals: Vec<Interval> = operations
+        .iter()
+        .map(|operation| Interval { earliest: operation.invoked, latest: operation.returned })
+        .collect();
     let mut all = Vec::with_capacity(objects.len());
     for (key, object) in &objects {
         let judge = Judge { key, object, operations, growths, has_effect: &has_effect };
@@ -67,10 +69,7 @@ pub(super) fn judge(operations: &[Operation], growths: &[Vec<Growth>], shape: Sh
         all.iter().for_each(|versions| order.add_object(versions));
         flaws.extend(order.violation(operations));
     }
-    match flaws.is_empty() {
-        true => Judgement::Linearizable,
-        false => Judgement::NotLinearizable(flaws),
-    }
+    if flaws.is_empty() { Judgement::Linearizable } else { Judgement::NotLinearizable(flaws) }
 }
 
 /// Groups accesses by object, and reports internally inconsistent operations.
@@ -82,8 +81,11 @@ fn objects<'a>(
 ) -> BTreeMap<&'a str, Object<'a>> {
     let mut objects: BTreeMap<&str, Object<'_>> = BTreeMap::new();
     for (index, (operation, growths)) in operations.iter().zip(growths).enumerate() {
+        if operation.end == End::Failed {
+            continue;
+        }
         let mut own: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for growth in growths.iter().filter(|_| operation.end != End::Failed) {
+        for growth in growths {
             match growth {
                 Growth::Add(key, element) => {
                     own.entry(key).or_default().push(element);
@@ -188,7 +190,7 @@ impl Judge<'_> {
             if versions.last().is_some_and(|last| last.writers == [maker]) {
                 lengths.pop();
             } else {
-                versions.push(Version { writers: vec![maker], readers: Vec::new() });
+                versions.push(Version::written_by(vec![maker]));
             }
             lengths.push(index + 1);
         }
@@ -219,9 +221,9 @@ impl Judge<'_> {
         // that were never read.
         let (next, rest): (Vec<usize>, Vec<usize>) =
             unread.into_iter().partition(|adder| last.contains(adder));
-        let alone = next.into_iter().map(|maker| vec![maker]);
-        for writers in alone.chain(Some(rest).filter(|rest| !rest.is_empty())) {
-            versions.push(Version { writers, readers: Vec::new() });
+        versions.extend(next.into_iter().map(|maker| Version::written_by(vec![maker])));
+        if !rest.is_empty() {
+            versions.push(Version::written_by(rest));
         }
         if flaws.is_empty() { Ok(versions) } else { Err(flaws) }
     }
@@ -293,6 +295,7 @@ impl Judge<'_> {
         flaws
     }
 
+    /// Reports a read that shows some elements of one operation, but not all.
     fn intermediate(&self, read: &Read<'_>, maker: usize) -> Violation {
         let text = format!(
             "{} shows only part of what {} added to {}",
@@ -306,7 +309,7 @@ impl Judge<'_> {
     /// The versions of a set. Every read must contain all smaller reads. If several operations add
     /// the same element, it appears between their first invocation and their first return, and one
     /// of them represents all.
-    fn set(&self, intervals: &mut [(u64, u64)]) -> Result<Vec<Version>, Vec<Violation>> {
+    fn set(&self, intervals: &mut [Interval]) -> Result<Vec<Version>, Vec<Violation>> {
         let mut reads: Vec<&Read<'_>> = self.object.reads.iter().collect();
         reads.sort_by_key(|read| read.found.len());
         let mut flaws: Vec<Violation> = Vec::new();
@@ -320,7 +323,7 @@ impl Judge<'_> {
                     flaws.push(self.crossed(read));
                 }
                 let writers = new.iter().filter_map(|element| self.maker(element, intervals));
-                versions.push(Version { writers: writers.collect(), readers: Vec::new() });
+                versions.push(Version::written_by(writers.collect()));
                 last = &read.found;
             }
             let version = versions.last_mut().expect("the initial version exists");
@@ -337,15 +340,15 @@ impl Judge<'_> {
         });
         let writers: Vec<usize> =
             rest.filter_map(|(element, _)| self.maker(element, intervals)).collect();
-        versions.push(Version { writers, readers: Vec::new() });
+        versions.push(Version::written_by(writers));
         Ok(versions)
     }
 
     /// Picks a representative of the operations that added an element, and adjusts its interval.
-    fn maker(&self, element: &str, intervals: &mut [(u64, u64)]) -> Option<usize> {
+    fn maker(&self, element: &str, intervals: &mut [Interval]) -> Option<usize> {
         let adders = self.object.added.get(element)?;
-        let maker = adders.iter().copied().min_by_key(|adder| intervals[*adder].1)?;
-        intervals[maker].0 = adders.iter().map(|adder| intervals[*adder].0).min()?;
+        let maker = adders.iter().copied().min_by_key(|adder| intervals[*adder].latest)?;
+        intervals[maker].earliest = adders.iter().map(|adder| intervals[*adder].earliest).min()?;
         Some(maker)
     }
 
@@ -376,6 +379,7 @@ impl Judge<'_> {
     fn lost(&self) -> Vec<Violation> {
         let returned =
             |adders: &Vec<usize>| adders.iter().map(|it| self.operations[*it].returned).min();
+        // Each element with the earliest return time of its additions, and its first adder.
         let mut added: Vec<(u64, &str, usize)> = Vec::with_capacity(self.object.added.len());
         for (element, adders) in &self.object.added {
             added.push((returned(adders).unwrap_or(u64::MAX), element, adders[0]));
@@ -385,10 +389,10 @@ impl Judge<'_> {
         for read in &self.object.reads {
             let invoked = self.operations[read.operation].invoked;
             let before = added.partition_point(|(returned, ..)| *returned < invoked);
-            let is_missing =
-                |(_, element, _): &&(u64, &str, usize)| read.found.binary_search(element).is_err();
-            let missing: Vec<&(u64, &str, usize)> =
-                added[..before].iter().filter(is_missing).collect();
+            let missing: Vec<_> = added[..before]
+                .iter()
+                .filter(|(_, element, _)| read.found.binary_search(element).is_err())
+                .collect();
             let Some((.., adder)) = missing.first() else { continue };
             let elements: Vec<&str> = missing.iter().map(|(_, element, _)| *element).collect();
             let text = format!(

@@ -58,8 +58,10 @@ fn as_texts(growths: &[Growth]) -> Vec<CellAccess> {
 }
 
 /// Translates operations on sets to one register for each element. A read of a set reads the
-/// registers of all elements that the set ever has.
+/// registers of all elements that the set ever has. Returns `None` if that would cost too much.
 fn as_registers(growths: &[Vec<Growth>]) -> Option<Vec<Vec<CellAccess>>> {
+    /// The value of an element's register once it is in the set. Before that it is empty.
+    const PRESENT: &str = "in";
     let mut sets: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
     let mut reads = 0_usize;
     for growth in growths.iter().flatten() {
@@ -76,13 +78,15 @@ fn as_registers(growths: &[Vec<Growth>]) -> Option<Vec<Vec<CellAccess>>> {
     if reads.saturating_mul(size).saturating_mul(size.max(1_000)) > SET_COST_MAX {
         return None;
     }
-    let register = |key: &str, element: &str, it| access(&format!("{key}\0{element}"), it);
+    let register = |key: &str, element: &str, kind| access(&format!("{key}\0{element}"), kind);
     let translate = |growth: &Growth| match growth {
-        Growth::Add(key, element) => vec![register(key, element, Access::Write("in".to_owned()))],
+        Growth::Add(key, element) => {
+            vec![register(key, element, Access::Write(PRESENT.to_owned()))]
+        }
         Growth::Read(key, found) => {
             let found: BTreeSet<&String> = found.iter().collect();
             let held =
-                |element: &String| if found.contains(&element) { "in" } else { "" }.to_owned();
+                |element: &String| if found.contains(&element) { PRESENT } else { "" }.to_owned();
             sets[key.as_str()].iter().map(|it| register(key, it, Access::Read(held(it)))).collect()
         }
     };

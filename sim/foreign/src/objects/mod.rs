@@ -18,12 +18,12 @@ mod order;
 mod position;
 mod search;
 mod states;
-use detsim_record::Rule;
-
 #[cfg(test)]
 mod tests;
 mod unknown;
 mod values;
+
+use detsim_record::Rule;
 
 pub use growing::{Growth, Shape};
 pub use longest::longest_order;

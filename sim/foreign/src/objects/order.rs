@@ -20,12 +20,20 @@ enum Vertex {
     Read(u32),
 }
 
+/// The times between which an operation or a barrier can take effect, both included.
+#[derive(Clone, Copy)]
+pub(super) struct Interval {
+    pub earliest: u64,
+    pub latest: u64,
+}
+
 /// The dependency graph.
 pub(super) struct Order {
     nodes: Vec<Vertex>,
-    /// The earliest and latest time of each node.
-    intervals: Vec<(u64, u64)>,
+    intervals: Vec<Interval>,
+    /// The nodes that must follow each node.
     after: Vec<Vec<u32>>,
+    /// The number of objects that have been added.
     objects: u32,
 }
 
@@ -38,9 +46,16 @@ pub(super) struct Version {
     pub readers: Vec<usize>,
 }
 
+impl Version {
+    /// A version that has no readers yet.
+    pub fn written_by(writers: Vec<usize>) -> Version {
+        Version { writers, readers: Vec::new() }
+    }
+}
+
 impl Order {
     /// A graph of operations with these intervals, and no edges.
-    pub fn new(intervals: Vec<(u64, u64)>) -> Order {
+    pub fn new(intervals: Vec<Interval>) -> Order {
         Order {
             nodes: (0..intervals.len()).map(Vertex::Operation).collect(),
             after: vec![Vec::new(); intervals.len()],
@@ -49,9 +64,10 @@ impl Order {
         }
     }
 
-    fn mark(&mut self, node: Vertex) -> u32 {
+    /// Adds a barrier, which can take effect at any time, and returns its node.
+    fn add_barrier(&mut self, node: Vertex) -> u32 {
         self.nodes.push(node);
-        self.intervals.push((0, u64::MAX));
+        self.intervals.push(Interval { earliest: 0, latest: u64::MAX });
         self.after.push(Vec::new());
         self.nodes.len() as u32 - 1
     }
@@ -62,14 +78,14 @@ impl Order {
         self.objects += 1;
         let mut last: Option<u32> = None;
         for (index, version) in versions.iter().enumerate() {
-            let written = self.mark(Vertex::Written(object));
+            let written = self.add_barrier(Vertex::Written(object));
             for &writer in &version.writers {
                 self.after[writer].push(written);
                 if let Some(last) = last {
                     self.after[last as usize].push(writer as u32);
                 }
             }
-            let read = self.mark(Vertex::Read(object));
+            let read = self.add_barrier(Vertex::Read(object));
             self.after[written as usize].push(read);
             let next = versions.get(index + 1).map_or(&[][..], |next| &next.writers);
             for &reader in &version.readers {
@@ -85,18 +101,21 @@ impl Order {
 
     /// A cycle or a real-time violation, if there is one.
     pub fn violation(&self, operations: &[Operation]) -> Option<Violation> {
+        // This is Kahn's topological sort. `waits` counts the predecessors that are not sorted yet.
         let mut waits = vec![0_u32; self.nodes.len()];
         self.after.iter().flatten().for_each(|&after| waits[after as usize] += 1);
-        let mut earliest: Vec<u64> = self.intervals.iter().map(|interval| interval.0).collect();
+        let mut earliest: Vec<u64> =
+            self.intervals.iter().map(|interval| interval.earliest).collect();
+        // The predecessor that has last delayed each node.
         let mut cause: Vec<Option<u32>> = vec![None; self.nodes.len()];
         let mut ready: VecDeque<u32> =
-            (0..).zip(&waits).filter(|it| *it.1 == 0).map(|it| it.0).collect();
+            (0..waits.len() as u32).filter(|node| waits[*node as usize] == 0).collect();
         let mut count = 0;
         let mut late = None;
         while let Some(node) = ready.pop_front() {
             count += 1;
             let at = earliest[node as usize];
-            if at > self.intervals[node as usize].1 {
+            if at > self.intervals[node as usize].latest {
                 late = late.or(Some(node));
             }
             for &after in &self.after[node as usize] {
@@ -194,6 +213,7 @@ impl Order {
         (operations, kinds)
     }
 
+    /// Describes a path as a violation, and classifies it by Adya's phenomena, as Elle does.
     fn explain(&self, operations: &[Operation], path: &[u32], closed: Closed) -> Violation {
         let (mut indices, kinds) = self.steps(path);
         let name = |index: &usize| operations[*index].name();
@@ -202,7 +222,7 @@ impl Order {
         let mut text = format!("the reads require {}", Vec::from_iter(steps).join(", and "));
         let misses = kinds.iter().filter(|kind| kind.misses).count();
         let finds = kinds.iter().any(|kind| kind.finds);
-        let rules = match (misses, finds) {
+        let [cyclic, real_time] = match (misses, finds) {
             (0, false) => [Rule::G0, Rule::G0Realtime],
             (0, true) => [Rule::G1c, Rule::G1cRealtime],
             (1, _) => [Rule::GSingle, Rule::GSingleRealtime],
@@ -211,17 +231,14 @@ impl Order {
         let rule = match closed {
             Closed::ByOrder => {
                 indices.pop();
-                rules[0]
+                cyclic
             }
             Closed::ByTime => {
-                let first = indices.first().map(name);
-                let last = indices.last().map(name);
-                text += &format!(
-                    ", but {} had returned before {} was invoked",
-                    last.unwrap_or_default(),
-                    first.unwrap_or_default()
-                );
-                rules[1]
+                // Barriers have no deadline, so the path ends with an operation.
+                let first = name(&indices[0]);
+                let last = name(&indices[indices.len() - 1]);
+                text += &format!(", but {last} had returned before {first} was invoked");
+                real_time
             }
         };
         Violation { rule, operations: indices, text }

@@ -1,9 +1,10 @@
 //! The state of the linearizability search: the operations linearized so far, the resulting values,
 //! and the values still to be read and written. Every step can be undone.
 
+use detsim_judge::check::{Calls, mix};
+
 use super::states::{CellEffect, Machine, Precondition, Step};
 use super::values::{UNOBSERVED, Value};
-use detsim_judge::check::{Calls, mix};
 
 /// How often an operation of unknown outcome may be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +56,11 @@ pub(super) struct Position<'a> {
     pub in_use: Vec<u32>,
 }
 
+/// A cell's share of the hash sum. Cells are counted from 1 here, because 0 stands for operations.
+fn cell_hash(cell: usize, value: Value) -> u128 {
+    mix(cell as u64 + 1, u64::from(value.0))
+}
+
 impl<'a> Position<'a> {
     /// The initial state.
     pub fn new(machine: &'a mut Machine, supply: Supply) -> Position<'a> {
@@ -76,9 +82,8 @@ impl<'a> Position<'a> {
             }
         }
         let cells = machine.initial.clone();
-        let sum = cells.iter().enumerate().fold(0_u128, |sum, (cell, value)| {
-            sum.wrapping_add(mix(cell as u64 + 1, u64::from(value.0)))
-        });
+        let hashes = cells.iter().enumerate().map(|(cell, value)| cell_hash(cell, *value));
+        let sum = hashes.fold(0, u128::wrapping_add);
         Position {
             supply,
             calls: Calls::new(
@@ -120,7 +125,9 @@ impl<'a> Position<'a> {
     pub fn operation(&self, what: Candidate) -> usize {
         match what {
             Candidate::Required(item) => self.machine.required[item as usize].operation,
-            Candidate::Optional(class) => self.machine.optional[class as usize].members[0].1,
+            Candidate::Optional(class) => {
+                self.machine.optional[class as usize].members[0].operation
+            }
         }
     }
 
@@ -177,8 +184,8 @@ impl<'a> Position<'a> {
     fn set(&mut self, cell: usize, after: Value) {
         let held = std::mem::replace(&mut self.cells[cell], after);
         self.changes.push((cell, held));
-        let mix = |value: Value| mix(cell as u64 + 1, u64::from(value.0));
-        self.sum = self.sum.wrapping_sub(mix(held)).wrapping_add(mix(after));
+        self.sum =
+            self.sum.wrapping_sub(cell_hash(cell, held)).wrapping_add(cell_hash(cell, after));
     }
 
     /// A value that is still needed but becomes unreachable when `after` replaces `held`.

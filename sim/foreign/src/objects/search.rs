@@ -44,6 +44,8 @@ pub(super) struct Obstacle {
 /// Searches in three phases of at most `steps` steps each: briefly for an order, then for a proof
 /// that there is none (`Supply::Endless`), then in full.
 pub(super) fn search(machine: &mut Machine, steps: u64) -> Found {
+    // The first phase allows ten steps for each operation, which suits a history that needs little
+    // backtracking. The numbers are chosen, and a wrong choice only costs time.
     let short = steps.min(10_000 + 10 * machine.required.len() as u64);
     let found = Search::new(machine, Supply::Once).run(short);
     if short == steps || !matches!(found, Found::OutOfSteps) {
@@ -72,6 +74,7 @@ pub(super) struct Attempt {
 /// needs, although the operations before that read may well have an order. This search continues,
 /// which costs more steps.
 pub(super) fn longest(machine: &mut Machine) -> Option<Attempt> {
+    // The budget is a chosen one. It affects only how well a violation is explained.
     let steps = 200_000 + 20 * machine.required.len() as u64;
     let mut attempt = |goal| {
         let mut search = Search { goal, ..Search::new(machine, Supply::Once) };
@@ -149,6 +152,7 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Searches for at most `steps` placements.
     fn run(&mut self, mut steps: u64) -> Found {
         let mut is_alive = true;
         loop {
@@ -162,10 +166,10 @@ impl<'a> Search<'a> {
                     self.continuations(until);
                 }
             }
-            let all_but_one =
-                |obstacle: &Obstacle| obstacle.placed + 1 == self.at.machine.required.len();
-            if let Some(obstacle) = self.obstacle.filter(all_but_one)
-                && self.goal == Goal::Longest
+            // No partial order is longer than one that lacks a single operation.
+            if self.goal == Goal::Longest
+                && let Some(obstacle) = self.obstacle
+                && obstacle.placed + 1 == self.at.machine.required.len()
             {
                 return Found::Nothing(obstacle);
             }
@@ -215,11 +219,13 @@ impl<'a> Search<'a> {
 
     /// Places an operation that fits. False if that destroys a value that another must read.
     fn place(&mut self, what: Candidate) -> bool {
-        let missed = self.at.place(what).filter(|_| self.goal == Goal::Complete);
-        if let Some(value) = missed {
-            self.note_missed(value);
+        match self.at.place(what) {
+            Some(missed) if self.goal == Goal::Complete => {
+                self.note_missed(missed);
+                false
+            }
+            _ => true,
         }
-        missed.is_none()
     }
 
     /// Places matching read-only operations until none is left. Returns the earliest return time of
@@ -349,7 +355,7 @@ impl<'a> Search<'a> {
         let operation = |what: &Candidate| match what {
             Candidate::Required(_) => self.at.operation(*what),
             Candidate::Optional(class) => {
-                classes[*class as usize].next().expect("each is used at most once").1
+                classes[*class as usize].next().expect("each is used at most once").operation
             }
         };
         self.longest.iter().map(operation).collect()

@@ -78,8 +78,16 @@ pub(super) struct Required {
 /// A class of operations of unknown outcome with identical steps, which are interchangeable.
 pub(super) struct EquivalentOps {
     pub steps: Vec<Step<Value>>,
-    /// Each operation's invocation time and history index, ascending.
-    pub members: Vec<(u64, usize)>,
+    /// The operations, in the order of their invocations.
+    pub members: Vec<Optional>,
+}
+
+/// An operation of unknown outcome, which need not be placed.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Optional {
+    pub invoked: u64,
+    /// The operation's index in the history.
+    pub operation: usize,
 }
 
 /// The search's input.
@@ -198,9 +206,8 @@ impl<'a> Draft<'a> {
                     draft.count(&mut steps, touch);
                 }
             }
-            steps.retain(|step| {
-                (&step.meets, &step.does) != (&Precondition::Any, &CellEffect::Nothing)
-            });
+            steps
+                .retain(|step| step.meets != Precondition::Any || step.does != CellEffect::Nothing);
             steps.sort_unstable();
             if !steps.is_empty() {
                 draft.steps.push((index, steps));
@@ -268,17 +275,15 @@ impl<'a> Draft<'a> {
     fn count(&mut self, steps: &mut Vec<Step<Content>>, touch: &'a CellAccess) {
         let cell = self.cell(&touch.key, CellKind::Version);
         let is_read = matches!(touch.access, Access::Read(_) | Access::FailedCas(_));
-        let met = match (touch.version, is_read) {
-            (Some(version), true) => Precondition::Is(Content::Version(version)),
+        let meets = match touch.version {
+            Some(version) if is_read => Precondition::Is(Content::Version(version)),
             // No write produces version 0, so such a write gets a precondition that never holds.
-            (Some(version), false) => {
-                Precondition::Is(Content::Version(version.checked_sub(1).unwrap_or(u64::MAX)))
-            }
-            (None, _) => Precondition::Any,
+            Some(version) => Precondition::Is(Content::Version(version.wrapping_sub(1))),
+            None => Precondition::Any,
         };
         steps.push(Step {
             cell,
-            meets: met,
+            meets,
             does: if is_read { CellEffect::Nothing } else { CellEffect::Next },
         });
     }
@@ -296,17 +301,17 @@ impl<'a> Draft<'a> {
             };
         }
         let mut required = Vec::with_capacity(self.steps.len());
-        let mut alike: BTreeMap<Vec<Step<Value>>, Vec<(u64, usize)>> = BTreeMap::new();
+        let mut alike: BTreeMap<Vec<Step<Value>>, Vec<Optional>> = BTreeMap::new();
         for (operation, steps) in self.steps {
             let steps: Vec<Step<Value>> = steps.iter().map(|it| it.numbered(&mut values)).collect();
             let Operation { invoked, returned, end, .. } = self.operations[operation];
             if end == End::Done {
                 required.push(Required { operation, invoked, returned, steps });
             } else {
-                alike.entry(steps).or_default().push((invoked, operation));
+                alike.entry(steps).or_default().push(Optional { invoked, operation });
             }
         }
-        let gather = |(steps, mut members): (Vec<Step<Value>>, Vec<(u64, usize)>)| {
+        let gather = |(steps, mut members): (Vec<Step<Value>>, Vec<Optional>)| {
             members.sort_unstable();
             EquivalentOps { steps, members }
         };
@@ -314,6 +319,7 @@ impl<'a> Draft<'a> {
         (Machine { required, optional, initial, keys, values, texts: self.texts }, self.violations)
     }
 
+    /// Numbers the values that preconditions mention, and all versions up to the newest of those.
     fn values(&self) -> Values {
         let mut observed = Vec::new();
         let mut newest: BTreeMap<usize, u64> = BTreeMap::new();

@@ -104,6 +104,7 @@ impl Unknown {
     fn plain_helpers(&self, at: &Position<'_>, callable: &[u32], until: u64) -> Vec<Candidate> {
         let next_steps = callable.iter().map(|item| at.steps(Candidate::Required(*item))[0]);
         let mut expected: Vec<Step<Value>> = next_steps.filter(|step| !at.meets(step)).collect();
+        // Each item is a value, whether a plain write gives it, and the class. So swaps sort first.
         let mut helpers: Vec<(Value, bool, u32)> = Vec::new();
         let mut done = 0;
         while let Some(&Step { cell, meets, .. }) = expected.get(done) {
@@ -139,5 +140,5 @@ impl Unknown {
 /// Whether the class has an unused operation that was invoked by `until`.
 fn is_open(at: &Position<'_>, class: u32, until: u64) -> bool {
     let members = &at.machine.optional[class as usize].members;
-    members.get(at.used[class as usize] as usize).is_some_and(|(invoked, _)| *invoked <= until)
+    members.get(at.used[class as usize] as usize).is_some_and(|next| next.invoked <= until)
 }

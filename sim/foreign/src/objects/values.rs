@@ -4,6 +4,7 @@
 //! The exception is a string that appends can extend to an observed one.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// A value, by its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,9 +28,11 @@ pub(super) struct Values {
     observed: Vec<(usize, Content)>,
     /// Unobserved prefixes of observed texts, numbered after the observed values.
     between: Vec<(usize, String)>,
+    /// The number of each prefix in `between`.
     known: BTreeMap<(usize, String), Value>,
     /// For each value, the half-open range of observed values reachable from it by appends alone.
-    reach: Vec<(u32, u32)>,
+    reach: Vec<Range<u32>>,
+    /// The results of `append`, by its value and the number of its text.
     appended: BTreeMap<(Value, u32), Value>,
     /// Whether texts are appended to.
     is_text: bool,
@@ -44,14 +47,14 @@ impl Values {
             observed,
             between: Vec::new(),
             known: BTreeMap::new(),
-            reach: vec![(0, 0)],
+            reach: vec![Range::default()],
             appended: BTreeMap::new(),
             is_text,
         };
         for index in 0..values.observed.len() {
             let reach = match &values.observed[index] {
                 (cell, Content::Text(text)) if is_text => values.beginning_with(*cell, text),
-                _ => (index as u32 + 1, index as u32 + 2),
+                _ => index as u32 + 1..index as u32 + 2,
             };
             values.reach.push(reach);
         }
@@ -64,7 +67,7 @@ impl Values {
     }
 
     /// The half-open range of a cell's observed values that start with `text`.
-    fn beginning_with(&self, cell: usize, text: &str) -> (u32, u32) {
+    fn beginning_with(&self, cell: usize, text: &str) -> Range<u32> {
         let is_before = |(of, content): &(usize, Content)| match content {
             Content::Text(observed) => (*of, observed.as_str()) < (cell, text),
             Content::Version(_) => *of <= cell,
@@ -74,7 +77,7 @@ impl Values {
             *of == cell && matches!(content, Content::Text(observed) if observed.starts_with(text))
         };
         let count = self.observed[first..].partition_point(begins);
-        (first as u32 + 1, (first + count) as u32 + 1)
+        first as u32 + 1..(first + count) as u32 + 1
     }
 
     /// The number of a cell's content.
@@ -91,7 +94,7 @@ impl Values {
     /// The number of an unobserved text; `UNOBSERVED` unless it is a prefix of an observed one.
     fn on_the_way(&mut self, cell: usize, text: &str) -> Value {
         let reach = self.beginning_with(cell, text);
-        if reach.0 == reach.1 {
+        if reach.is_empty() {
             return UNOBSERVED;
         }
         let key = (cell, text.to_owned());
@@ -134,13 +137,13 @@ impl Values {
     }
 
     /// The observed values reachable from `value` by appends alone.
-    pub fn reach(&self, value: Value) -> std::ops::Range<u32> {
-        let (first, last) = self.reach[value.0 as usize];
-        first..last
+    pub fn reach(&self, value: Value) -> Range<u32> {
+        self.reach[value.0 as usize].clone()
     }
 
     /// The content of an observed value.
     pub fn content(&self, value: u32) -> &Content {
-        &self.observed[value as usize - 1].1
+        let (_, content) = &self.observed[value as usize - 1];
+        content
     }
 }

@@ -308,13 +308,28 @@ fn read(image: &DatabaseImage) -> Result<Imported, String> {
     Ok(imported)
 }
 
-/// Damages a file.
+/// Damages a file, unless it is empty.
 pub fn corrupt_backup(file: &mut Vec<u8>, damage: BackupDamage) {
     let middle = file.len() / 2;
     match damage {
+        BackupDamage::Corrupt if file.is_empty() => {}
         BackupDamage::Corrupt => file[middle] ^= 1,
         // Truncate at a sector boundary, as an interrupted copy would.
         BackupDamage::Truncate => file.truncate(middle / 512 * 512),
         BackupDamage::NoHash => file.truncate(file.len().saturating_sub(HASH_BYTES as usize)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_was_truncated_to_nothing_can_be_damaged_again() {
+        let mut file = vec![1; 100];
+        for damage in [BackupDamage::Truncate, BackupDamage::Corrupt, BackupDamage::NoHash] {
+            corrupt_backup(&mut file, damage);
+            assert!(file.is_empty());
+        }
     }
 }

@@ -14,6 +14,7 @@ use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::schema::{self, DatabaseImage, SchemaError, bucket};
 use detsim_client::convert::{alarms as alarms_of, key_value};
+use detsim_kernel::disk::SECTOR;
 use detsim_kernel::seed::Streams;
 use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
@@ -115,17 +116,19 @@ fn content(file: Vec<u8>) -> Result<Content, BackupError> {
     let disk: Arc<dyn Disk> = Arc::new(disk);
     let database = Bolt::open(disk, "file", BoltOptions::ETCD)?;
     let image = DatabaseImage::read_buckets(&database.read(), &[bucket::KEY, bucket::META])?;
-    let newest = image.rows(bucket::KEY).next_back();
-    let newest = newest.and_then(|(key, _)| Revision::from_bucket_key(key));
-    let (revision, _) = revisions(&image, newest.map(|(revision, _)| revision.main))?;
-    Ok(Content { revision, index: image.consistent_index()?.unwrap_or(0) })
+    Ok(Content {
+        revision: current_revision(&image)?,
+        index: image.consistent_index()?.unwrap_or(0),
+    })
 }
 
 /// Summarizes a file's content; `None` unless it is an intact database of etcd.
 pub fn identify(file: &Bytes) -> Option<Database> {
     use bucket::{ALARM, AUTH_ROLES, AUTH_USERS, KEY, LEASE};
     let disk = disk_with(NAME, file);
-    bolt::check(&*disk, NAME).ok().filter(Vec::is_empty)?;
+    if !bolt::check(&*disk, NAME).ok()?.is_empty() {
+        return None;
+    }
     let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).ok()?;
     let image = DatabaseImage::read(&database.read()).ok()?;
     let compacted = image.finished_compact_revision().ok()?.unwrap_or(0);
@@ -137,24 +140,29 @@ pub fn identify(file: &Bytes) -> Option<Database> {
             hash = digest([hash, digest(key), digest(row)].map(u64::to_le_bytes).as_flattened());
         }
     }
-    let newest = image.rows(KEY).next_back().and_then(|(key, _)| Revision::from_bucket_key(key));
     let members = image.members().map(|row| row.ok().map(|member| (member.id.0, member.peer_urls)));
     Some(Database {
         digest: hash,
         content: read(&image).ok(),
-        revision: revisions(&image, newest.map(|(revision, _)| revision.main)).ok()?.0,
+        revision: current_revision(&image).ok()?,
         index: image.consistent_index().ok()??,
         size_bytes: file.len() as u64,
         members: members.collect::<Option<_>>()?,
     })
 }
 
-/// Returns the current revision and the compact revision, which is -1 if there was no compaction.
-/// `newest` is the revision of the last row.
-fn revisions(image: &DatabaseImage, newest: Option<i64>) -> Result<(i64, i64), SchemaError> {
+/// The revision of a database. A compaction may have removed the rows of the newest revisions, and
+/// an empty store has revision 1.
+fn current_revision(image: &DatabaseImage) -> Result<i64, SchemaError> {
+    let newest =
+        image.rows(bucket::KEY).next_back().and_then(|(key, _)| Revision::from_bucket_key(key));
+    Ok(newest.map_or(1, |(revision, _)| revision.main).max(compact_revision(image)?))
+}
+
+/// The revision of the last compaction that was begun, or -1 if there was none.
+fn compact_revision(image: &DatabaseImage) -> Result<i64, SchemaError> {
     let compacted = [image.scheduled_compact_revision()?, image.finished_compact_revision()?];
-    let compacted = compacted.into_iter().flatten().fold(-1, i64::max);
-    Ok((newest.unwrap_or(1).max(compacted), compacted))
+    Ok(compacted.into_iter().flatten().fold(-1, i64::max))
 }
 
 /// Creates or replaces a file. Syncs its content, but not its directory.
@@ -214,17 +222,22 @@ pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
 fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     /// The bytes that a row needs in addition to its value.
     const OVERHEAD: u64 = 80;
+    /// The most bytes that one commit adds, which bounds its memory.
+    const COMMIT_BYTES_MAX: u64 = 16 << 20;
     let disk = MemoryDisk::new();
     let value = Bytes::from(vec![b'v'; value_bytes]);
     let mut database = Bolt::create(Arc::new(disk.clone()), NAME, BoltOptions::ETCD)?;
     schema::initialize(&mut database)?;
     let mut rows = (2..).map(|revision: i64| {
         let key = format!("/preloaded/{revision:09}").into();
-        let value = value.clone();
-        let create_revision = revision;
-        let mod_revision = revision;
-        let kv =
-            mvccpb::KeyValue { key, create_revision, mod_revision, version: 1, value, lease: 0 };
+        let kv = mvccpb::KeyValue {
+            key,
+            create_revision: revision,
+            mod_revision: revision,
+            version: 1,
+            value: value.clone(),
+            lease: 0,
+        };
         BucketChange::put(
             bucket::KEY,
             Revision::new(revision, 0).bucket_key().to_vec(),
@@ -232,8 +245,9 @@ fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::erro
         )
     });
     // Pages are not full, so each commit adds only a part of what is missing.
-    while let Some(missing) = bytes.checked_sub(database.size_bytes()).filter(|it| *it > 0) {
-        let count = (missing / 2).min(16 << 20) / (value_bytes as u64 + OVERHEAD);
+    while database.size_bytes() < bytes {
+        let missing = bytes - database.size_bytes();
+        let count = (missing / 2).min(COMMIT_BYTES_MAX) / (value_bytes as u64 + OVERHEAD);
         database.commit(rows.by_ref().take(count.max(1) as usize))?;
     }
     let size = database.size_bytes() as usize;
@@ -258,8 +272,7 @@ pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
     }
     let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).map_err(damaged)?;
     let names = database.read().buckets().map_err(damaged)?;
-    let lacks = |name: &&str| names.iter().all(|it| it != name.as_bytes());
-    let missing: Vec<&str> = bucket::CREATED.into_iter().filter(lacks).collect();
+    let missing = bucket::missing(&names);
     // Other programs also have buckets named `meta` or `key`, so a few matches prove nothing.
     if missing.len() > bucket::CREATED.len() / 2 {
         let names = names.iter().map(|name| name.escape_ascii().to_string());
@@ -286,8 +299,9 @@ fn read(image: &DatabaseImage) -> Result<Imported, String> {
         changes.push(Event { is_delete, kv, prev_kv: None });
         Ok(())
     })?;
-    let newest = changes.last().map(|change| change.kv.mod_revision);
-    let (revision, compact_revision) = revisions(image, newest).map_err(to_text)?;
+    let compact_revision = compact_revision(image).map_err(to_text)?;
+    // This equals `current_revision`, which would build a map of all rows.
+    let revision = changes.last().map_or(1, |change| change.kv.mod_revision).max(compact_revision);
     let is_guarded = image.auth_enabled().map_err(to_text)?;
     let mut imported = Imported { revision, compact_revision, is_guarded, ..Imported::default() };
     imported.changes = changes.into();
@@ -315,7 +329,7 @@ pub fn corrupt_backup(file: &mut Vec<u8>, damage: BackupDamage) {
         BackupDamage::Corrupt if file.is_empty() => {}
         BackupDamage::Corrupt => file[middle] ^= 1,
         // Truncate at a sector boundary, as an interrupted copy would.
-        BackupDamage::Truncate => file.truncate(middle / 512 * 512),
+        BackupDamage::Truncate => file.truncate(middle - middle % SECTOR as usize),
         BackupDamage::NoHash => file.truncate(file.len().saturating_sub(HASH_BYTES as usize)),
     }
 }

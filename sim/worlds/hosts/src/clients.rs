@@ -96,7 +96,8 @@ impl Connections {
     /// Clients whose settings suit these connections.
     pub fn new_clients(&self) -> Clients {
         let (calls_per_connection, window_update_bytes) = match self.encoding {
-            // Calls on connections of their own can overtake each other.
+            // Calls on connections of their own can overtake each other. As in gRPC for Go, a
+            // window is updated once a quarter of it has been read.
             Encoding::Typed => (1, self.window_bytes / 4),
             // Calls share HTTP/2, which batches window updates itself.
             Encoding::Bytes | Encoding::BatchedBytes => (usize::MAX, 1),
@@ -145,9 +146,13 @@ impl Connections {
 }
 
 impl Connection {
+    /// Sends the encoded output, if the socket has room.
     fn flush(&mut self, kernel: &mut Kernel) {
-        let codec = self.codec.as_mut().filter(|_| kernel.is_writable(self.socket));
-        let Some(mut output) = codec.map(Codec::take_output) else { return };
+        let Some(codec) = &mut self.codec else { return };
+        if !kernel.is_writable(self.socket) {
+            return;
+        }
+        let mut output = codec.take_output();
         if let Some(tls) = &mut self.tls {
             // A session fails only when it receives, and is then closed.
             tls.encrypt(&std::mem::take(&mut output), &mut output).expect("the session is alive");
@@ -189,7 +194,10 @@ impl KernelSockets<'_> {
         let mut plain = Vec::new();
         let Connection { endpoint, tls, codec, .. } = self.connection(id);
         let is_alive = tls.as_mut().is_none_or(|tls| tls.decrypt(bytes, &mut plain).is_ok());
-        let alert = tls.as_mut().filter(|_| !is_alive).map(|tls| tls.alert()).unwrap_or_default();
+        let alert = match tls {
+            Some(tls) if !is_alive => tls.alert(),
+            _ => Vec::new(),
+        };
         let codec = codec.as_mut().expect("a server answers typed frames with typed frames");
         let (frames, unreadable) = match codec.decode(if tls.is_some() { &plain } else { bytes }) {
             Ok(frames) => (frames, None),
@@ -247,8 +255,11 @@ impl Sockets for KernelSockets<'_> {
             let bytes = frame.size_bytes();
             return self.kernel.send(socket, Frame::Client(frame), bytes);
         };
-        let begun = codec.encode(frame).filter(|_| self.connections.encoding == Encoding::Bytes);
-        self.connections.operations.extend(begun.map(|(op, stream)| ((socket, stream), op)));
+        if let Some((op, stream)) = codec.encode(frame)
+            && self.connections.encoding == Encoding::Bytes
+        {
+            self.connections.operations.insert((socket, stream), op);
+        }
         self.flush_unless_batched(id);
     }
 

@@ -14,7 +14,7 @@ use detsim_record::MemberIndex;
 use detsim_world::{World, WorldError};
 
 use crate::disk::{Fault as DeviceFault, OperationKind, PageCache, VirtualDisk};
-use crate::{Kernel, OnKernel, Testbed, host_at, host_of, killed};
+use crate::{Kernel, OnKernel, Testbed, host_at, host_of, killed, member_on};
 
 /// A constant list of the given capabilities, followed by those of every world on the kernel.
 #[macro_export]
@@ -50,9 +50,8 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
         }
         Fault::CrashPoint(member, _) => (Some(Capability::CrashPoints), vec![member], Any),
         Fault::Processor(member, _) => (Some(Capability::SlowProcessors), vec![member], Any),
-        Fault::Stall(member, ref stall) => {
-            (stall.as_ref().and(Some(Capability::Stalls)), vec![member], Any)
-        }
+        Fault::Stall(member, Some(_)) => (Some(Capability::Stalls), vec![member], Any),
+        Fault::Stall(member, None) => (None, vec![member], Any),
         Fault::Network(ref cut @ NetworkFault::Cut { class, .. }) if class != MessageClass::All => {
             (Some(Capability::MessageClasses), members_of(cut), Any)
         }
@@ -139,7 +138,8 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
 
 /// The error of a world that cannot inject a fault. It names the capability that the fault needs.
 pub fn refusal(world: &impl World, fault: &Fault) -> WorldError {
-    match requirements(fault).0 {
+    let (capability, ..) = requirements(fault);
+    match capability {
         Some(capability) => world.unsupported(capability),
         None => WorldError::Unsupported { world: world.name(), what: format!("inject {fault:?}") },
     }
@@ -150,9 +150,8 @@ fn cut_power(world: &mut impl OnKernel, member: MemberIndex) {
     let kernel = &mut world.testbed_mut().kernel;
     let running = kernel.processes_with(host_of(member));
     kernel.power_off(host_of(member));
-    for HostId(number) in running {
-        // Host 0 belongs to the clients, so a member's index is one less than its host's.
-        world.killed(MemberIndex(number - 1), killed("power loss"));
+    for host in running {
+        world.killed(member_on(host), killed("power loss"));
     }
 }
 
@@ -196,6 +195,7 @@ fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
     }
 }
 
+/// Injects a disk fault, and counts it as an effect if it has damaged a file.
 fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
     let kernel = &mut testbed.kernel;
     let (wal_dir, snap_dir) = &testbed.hosts[member].dirs;

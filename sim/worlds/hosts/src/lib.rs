@@ -68,6 +68,11 @@ pub const fn host_of(index: MemberIndex) -> HostId {
     HostId(index.number())
 }
 
+/// The index of the member on a host, which must not be [`CLIENTS`].
+pub const fn member_on(host: HostId) -> MemberIndex {
+    MemberIndex(host.0 - 1)
+}
+
 /// The host at an end of a link.
 pub const fn host_at(end: End) -> HostId {
     match end {

@@ -20,7 +20,7 @@ use detsim_world::{DiskFile, DiskState, Exit, WorldError, WorldEvent, with_urls}
 
 use crate::backup::{self, Snapshot, Snapshots};
 use crate::clients::Connections;
-use crate::{CLIENTS, Event, Kernel, client_address, host_at, host_of, killed};
+use crate::{CLIENTS, Event, Kernel, client_address, host_at, host_of, killed, member_on};
 
 /// The state of a member's or an application's host that the kernel does not track.
 #[derive(Debug, Default)]
@@ -87,7 +87,8 @@ impl Testbed {
     /// See `Simulation::commit_in_wal`.
     pub fn commit_in_wal(&self, member: MemberIndex) -> Option<u64> {
         let mut wal = crate::wal::WalReader::default();
-        wal.read(self.kernel.disk(host_of(member)), &self.hosts[member].dirs.0);
+        let (wal_dir, _) = &self.hosts[member].dirs;
+        wal.read(self.kernel.disk(host_of(member)), wal_dir);
         (wal.commit > 0).then_some(wal.commit)
     }
 
@@ -139,6 +140,7 @@ impl Testbed {
                 LinkUsage { latency_ns, sending_ns, window_full_ns }
             };
             let links = ends().map(link).collect();
+            // A host whose computing takes no simulated time reports zero for both.
             let (cores, cpu_ns) = from.and_then(&computed).unwrap_or_default();
             let DiskUsage { sync_ns, iops_ns, bandwidth_ns, bytes, syncs } =
                 self.kernel.disk(host(from)).usage();
@@ -182,10 +184,10 @@ impl Testbed {
     /// Like `need_idle`, and also fails if a sidecar runs there.
     pub fn need_unmounted(&self, member: MemberIndex) -> Result<(), WorldError> {
         self.need_idle(member)?;
-        let Some(HostId(number)) = self.kernel.processes_with(host_of(member)).pop() else {
+        let Some(sidecar) = self.kernel.processes_with(host_of(member)).pop() else {
             return Ok(());
         };
-        let app = &self.names[MemberIndex(number - 1)].0;
+        let app = &self.names[member_on(sidecar)].0;
         Err(self.error(member, &format!("runs {app}, which has its disk open: stop it first")))
     }
 

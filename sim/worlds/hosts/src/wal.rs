@@ -7,7 +7,10 @@ use detcd::proto::{raftpb, v2pb, walpb};
 use detsim_kernel::disk::Disk;
 use prost::Message as _;
 
-/// The types of records.
+/// The size of the length prefix of a record. Records are padded to a multiple of it.
+const FRAME: u64 = 8;
+
+// The types of records, with etcd's numbers.
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
 const STATE: i64 = 3;
@@ -52,8 +55,11 @@ impl WalReader {
     /// The entries that the segments in `dir` have gained since the last call.
     pub fn read(&mut self, disk: &Disk, dir: &str) -> Vec<Appended> {
         let mut appended = Vec::new();
+        // No directory has the inode 0, so a missing one differs from the one that was opened.
         let directory = disk.metadata(dir).map_or(0, |it| it.inode);
-        if let Some((segment, _)) = self.inodes.filter(|(_, opened_in)| *opened_in != directory) {
+        if let Some((segment, opened_in)) = self.inodes
+            && opened_in != directory
+        {
             // A script has moved or removed the directory, and the server still writes to its open
             // segment.
             self.read_segment(disk, segment, &mut appended);
@@ -83,10 +89,10 @@ impl WalReader {
 
     /// The next record, unless it is missing, damaged, or only partly written so far.
     fn next_record(&mut self, disk: &Disk, inode: u64) -> Option<walpb::Record> {
-        let frame = disk.peek_inode(inode, self.offset, 8)?.try_into().ok()?;
+        let frame = disk.peek_inode(inode, self.offset, FRAME)?.try_into().ok()?;
         // The top byte holds the padding, which is ignored because the length determines it.
         let length = u64::from_le_bytes(frame) & u64::MAX >> 8;
-        let begins = self.offset + 8;
+        let begins = self.offset + FRAME;
         let bytes = disk.peek_inode(inode, begins, length).filter(|it| !it.is_empty())?;
         let record = walpb::Record::decode(&*bytes).ok()?;
         if record.r#type() != CRC
@@ -95,7 +101,7 @@ impl WalReader {
             return None;
         }
         self.chain = record.crc();
-        self.offset = begins + length.next_multiple_of(8);
+        self.offset = begins + length.next_multiple_of(FRAME);
         Some(record)
     }
 
@@ -117,7 +123,9 @@ impl WalReader {
                 let entry = raftpb::Entry::decode(record.data()).ok()?;
                 // No checksum covers a record's type, so a flipped bit can make a hard state look
                 // like an entry.
-                raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).ok()?;
+                if !raftpb::EntryType::is_valid(entry.r#type.unwrap_or(0)) {
+                    return None;
+                }
                 let previous_term = self.terms.get(&entry.index().checked_sub(1)?).copied();
                 self.terms.insert(entry.index(), entry.term());
                 self.last = (entry.term(), entry.index());

@@ -4,6 +4,10 @@
 //! Bit flips target live data: a current value, or a meta page. This module only describes the
 //! change, and returns `None` if there is nothing to damage.
 
+use std::ops::Range;
+
+use detsim_language::fault::FileDamage;
+
 use super::rows::Database;
 
 /// The database's name.
@@ -11,9 +15,7 @@ pub(super) const DATABASE: &str = "db";
 /// The suffix of snapshot files.
 const SNAPSHOT: &str = ".snap";
 /// The byte range of a meta page's fields, after the page header.
-const META: std::ops::Range<u64> = 16..80;
-
-use detsim_language::fault::FileDamage;
+const META: Range<u64> = 16..80;
 
 /// The change to a file that implements a `FileDamage`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,24 +48,24 @@ pub fn damaging_change(
     bytes: &[u8],
     mut below: impl FnMut(u64) -> u64,
 ) -> Option<Change> {
-    let mut flip_one_of = |offsets: &[u64]| {
-        let index = below(offsets.len().max(1) as u64) as usize;
+    // An empty range draws its numbers too, so that later draws do not depend on the file.
+    let mut flip_within = |range: Range<u64>| {
+        let offset = range.start + below((range.end - range.start).max(1));
         let mask = 1 << below(8);
-        offsets.get(index).map(|&offset| Change::Flip { offset, mask })
+        range.contains(&offset).then_some(Change::Flip { offset, mask })
     };
-    let database = || Database::find(bytes);
     match damage {
         FileDamage::RotValue => {
-            let values = database()?.values();
-            let value = values.get(below(values.len().max(1) as u64) as usize)?.clone();
+            let values = Database::find(bytes)?.values();
+            let value = values.get(below(values.len().max(1) as u64) as usize)?;
             let offset = value.start as u64 + below(value.len() as u64);
             Some(Change::Flip { offset, mask: 1 << below(8) })
         }
         FileDamage::RotMeta => {
-            let at = database()?.meta_at;
-            flip_one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
+            let at = Database::find(bytes)?.meta_at;
+            flip_within(at + META.start..at + META.end)
         }
-        FileDamage::RotSnapshot => flip_one_of(&(0..bytes.len() as u64).collect::<Vec<_>>()),
+        FileDamage::RotSnapshot => flip_within(0..bytes.len() as u64),
         FileDamage::ZeroDatabase => Some(Change::Zero),
         FileDamage::LoseDatabase | FileDamage::LoseSnapshot => Some(Change::Remove),
     }

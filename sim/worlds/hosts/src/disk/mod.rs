@@ -10,7 +10,7 @@ use std::ops::{Deref, Range};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use detcd::storage::disk::{Disk, File, Mapped, Path};
+use detcd::storage::disk::{Disk, File, Mapped, Path, join};
 use detcd::stored::Reader;
 pub use detsim_kernel::Time;
 use detsim_kernel::disk as kernel;
@@ -96,7 +96,7 @@ impl VirtualDisk {
     /// Whether the last write to the database in `dir` was a meta page, which ends a commit.
     pub fn has_finished_its_commit(&self, dir: &Path) -> bool {
         let path = join(dir, harm::DATABASE);
-        let bytes = self.read_file(&path).unwrap_or_default();
+        let Ok(bytes) = self.read_file(&path) else { return false };
         rows::Database::find(&bytes).is_some_and(|it| self.last_write(&path) == Some(it.meta_at))
     }
 
@@ -113,16 +113,15 @@ impl VirtualDisk {
                 self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);
                 offset = at;
             }
-            Change::Zero => self.overwrite(&path, 0, &vec![0; self.extent(&path)?.1 as usize]),
+            Change::Zero => {
+                let (_, used) = self.extent(&path)?;
+                self.overwrite(&path, 0, &vec![0; used as usize]);
+            }
             Change::Remove => lost.push(name),
         }
         self.copy_without(dir, &lost);
         Some(Damage { path, offset })
     }
-}
-
-fn join(dir: &Path, name: &str) -> String {
-    if dir.is_empty() { name.to_owned() } else { format!("{dir}/{name}") }
 }
 
 impl Disk for VirtualDisk {

@@ -31,6 +31,7 @@ pub(super) struct Database<'a> {
     page_bytes: u64,
     root: u64,
     high_water: u64,
+    transaction: u64,
     /// The offset of this state's meta page.
     pub meta_at: u64,
 }
@@ -83,20 +84,19 @@ pub fn meta_pages(bytes: &[u8]) -> Option<MetaPages> {
 impl<'a> Database<'a> {
     /// Finds the valid meta page with the higher transaction ID.
     pub fn find(bytes: &'a [u8]) -> Option<Database<'a>> {
-        let found = Database::metas(bytes).max_by_key(|(transaction, _)| *transaction);
-        found.map(|(_, database)| database)
+        Database::metas(bytes).max_by_key(|database| database.transaction)
     }
 
-    /// The states of the valid meta pages, with their transaction IDs.
-    fn metas(bytes: &'a [u8]) -> impl Iterator<Item = (u64, Database<'a>)> {
+    /// The states of the valid meta pages.
+    fn metas(bytes: &'a [u8]) -> impl Iterator<Item = Database<'a>> {
         // The second meta page is one page into the file. The page size is not known yet, so try
         // each from 512 bytes to 64 KiB.
         let offsets = std::iter::once(0).chain((9..17).map(|shift| 1 << shift));
         offsets.filter_map(|at| Database::at(bytes, at)).take(2)
     }
 
-    /// Parses the meta page at the offset `at`, and returns its transaction ID and its state.
-    fn at(bytes: &'a [u8], at: usize) -> Option<(u64, Database<'a>)> {
+    /// Parses the meta page at the offset `at`. Returns `None` if it is not valid.
+    fn at(bytes: &'a [u8], at: usize) -> Option<Database<'a>> {
         let meta = bytes.get(at..at + META_BYTES)?;
         // The offsets in bbolt's `Meta` are: 0 magic, 8 page size, 16 root page, 40 high-water
         // mark, 48 transaction ID, and 56 checksum.
@@ -108,9 +108,10 @@ impl<'a> Database<'a> {
             page_bytes: number::<4>(meta, HEADER + 8)?,
             root: field(16)?,
             high_water: field(40)?,
+            transaction: field(48)?,
             meta_at: at as u64,
         };
-        is_valid.then_some((field(48)?, database))
+        is_valid.then_some(database)
     }
 
     /// The newest value of each live key, skipping empty values. Leased keys are included only if
@@ -204,23 +205,25 @@ impl<'a> Database<'a> {
                 continue;
             }
             let at = (page * self.page_bytes) as usize;
-            // A page's flags are at offset 8 and its element count at 10. A branch element has its
-            // child's page ID at offset 8.
+            // A page's flags are at offset 8. A branch element has its child's page ID at offset 8.
             match number::<2>(self.bytes, at + 8).map(|flags| flags as u16) {
                 Some(LEAF) => visit(at),
                 Some(BRANCH) => {
-                    let count = number::<2>(self.bytes, at + 10).unwrap_or(0) as usize;
                     let child = |index| number::<8>(self.bytes, at + HEADER + index * ELEMENT + 8);
-                    waiting.extend((0..count).rev().filter_map(child));
+                    waiting.extend((0..self.count(at)).rev().filter_map(child));
                 }
                 _ => {}
             }
         }
     }
 
+    /// The number of elements of the page at offset `page`. A page beyond the file's end has none.
+    fn count(&self, page: usize) -> usize {
+        number::<2>(self.bytes, page + 10).unwrap_or(0) as usize
+    }
+
     /// The elements of the leaf page at offset `page`.
     fn rows(&self, page: usize) -> Vec<Row> {
-        let count = number::<2>(self.bytes, page + 10).unwrap_or(0) as usize;
         let row = |index: usize| {
             let at = page + HEADER + index * ELEMENT;
             // A leaf element has four fields: flags, key offset, key length and value length.
@@ -235,6 +238,6 @@ impl<'a> Database<'a> {
                 value: value..end,
             })
         };
-        (0..count).filter_map(row).collect()
+        (0..self.count(page)).filter_map(row).collect()
     }
 }

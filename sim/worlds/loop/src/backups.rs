@@ -21,6 +21,9 @@ use detsim_world::{BackupStatus, Backups, Exit, Restore, WorldError};
 use super::LoopWorld;
 use super::process::{Process, parse};
 
+/// The lane of the disk that a tool uses. It runs alone on its host, so any lane would do.
+const TOOL_LANE: usize = 0;
+
 /// The exit status of a failed tool.
 fn exit(error: BackupError) -> Exit {
     Exit { code: error.exit_code().into(), reason: error.to_string() }
@@ -70,7 +73,7 @@ impl Backups for LoopWorld {
         let planted = self.shared.options.planted;
         let names = self.shared.testbed.kernel.names().clone();
         self.run_tool(index, |disk, lines| {
-            let config = parse(&known).map_err(|(exit, _)| exit)?;
+            let config = parse(&known).map_err(|failed| failed.exit)?;
             let settings = settings(&config, restore, planted);
             let copied = put_file(&**disk, &settings.snapshot.path, &file);
             copied.map_err(|error| exit(BackupError::io("write", &settings.snapshot)(error)))?;
@@ -142,12 +145,12 @@ impl LoopWorld {
         tool: impl FnOnce(&Arc<dyn Disk>, &mut Vec<LogLine>) -> Result<(), Exit>,
     ) {
         self.spawn(index);
-        let has_begun = self.shared.testbed.kernel.begin_io(host_of(index), 0);
+        let has_begun = self.shared.testbed.kernel.begin_io(host_of(index), TOOL_LANE);
         assert!(has_begun, "the disk does not hang");
         let disk: Arc<dyn Disk> = Arc::new(self.shared.disk(index));
         let mut lines = Vec::new();
         let result = tool(&disk, &mut lines);
-        self.shared.testbed.kernel.end_io(host_of(index), 0);
+        self.shared.testbed.kernel.end_io(host_of(index), TOOL_LANE);
         if let Err(exit) = &result {
             lines.push(LogLine::error(format!("Error: {}", exit.reason)));
         }

@@ -4,7 +4,6 @@
 //! Results depend on the machine. Their trace hashes do not, and show whether two results measure
 //! the same run.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use detcd_os::usage::thread_cpu_time;
@@ -41,9 +40,10 @@ pub struct Measurement {
     pub simulated: Duration,
     /// Successful client operations.
     pub operations: u64,
-    /// The number of inputs that members have handled, and the number of events that were
-    /// scheduled.
-    pub counts: (u64, u64),
+    /// The number of inputs that members have handled.
+    pub inputs: u64,
+    /// The number of events that were scheduled.
+    pub events: u64,
     /// Processor time of the simulation.
     pub cpu: Duration,
     /// Processor time of the checkers.
@@ -68,7 +68,7 @@ pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64) -> Measurement {
     let mut next = benchmark.world.now();
     while next < end {
         let client = ClientId(benchmark.history.operations.len() as u32 % PACED_CLIENTS);
-        benchmark.invoke(client, next.0, true);
+        benchmark.invoke(client, next.0, Access::Put);
         next = next.after(pause);
         benchmark.pass(next.min(end));
     }
@@ -105,13 +105,12 @@ pub fn table(measurements: &[Measurement]) -> String {
     for measurement in measurements {
         let total = measurement.cpu + measurement.checking;
         let per_cpu = |amount: u128| amount * 1_000_000_000 / total.as_nanos().max(1);
-        let per_input = measurement.cpu.as_nanos() / u128::from(measurement.counts.0.max(1));
+        let per_input = measurement.cpu.as_nanos() / u128::from(measurement.inputs.max(1));
         let checking = measurement.checking.as_nanos() * 100 / total.as_nanos().max(1);
-        let _infallible = writeln!(
-            table,
-            "{:<24} {:>12} {:>12} {:>10} {:>10} {:>8.2} {:>18}",
+        table += &format!(
+            "{:<24} {:>12.2} {:>12} {:>10} {:>10} {:>8.2} {:>18}\n",
             measurement.name,
-            format!("{:.2}", measurement.simulated.as_secs_f64() / total.as_secs_f64()),
+            measurement.simulated.as_secs_f64() / total.as_secs_f64(),
             per_cpu(u128::from(measurement.operations)),
             per_input,
             checking,
@@ -122,6 +121,11 @@ pub fn table(measurements: &[Measurement]) -> String {
     table
 }
 
+enum Access {
+    Put,
+    Get,
+}
+
 /// A measurement under way.
 struct Benchmark {
     name: String,
@@ -130,8 +134,10 @@ struct Benchmark {
     history: History,
     /// How many operations have succeeded.
     succeeded: u64,
+    /// The virtual time and the counters when the measurement began.
     began: Time,
-    counts: (u64, u64),
+    inputs: u64,
+    events: u64,
     cpu: Duration,
 }
 
@@ -150,7 +156,8 @@ impl Benchmark {
             history: History { members: world.members().to_vec(), ..History::default() },
             succeeded: 0,
             began: world.now(),
-            counts: world.counts(),
+            inputs: world.shared.steps,
+            events: world.shared.testbed.kernel.scheduled(),
             world,
             cpu: thread_cpu_time(),
         }
@@ -178,19 +185,18 @@ impl Benchmark {
 
     /// Invokes the next operation, a put after each read.
     fn alternate(&mut self, client: ClientId, draw: u64) {
-        self.invoke(client, draw, self.history.operations.len().is_multiple_of(2));
+        let is_even = self.history.operations.len().is_multiple_of(2);
+        self.invoke(client, draw, if is_even { Access::Put } else { Access::Get });
     }
 
-    /// Invokes the next operation of a client.
-    fn invoke(&mut self, client: ClientId, draw: u64, is_put: bool) {
+    /// Invokes the next operation of a client. `draw` is any number, and varies the key.
+    fn invoke(&mut self, client: ClientId, draw: u64, access: Access) {
         let number = self.history.operations.len() as u32;
         // Multiplying by a prime scatters consecutive operations over the keys.
         let key = self.keys[((u64::from(number) * 7919 + draw) % KEYS) as usize].clone();
-        let call = if is_put {
-            let value = Blob(number.to_string().into());
-            Call::Put(Put::new(key, value))
-        } else {
-            Call::Range(Range::get(key))
+        let call = match access {
+            Access::Put => Call::Put(Put::new(key, Blob(number.to_string().into()))),
+            Access::Get => Call::Range(Range::get(key)),
         };
         let op = OpId(number);
         let member = MemberIndex(number as usize % MEMBERS);
@@ -215,6 +221,7 @@ impl Benchmark {
         operation.outcome = Some(outcome);
     }
 
+    /// Advances time, and records the operations that complete meanwhile.
     fn pass(&mut self, until: Time) {
         loop {
             match self.world.advance(until) {
@@ -235,7 +242,6 @@ impl Benchmark {
     /// Ends the run but keeps the world: dropping it would evict the checkers' data from the
     /// caches.
     fn stop(&mut self) -> Recorded {
-        let (steps, events) = self.world.counts();
         let simulated = self.world.now().since(self.began);
         let hash = self.world.trace_hash();
         self.history.ended = self.world.now();
@@ -244,7 +250,8 @@ impl Benchmark {
             name: self.name.clone(),
             simulated,
             operations: self.succeeded,
-            counts: (steps - self.counts.0, events - self.counts.1),
+            inputs: self.world.shared.steps - self.inputs,
+            events: self.world.shared.testbed.kernel.scheduled() - self.events,
             cpu: thread_cpu_time().saturating_sub(self.cpu),
             checking: Duration::ZERO,
             hash,
@@ -300,7 +307,7 @@ mod tests {
         assert_eq!((one.hash, one.operations), (other.hash, other.operations));
         assert_eq!(paced(1, Duration::from_secs(1), 100).operations, 100);
         let idle = idle(1, Duration::from_secs(10));
-        assert!((500..1_200).contains(&idle.counts.1), "{idle:?}");
+        assert!((500..1_200).contains(&idle.events), "{idle:?}");
         let witness = witness(1, 400);
         assert!(witness.operations >= 400 && !witness.checking.is_zero(), "{witness:?}");
         assert_eq!(table(&[one, idle, witness]).lines().count(), 4);

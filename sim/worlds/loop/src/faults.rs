@@ -41,13 +41,18 @@ impl Shared {
         if self.class_cuts.is_empty() {
             return false;
         }
-        let cut = self.index_of(index, to).zip(class_of(kind));
-        let cut = cut.map(|(there, class)| (host_of(index), host_of(there), class));
-        let Some((from, to, _)) = cut.filter(|cut| self.class_cuts.contains(cut)) else {
+        let Some((peer, class)) = self.index_of(index, to).zip(class_of(kind)) else {
             return false;
         };
-        self.testbed.kernel.count_on_link(from, to, FaultEffect::MessageLost);
-        true
+        let is_cut = self.class_cuts.contains(&(host_of(index), host_of(peer), class));
+        if is_cut {
+            self.testbed.kernel.count_on_link(
+                host_of(index),
+                host_of(peer),
+                FaultEffect::MessageLost,
+            );
+        }
+        is_cut
     }
 
     /// Counts a raft message toward a member's crash point. If the message triggers the crash,

@@ -183,7 +183,8 @@ impl Shared {
 
     /// Where the member `id` runs, or last ran, in the cluster of the member `asker`.
     fn index_of(&self, asker: MemberIndex, id: MemberId) -> Option<MemberIndex> {
-        let expected = Some((id, self.hosts[asker].identity?.1));
+        let (_, cluster) = self.hosts[asker].identity?;
+        let expected = Some((id, cluster));
         let running = self.hosts.index_where(|it| it.runs_member && it.identity == expected);
         running.or_else(|| self.hosts.index_where(|host| host.identity == expected))
     }
@@ -257,6 +258,7 @@ fn build(script: &Script, seed: u64, forced_wire: Option<Wire>) -> LoopWorld {
 }
 
 /// All capabilities of the loop world. Some need a Cargo feature or a wrapper.
+/// [`CARRIED_CAPABILITIES`] relies on the order of the first two.
 pub const CAPABILITIES: &[Capability] =
     with_kernel_capabilities![Apps, ExactLatency, Internals, MessageClasses, PlantedDefects];
 
@@ -306,8 +308,12 @@ impl LoopWorld {
             payloads: Interner::default(),
             steps: 0,
         };
-        let (unknown_defect, processes, outside) = Default::default();
-        LoopWorld { unknown_defect, shared, processes, outside }
+        LoopWorld {
+            unknown_defect: None,
+            shared,
+            processes: Vec::new(),
+            outside: Outside::default(),
+        }
     }
 
     /// A world with a cluster of `size` founding members, all started.
@@ -340,11 +346,6 @@ impl LoopWorld {
         ];
         let flags = flags.map(|(name, value)| (name.to_owned(), value)).to_vec();
         Launch { flags, ..Launch::default() }
-    }
-
-    /// How many inputs members took, and how many events were scheduled.
-    pub fn counts(&self) -> (u64, u64) {
-        (self.shared.steps, self.shared.testbed.kernel.scheduled())
     }
 
     /// Records the states of all running members.

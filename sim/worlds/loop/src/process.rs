@@ -21,15 +21,21 @@ pub(super) enum Process {
     Tool(Result<(), Exit>),
 }
 
-/// Reads a member's flags. On failure, returns the process's exit status and log lines.
-pub(super) fn parse(given: &[(String, String)]) -> Result<Config, (Exit, Vec<LogLine>)> {
+/// How a process ends before it opens its data directory.
+pub(super) struct FailedStart {
+    pub exit: Exit,
+    lines: Vec<LogLine>,
+}
+
+/// Reads a member's flags.
+pub(super) fn parse(given: &[(String, String)]) -> Result<Config, FailedStart> {
     flags::parse(given).map_err(|error| {
         let mut lines = error.lines();
         if lines.is_empty() {
             // A real process prints this error directly, because its logger does not exist yet.
             lines.push(LogLine::fatal(&*error.text));
         }
-        (Exit { code: error.exit_code.into(), reason: error.text }, lines)
+        FailedStart { exit: Exit { code: error.exit_code.into(), reason: error.text }, lines }
     })
 }
 
@@ -78,7 +84,7 @@ impl LoopWorld {
                 self.processes[index] = Some(Process::Detcd(Box::new(Detcd::new(index, config))));
                 self.handle(index, Event::Task(Task::Boot));
             }
-            Err((exit, lines)) => {
+            Err(FailedStart { exit, lines }) => {
                 for line in lines {
                     self.shared.log(index, line);
                 }
@@ -89,11 +95,7 @@ impl LoopWorld {
     }
 
     /// Binds a starting member's ports. Clients find it at its host's address, whatever its flags.
-    fn listen(
-        &mut self,
-        index: MemberIndex,
-        config: Config,
-    ) -> Result<Config, (Exit, Vec<LogLine>)> {
+    fn listen(&mut self, index: MemberIndex, config: Config) -> Result<Config, FailedStart> {
         for line in flags::warnings(&config) {
             self.shared.log(index, line);
         }
@@ -102,7 +104,7 @@ impl LoopWorld {
             if self.shared.testbed.kernel.listen(host_of(index), &address, port).is_err() {
                 let reason = format!("listen tcp {address}: bind: address already in use");
                 let line = LogLine::fatal("discovery failed").with("error", &*reason);
-                return Err((Exit { code: 1, reason }, vec![line]));
+                return Err(FailedStart { exit: Exit { code: 1, reason }, lines: vec![line] });
             }
         }
         self.shared.log(index, config.startup_line());

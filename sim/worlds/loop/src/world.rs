@@ -1,6 +1,6 @@
 //! Implements the traits through which the runner drives the loop world.
 
-use detsim_hosts::{CLIENTS, Event, OnKernel, Testbed};
+use detsim_hosts::{CLIENTS, Event, OnKernel, Testbed, member_on};
 use detsim_kernel::HostId;
 use detsim_language::fault::Fault;
 use detsim_record::{Evidence, Internals, MemberIndex, MemberName};
@@ -24,12 +24,13 @@ impl OnKernel for LoopWorld {
     #[inline]
     fn dispatch(&mut self, host: HostId, event: Event) {
         if host != CLIENTS {
-            return self.handle(MemberIndex(host.0 - 1), event);
+            return self.handle(member_on(host), event);
         }
         if let Some(socket) = self.outside.socket_of(&event) {
             return self.handle_outside(socket, event);
         }
         if let Some((member, unreadable)) = self.shared.testbed.dispatch_to_clients(event) {
+            // A member that sends bytes which a client cannot decode has a bug.
             assert!(self.detcd(member).is_some(), "before its end: {unreadable}");
             self.panicked(member, unreadable.to_string());
         }
@@ -95,6 +96,7 @@ impl Hosts for LoopWorld {
         let detcd = self.detcd(member);
         let running = detcd.and_then(|detcd| detcd.member());
         let raft = running.and_then(raft_view);
+        // As in etcd's Status response, the numbers are 0 while they are not known.
         MemberStatus {
             is_sending_snapshot: false,
             running: detcd.is_some(),

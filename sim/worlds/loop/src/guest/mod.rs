@@ -152,7 +152,7 @@ impl Detcd {
                 self.typed.closed(&mut world.testbed.kernel, socket, &mut self.node.core);
             }
             Event::Accepted(_) | Event::Writable(_) | Event::Bytes(..) | Event::Closed(..) => {
-                self.sockets.handle(world, event, (&mut self.node, &mut self.typed), now);
+                self.sockets.handle(world, event, &mut self.node, &mut self.typed, now);
             }
             Event::Deadline => {}
             Event::Task(Task::Boot) => self.workers.run(world, Job::Open, &mut self.node),
@@ -214,7 +214,7 @@ impl Detcd {
         let host = host_of(self.index);
         match action {
             NodeAction::Connect { connection, host: name, port, .. } => {
-                self.sockets.connect(&mut world.testbed.kernel, host, connection, (&name, &port));
+                self.sockets.connect(&mut world.testbed.kernel, host, connection, &name, &port);
             }
             NodeAction::Close(connection) => {
                 self.sockets.close(&mut world.testbed.kernel, connection)
@@ -250,7 +250,7 @@ impl Detcd {
             NodeAction::Ready => {
                 self.is_ready = true;
                 world.observer.ready(world.now(), self.index);
-                self.sockets.serve_backlog(world, (&mut self.node, &mut self.typed), now);
+                self.sockets.serve_backlog(world, &mut self.node, &mut self.typed, now);
             }
             NodeAction::Trace(_) => {}
         }

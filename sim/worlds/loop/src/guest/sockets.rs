@@ -7,8 +7,7 @@ use bytes::BytesMut;
 use detcd::member::io::Credentials;
 use detcd::time::Now;
 use detcd_wire::client::{MetricsRequest, PortRole};
-use detcd_wire::node::PEER_KEEP_ALIVE;
-use detcd_wire::node::{EOF, Node, Port};
+use detcd_wire::node::{EOF, Node, PEER_KEEP_ALIVE, Port};
 use detsim_hosts::{Event, Kernel};
 use detsim_kernel::HostId;
 use detsim_kernel::net::{CloseReason, SocketId, Timeouts};
@@ -57,14 +56,19 @@ impl Sockets {
         self.clients.get(&number).copied()
     }
 
-    /// Dials a peer.
-    pub fn connect(&mut self, kernel: &mut Kernel, host: HostId, number: u32, to: (&str, &str)) {
-        let address = match to {
-            ("localhost", port) => ["127.0.0.1:", port].concat(),
-            (name, port) if name.contains(':') && !name.starts_with('[') => {
-                format!("[{name}]:{port}")
-            }
-            (name, port) => [name, ":", port].concat(),
+    /// Dials the peer at `name` and `port` from `host`, for the node's connection `number`.
+    pub fn connect(
+        &mut self,
+        kernel: &mut Kernel,
+        host: HostId,
+        number: u32,
+        name: &str,
+        port: &str,
+    ) {
+        let address = match name {
+            "localhost" => format!("127.0.0.1:{port}"),
+            _ if name.contains(':') && !name.starts_with('[') => format!("[{name}]:{port}"),
+            _ => format!("{name}:{port}"),
         };
         let id = kernel.connect(host, address, number);
         kernel.set_timeouts(id, Timeouts::probing(PEER_KEEP_ALIVE));
@@ -83,7 +87,8 @@ impl Sockets {
         &mut self,
         world: &mut Shared,
         event: Event,
-        (node, typed): (&mut Node, &mut TypedClients),
+        node: &mut Node,
+        typed: &mut TypedClients,
         now: Now,
     ) {
         let kernel = &mut world.testbed.kernel;
@@ -100,7 +105,7 @@ impl Sockets {
             }
             (Event::Accepted(_), _) => {
                 self.backlog.insert(id, BytesMut::new());
-                self.serve_backlog(world, (node, typed), now);
+                self.serve_backlog(world, node, typed, now);
             }
             (Event::Bytes(_, bytes), CLIENT_PORT) => {
                 self.backlog.get_mut(&id).expect("it waits").extend_from_slice(&bytes);
@@ -137,7 +142,8 @@ impl Sockets {
     pub fn serve_backlog(
         &mut self,
         world: &mut Shared,
-        (node, typed): (&mut Node, &mut TypedClients),
+        node: &mut Node,
+        typed: &mut TypedClients,
         now: Now,
     ) {
         let port = Port::Clients(PortRole::All);

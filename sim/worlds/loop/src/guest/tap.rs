@@ -47,8 +47,10 @@ impl Tap<'_> {
         if crash == Some(Side::Before) || self.world.drops_class(index, to, kind) {
             return;
         }
-        let is_typed = self.world.options.wire == Wire::Messages;
-        let stream = is_typed.then(|| self.wire.peers.bypass_to(to, kind, node.now)).flatten();
+        let stream = match self.world.options.wire {
+            Wire::Messages => self.wire.peers.bypass_to(to, kind, node.now),
+            Wire::Bytes => None,
+        };
         let kernel = &mut self.world.testbed.kernel;
         let socket = stream.and_then(|number| self.sockets.id(number));
         // Without room in the window, the production transport queues the message or drops it.
@@ -102,6 +104,7 @@ impl Transport for Tap<'_> {
     }
 
     fn on_disk_event(&mut self, event: DiskEvent, node: &mut Context<'_>) {
+        // A snapshot is the only message that the disk sends.
         if let DiskEvent::Send { to, message, .. } = &event {
             let index = self.probe.index;
             let kind = message.kind();

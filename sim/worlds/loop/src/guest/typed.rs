@@ -109,9 +109,10 @@ impl TypedClients {
 
     /// Sends an output that is addressed to clients, unless they have left.
     pub fn send(&mut self, kernel: &mut Kernel, output: Output) {
+        // `receive` made these IDs from operation IDs, so they fit.
         let op_of = |id: u64| OpId(id as u32);
         let code =
-            |error: Option<&CallError>| error.map_or(Code::Ok, |it| it.code_for(self.compat));
+            |error: Option<&CallError>| error.map_or(Code::Ok, |error| error.code_for(self.compat));
         let (op, frame) = match output {
             Output::Broadcast(all) => {
                 for item in all.into_items() {

@@ -10,6 +10,7 @@ use detcd::member::DiskImage;
 use detcd::report::LogLine;
 use detcd::storage::backend::{Failure, Layout, LogStore};
 use detcd::storage::disk::Disk;
+use detcd::storage::wal::REPAIRED;
 use detcd::time::Now;
 use detcd_wire::node::Node;
 use detsim_hosts::disk::VirtualDisk;
@@ -19,9 +20,7 @@ use detsim_record::{DiskTransition, FileStats, Held, MemberIndex, Time};
 use super::super::Shared;
 use super::super::observer::{Transitions, WorkerCounts};
 
-/// The message that storage logs after truncating a torn log tail.
-const REPAIRED: &str = "repaired WAL";
-
+/// The work that a worker does on the disk.
 #[derive(Debug)]
 pub(super) enum Job {
     Open,
@@ -37,8 +36,11 @@ enum WorkerState {
     Idle,
     /// The job waits for a hung disk.
     Hung(Job),
-    /// The directory's content, and the corruption in its database, which opening may not notice.
-    Opening(Box<(DiskImage, Vec<String>)>),
+    Opening {
+        image: Box<DiskImage>,
+        /// The corruption in the database, which opening may not notice.
+        damage: Vec<String>,
+    },
     Log(LogDone),
     Database(DatabaseDone),
     Closing,
@@ -50,8 +52,10 @@ pub(super) struct Workers {
     index: MemberIndex,
     log: Option<LogStore>,
     database: Option<DatabaseWorker>,
-    /// The state of each worker, indexed by `Lane`, with the virtual time at which its job began.
-    states: [(WorkerState, Time); 2],
+    /// The state of each worker, indexed by `Lane`.
+    states: [WorkerState; 2],
+    /// The virtual time at which the job of each worker began.
+    began: [Time; 2],
     transitions: Transitions,
     /// The files left after the last purge.
     pub files: FileStats,
@@ -67,7 +71,7 @@ impl Workers {
 
     /// Whether a lane's job waits for a hung disk.
     pub fn waits(&self, lane: Lane) -> bool {
-        matches!(self.states[lane as usize].0, WorkerState::Hung(_))
+        matches!(self.states[lane as usize], WorkerState::Hung(_))
     }
 
     /// The workers' open transfers and temporary files, and their counters.
@@ -76,7 +80,7 @@ impl Workers {
         let is_kept = |name: &&String| {
             *name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
         };
-        let names = world.disk(self.index).names(&world.testbed.hosts[self.index].dirs.1);
+        let names = self.snap_files(world);
         let temporary_files = (names.len() - names.iter().filter(is_kept).count()) as u64;
         let held = Held { pins: pins as u64, receipts: receipts as u64, temporary_files };
         WorkerCounts { files: self.files, held, abandoned_transfers: self.abandoned_transfers }
@@ -86,7 +90,7 @@ impl Workers {
     pub fn resume(&mut self, world: &mut Shared, node: &mut Node) {
         for lane in [Lane::Log, Lane::Database] {
             if self.waits(lane)
-                && let (WorkerState::Hung(job), _) = std::mem::take(&mut self.states[lane as usize])
+                && let WorkerState::Hung(job) = std::mem::take(&mut self.states[lane as usize])
             {
                 self.run(world, job, node);
             }
@@ -97,12 +101,11 @@ impl Workers {
     pub fn run(&mut self, world: &mut Shared, job: Job, node: &mut Node) {
         let lane = if matches!(job, Job::Database(_)) { Lane::Database } else { Lane::Log };
         let host = host_of(self.index);
-        let began = world.now();
         if node.core.exit().is_some() {
             return;
         }
         if !world.testbed.kernel.begin_io(host, lane as usize) {
-            self.states[lane as usize] = (WorkerState::Hung(job), began);
+            self.states[lane as usize] = WorkerState::Hung(job);
             return;
         }
         let state = match job {
@@ -127,22 +130,21 @@ impl Workers {
                 Err(error) => return node.core.log_closed(Err(error)),
             },
         };
-        self.states[lane as usize] = (state, began);
+        self.states[lane as usize] = state;
+        self.began[lane as usize] = world.now();
         world.testbed.kernel.end_io(host, lane as usize);
     }
 
     /// Gives the node the result of a job whose disk operations are complete.
     pub fn finish(&mut self, world: &mut Shared, lane: usize, node: &mut Node, now: Now) {
-        let (state, began) = std::mem::take(&mut self.states[lane]);
-        let took = world.now().since(began);
-        match state {
+        let took = world.now().since(self.began[lane]);
+        match std::mem::take(&mut self.states[lane]) {
             WorkerState::Log(done) => node.log_done(Ok(done), took),
             WorkerState::Database(done) => node.database_done(Ok(done), took),
             WorkerState::Closing => node.core.log_closed(Ok(())),
-            WorkerState::Opening(opened) => {
-                let (image, damage) = *opened;
+            WorkerState::Opening { image, damage } => {
                 self.observe_start(world, &image, damage, node);
-                node.opened(Ok(image), world.entropy(self.index), now);
+                node.opened(Ok(*image), world.entropy(self.index), now);
             }
             WorkerState::Idle | WorkerState::Hung(_) => unreachable!("the lane had a job"),
         }
@@ -152,13 +154,13 @@ impl Workers {
         let config = node.core.config();
         let disk = world.disk(self.index);
         let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
-        // A database that cannot be opened at all is rejected below.
-        let has_database = disk.names(&snap_dir).iter().any(|name| name == "db");
         let engine = world.options.engine;
-        // Check a copy of the disk, so that the check takes no simulated time.
-        let damage = has_database
-            .then(|| engine.check(&disk.fork(0), &format!("{snap_dir}/db")).ok())
-            .flatten();
+        let mut damage = Vec::new();
+        if disk.names(&snap_dir).iter().any(|name| name == "db") {
+            // Check a copy of the disk, so that the check takes no simulated time. If the check
+            // cannot open the database, the member fails to open it below.
+            damage = engine.check(&disk.fork(0), &format!("{snap_dir}/db")).unwrap_or_default();
+        }
         world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
         let wal = world.options.wal;
         let files: Arc<dyn Disk> = Arc::new(disk);
@@ -177,7 +179,7 @@ impl Workers {
         for entry in opened.image.log.iter_mut().flat_map(|log| &mut log.entries) {
             world.payloads.intern(&mut entry.data);
         }
-        Ok(WorkerState::Opening(Box::new((opened.image, damage.unwrap_or_default()))))
+        Ok(WorkerState::Opening { image: Box::new(opened.image), damage })
     }
 
     /// Tells the observer what a starting process has found on its disk.
@@ -188,8 +190,11 @@ impl Workers {
         damage: Vec<String>,
         node: &Node,
     ) {
+        // A new database has no index. If the row is malformed, the member refuses to start.
         let index = image.database.consistent_index().ok().flatten().unwrap_or(0);
-        if let Some(log) = image.log.as_ref().filter(|_| node.core.config().force_new_cluster) {
+        if let Some(log) = &image.log
+            && node.core.config().force_new_cluster
+        {
             let kept = log.hard_state.commit.max(index);
             world.observer.forced(world.now(), self.index, kept);
         }
@@ -202,7 +207,7 @@ impl Workers {
         let log = self.log.as_mut().expect("a process opens its log before it writes");
         let done = log.perform(job)?;
         let lines = log.take_lines();
-        self.observe_job(world, (Lane::Log, name), changes, lines);
+        self.observe_job(world, Lane::Log, name, changes, lines);
         if matches!(done, LogDone::Purged) {
             self.count_logs(&world.disk(self.index), &world.testbed.hosts[self.index].dirs);
         }
@@ -220,9 +225,9 @@ impl Workers {
         let worker = self.database.as_mut().expect("a process opens its database before it writes");
         let done = worker.perform(job)?;
         let lines = worker.take_lines();
-        self.observe_job(world, (Lane::Database, name), changes, lines);
+        self.observe_job(world, Lane::Database, name, changes, lines);
         if matches!(done, DatabaseDone::Purged) {
-            let names = world.disk(self.index).names(&world.testbed.hosts[self.index].dirs.1);
+            let names = self.snap_files(world);
             let received =
                 indexes(&names, ".snap.db").filter(|index| *index < self.newest_snapshot);
             self.files.received = received.count() as u64;
@@ -231,6 +236,13 @@ impl Workers {
         Ok(WorkerState::Database(done))
     }
 
+    /// The names in the member's snapshot directory.
+    fn snap_files(&self, world: &Shared) -> Vec<String> {
+        let (_, snap_dir) = &world.testbed.hosts[self.index].dirs;
+        world.disk(self.index).names(snap_dir)
+    }
+
+    /// The number of writes, syncs and metadata operations on the member's disk so far.
     fn changes(&self, world: &Shared) -> u64 {
         world.testbed.kernel.disk(host_of(self.index)).changes()
     }
@@ -239,7 +251,8 @@ impl Workers {
     fn observe_job(
         &mut self,
         world: &mut Shared,
-        (lane, name): (Lane, &'static str),
+        lane: Lane,
+        name: &'static str,
         changes: u64,
         lines: Vec<LogLine>,
     ) {

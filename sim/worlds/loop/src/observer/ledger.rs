@@ -21,6 +21,14 @@ use super::{Log, Seen};
 /// request of the current round, and sends fewer than this per round.
 const REQUESTS_MAX: usize = 32;
 
+/// A pending request for a read index.
+#[derive(Debug)]
+struct ReadRequest {
+    context: u64,
+    /// The cluster's commit index when the request was made. The answer must not be below it.
+    commit_floor: u64,
+}
+
 /// The tracked state of one host's process.
 #[derive(Debug, Default)]
 struct Watched {
@@ -35,8 +43,7 @@ struct Watched {
     is_damaged: bool,
     /// Events that describe the state found at startup, until they are recorded.
     found: Vec<RaftEvent>,
-    /// Pending read index requests: their context, and the cluster's commit index at the time.
-    requested: Vec<(u64, u64)>,
+    requested: Vec<ReadRequest>,
     /// The last recorded read index, and the cluster's commit index when it was requested.
     read: (u64, u64),
     /// The previous state, kept when a process finds no log, as with a `--wal-dir` that is not
@@ -91,8 +98,8 @@ impl Ledger {
         // If the last process found no log and created none, compare with the state before that
         // process.
         let own = self.at(member);
-        if let Some(before_missing_log) =
-            own.before_missing_log.take().filter(|_| own.metadata.is_empty())
+        if let Some(before_missing_log) = own.before_missing_log.take()
+            && own.metadata.is_empty()
         {
             *own = Watched {
                 is_damaged: own.is_damaged || before_missing_log.is_damaged,
@@ -114,6 +121,7 @@ impl Ledger {
                 watched.found.push(resumed(&old.log, &log, snapshot));
             }
             watched.metadata.clone_from(&image.metadata);
+            // Corruption that a fault has caused is not the member's.
             if watched.is_damaged {
                 damage.clear();
             }
@@ -199,16 +207,16 @@ impl Ledger {
         if requested.len() == REQUESTS_MAX {
             requested.remove(0);
         }
-        requested.push((context, commit_floor));
+        requested.push(ReadRequest { context, commit_floor });
     }
 
     /// A member is given a read index.
     pub fn read_confirmed(&mut self, seen: Seen, context: u64, index: u64) {
         let watched = self.at(seen.member);
-        let Some(at) = watched.requested.iter().rposition(|(asked, _)| *asked == context) else {
+        let Some(at) = watched.requested.iter().rposition(|asked| asked.context == context) else {
             return;
         };
-        let (_, commit_floor) = watched.requested[at];
+        let commit_floor = watched.requested[at].commit_floor;
         watched.requested.drain(..=at);
         if watched.read != (index, commit_floor) {
             watched.read = (index, commit_floor);

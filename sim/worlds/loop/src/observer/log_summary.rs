@@ -32,9 +32,9 @@ impl LogSummary {
 
     /// The runs and last index of the prefix before the entries of `term`.
     pub fn before_term(&self, term: u64) -> (Vec<(u64, u64)>, u64) {
-        let own = self.runs.iter().position(|(_, run_term)| *run_term >= term);
-        let runs = &self.runs[..own.unwrap_or(self.runs.len())];
-        (runs.to_vec(), own.map_or(self.last, |own| self.runs[own].0 - 1))
+        let earlier = self.runs.iter().take_while(|(_, run_term)| *run_term < term).count();
+        let last = self.runs.get(earlier).map_or(self.last, |(first, _)| first - 1);
+        (self.runs[..earlier].to_vec(), last)
     }
 
     /// The last index of the common prefix of two logs.
@@ -195,8 +195,9 @@ pub struct WatchedLog {
     durable: LogSummary,
     /// Writes that are not yet durable, in order.
     pending: VecDeque<WriteSummary>,
-    /// Term and vote, as last staged and as durable.
-    staged_vote: (u64, u64),
+    /// The term in the last hard state that was staged.
+    staged_term: u64,
+    /// The term and the vote in the last durable hard state.
     durable_vote: (u64, u64),
     /// The last index that was applied.
     pub applied: u64,
@@ -217,7 +218,7 @@ impl WatchedLog {
         log.durable.append(&summary);
         log.staged = log.durable.clone();
         log.durable_vote = (image.hard_state.term, image.hard_state.vote);
-        log.staged_vote = log.durable_vote;
+        log.staged_term = image.hard_state.term;
         log.record_runs(0);
         log
     }
@@ -254,8 +255,10 @@ impl WatchedLog {
     fn write(&mut self, number: LogNumber, write: &LogWrite) {
         let (entries, hard_state) = write.content();
         let mut summary = WriteSummary::of(number, entries);
-        summary.vote = hard_state.map(|state| (state.term, state.vote));
-        self.staged_vote = summary.vote.unwrap_or(self.staged_vote);
+        if let Some(state) = hard_state {
+            summary.vote = Some((state.term, state.vote));
+            self.staged_term = state.term;
+        }
         if summary.last != 0 {
             let last = self.staged.last;
             if summary.first <= last {
@@ -289,7 +292,7 @@ impl WatchedLog {
     fn record_runs(&mut self, from: usize) {
         for at in from..self.staged.runs.len() {
             let (first, term) = self.staged.runs[at];
-            let before = if at == 0 { 0 } else { self.staged.runs[at - 1].1 };
+            let before = self.staged.runs[..at].last().map_or(0, |(_, term)| *term);
             self.unreported.push(Written::Run { first, term, before });
         }
     }
@@ -314,7 +317,7 @@ impl WatchedLog {
 
     /// The last staged term.
     pub fn staged_term(&self) -> u64 {
-        self.staged_vote.0
+        self.staged_term
     }
 
     /// The index and term of the last durable entry that no staged write replaces.

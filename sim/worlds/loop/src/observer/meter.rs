@@ -13,6 +13,9 @@ use detcd::member::RaftView;
 use detcd::member::io::{Input, Output, StreamItem, StreamKind};
 use detsim_record::Time;
 
+/// The least time between two measurements of a process. A shorter one would enlarge the record.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A flow-controlled response stream.
 #[derive(Debug, Default)]
 struct Flow {
@@ -133,6 +136,7 @@ impl Meter {
         Some(flow)
     }
 
+    /// Charges a response to its stream, and counts the watcher that it creates or cancels.
     fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64) {
         if let Some(flow) = self.charge(id, bytes)
             && let StreamItem::Watch(response) = item
@@ -153,10 +157,10 @@ impl Meter {
         }
     }
 
-    /// Returns true, and notes the time, if at least a second has passed since the last
+    /// Returns true, and notes the time, if `MEASUREMENT_INTERVAL` has passed since the last
     /// measurement.
     pub fn start_measurement(&mut self, now: Time) -> bool {
-        let is_due = self.measured_at.is_none_or(|at| now.since(at) >= Duration::from_secs(1));
+        let is_due = self.measured_at.is_none_or(|at| now.since(at) >= MEASUREMENT_INTERVAL);
         if is_due {
             self.measured_at = Some(now);
         }

@@ -113,7 +113,7 @@ impl Observer {
         let ids = |members: &[MemberId]| members.iter().map(|member| member.0).collect();
         match note {
             Note::Applied { entry, revision, digest } => {
-                self.applied(seen, (entry.index, entry.term), (*revision, *digest));
+                self.applied(seen, entry.index, entry.term, *revision, *digest);
                 self.commit(seen, entry.index - 1, member);
                 self.commit_entry(seen, entry);
             }
@@ -124,8 +124,8 @@ impl Observer {
                     learners: ids(learners),
                 };
                 self.ledger.record(seen, loaded);
-                self.founded(seen, (*index, *term), voters);
-                self.applied(seen, (*index, *term), (*revision, *digest));
+                self.founded(seen, *index, *term, voters);
+                self.applied(seen, *index, *term, *revision, *digest);
                 self.commit(seen, *index, member);
             }
             Note::Configured { index, voters, learners } => {
@@ -146,7 +146,7 @@ impl Observer {
 
     /// Synthesizes the entries that added a restored cluster's founders, from the configuration
     /// that its first member loads. These entries cannot be read from any member's log.
-    fn founded(&mut self, seen: Seen, (index, term): (u64, u64), voters: &[MemberId]) {
+    fn founded(&mut self, seen: Seen, index: u64, term: u64, voters: &[MemberId]) {
         let is_new = seen.generation > 0 && !self.committed.contains_key(&seen.log());
         if !is_new || index != voters.len() as u64 {
             return;
@@ -193,7 +193,7 @@ impl Observer {
     }
 
     /// Records that a member's state includes all entries up to `index`.
-    fn applied(&mut self, seen: Seen, (index, term): (u64, u64), (revision, digest): (i64, u64)) {
+    fn applied(&mut self, seen: Seen, index: u64, term: u64, revision: i64, digest: u64) {
         self.internals.applied.push(Applied {
             at: seen.at,
             cluster: seen.cluster.0,
@@ -248,6 +248,7 @@ impl Observer {
             EntryKind::Normal => decode_normal(&entry.data),
             EntryKind::ConfChange => decode_conf_change(&entry.data),
         };
+        // An entry with the ID 0 belongs to no request.
         let op = self.proposed.remove(&(log, decoded.id)).filter(|_| decoded.id != 0);
         let command = match (decoded.command, op) {
             // No client requested the revocation, so the leader expired the lease.
@@ -348,7 +349,8 @@ impl Observer {
         *member.entry_in(&mut self.internals.identities) = identity.0;
     }
 
-    /// Records a member's state in full. Returns its number of keys.
+    /// Records a member's state in full. Returns its number of keys. A member that has no store yet,
+    /// or cannot read it, gives no sample.
     pub fn sample(&mut self, seen: Seen, member: &Member) -> u64 {
         let Some((view, raft)) = member.view().zip(raft_view(member)) else { return 0 };
         // In etcd's API, the range from `\0` to `\0` means all keys.
@@ -360,8 +362,10 @@ impl Observer {
         let count = keys.len() as u64;
         // Members are sampled one after another, so share the previous sample's keys if they are
         // equal.
-        let same = self.internals.samples.last().filter(|last| *last.keys == keys);
-        let keys = same.map_or_else(|| keys.into(), |last| last.keys.clone());
+        let keys = match self.internals.samples.last() {
+            Some(last) if *last.keys == keys => last.keys.clone(),
+            _ => keys.into(),
+        };
         self.internals.samples.push(Sample {
             at: seen.at,
             cluster: seen.cluster.0,

@@ -25,8 +25,7 @@ const SAMPLE_INTERVAL: u64 = 1_024;
 /// A member has exceeded the limit on work in one step.
 #[derive(Debug, Error)]
 #[error(
-    "detcd did too much work while handling one input: {0} units, over the limit of \
-         {STEP_BUDGET}"
+    "detcd did too much work while handling one input: {0} units, over the limit of {STEP_BUDGET}"
 )]
 pub struct Overrun(u64);
 
@@ -126,13 +125,13 @@ impl Probe {
     #[inline]
     fn identify(&mut self, world: &mut Shared, member: &Member) {
         if self.identity.is_none()
-            && let Some(identity) = member.id().zip(member.cluster_id())
+            && let Some(identity @ (id, _)) = member.id().zip(member.cluster_id())
         {
             self.identity = Some(identity);
             let host = &mut world.hosts[self.index];
             host.identity = Some(identity);
             host.runs_member = true;
-            world.observer.identified(self.index, identity.0);
+            world.observer.identified(self.index, id);
             let at = world.now();
             world.observer.internals.flags.push(ProcessFlags { at, ..self.flags });
         }

@@ -40,8 +40,8 @@ pub struct ChannelOptions {
     /// The names of the members that the channel may dial. If the list is empty, as by default, it
     /// may dial any member that was started.
     pub members: Vec<String>,
-    /// How long a call waits for its response, or a stream for its response headers. By default 5
-    /// s.
+    /// How long a call waits for its response, or a stream for its response headers. The default is
+    /// five seconds.
     pub timeout: Duration,
 }
 
@@ -62,7 +62,13 @@ struct Dialer<F> {
     /// Returns the names of the members that have been started.
     started: F,
     /// Locked during a dial, so that concurrent calls wait for the same connection.
-    state: Mutex<(Stream, Option<Connection>)>,
+    state: Mutex<DialerState>,
+}
+
+struct DialerState {
+    /// The stream that chooses the member to dial.
+    random: Stream,
+    connection: Option<Connection>,
 }
 
 /// A channel that has no connection yet.
@@ -71,7 +77,11 @@ pub fn open<R: Runtime>(
     random: Stream,
     started: impl Fn() -> Vec<String> + Send + Sync + 'static,
 ) -> Channel {
-    let dialer = Arc::new(Dialer { options, started, state: Mutex::new((random, None)) });
+    let dialer = Arc::new(Dialer {
+        options,
+        started,
+        state: Mutex::new(DialerState { random, connection: None }),
+    });
     Channel::new(service_fn(move |request| {
         let dialer = Arc::clone(&dialer);
         async move { dialer.call::<R>(request).await.map_err(BoxError::from) }
@@ -89,8 +99,7 @@ impl<F: Fn() -> Vec<String>> Dialer<F> {
         // Drop the connection, so that the next call dials anew. If the lock is taken, another call
         // is dialing already.
         if let Ok(mut state) = self.state.try_lock() {
-            let (_, connection) = &mut *state;
-            *connection = None;
+            state.connection = None;
         }
         Err(Status::deadline_exceeded(format!("no answer within {timeout:?}")))
     }
@@ -105,13 +114,15 @@ impl<F: Fn() -> Vec<String>> Dialer<F> {
     }
 
     async fn connection<R: Runtime>(&self) -> Result<Connection, Status> {
-        let (random, current) = &mut *self.state.lock().await;
-        if let Some(open) = current.as_ref().filter(|it| !it.sender.is_closed()) {
+        let DialerState { random, connection } = &mut *self.state.lock().await;
+        if let Some(open) = connection
+            && !open.sender.is_closed()
+        {
             return Ok(open.clone());
         }
         let member = self.choose_member(random)?;
         let sender = dial::<R>(&member).await.map_err(|error| unavailable(&member, &*error))?;
-        Ok(current.insert(Connection { member, sender }).clone())
+        Ok(connection.insert(Connection { member, sender }).clone())
     }
 
     /// Chooses at random among the configured members, or among all started members if none is
@@ -126,7 +137,8 @@ impl<F: Fn() -> Vec<String>> Dialer<F> {
         };
         if !started.contains(member) {
             let what = format!(
-                "the scenario has started no member named `{member}`: check `ChannelOptions::members`"
+                "the scenario has started no member named `{member}`: check \
+                 `ChannelOptions::members`"
             );
             return Err(Status::unavailable(what));
         }

@@ -10,6 +10,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::relay::Dial;
 
+/// One direction of a connection.
 #[derive(Debug)]
 struct Pipe {
     /// The receiving socket.
@@ -21,6 +22,7 @@ struct Pipe {
     rest: Vec<Cargo>,
 }
 
+/// The pipes between all hosts of the cluster.
 #[derive(Debug, Default)]
 pub struct Pipes {
     /// Each host's name and the queue of dial requests for its relay task, by `HostId`.
@@ -74,9 +76,9 @@ impl Pipes {
         let Parcel { link: (from, to), socket, .. } = parcel;
         let pipe = self.opened;
         let (sender, bytes) = unbounded_channel();
-        // A host that the application has crashed sends nothing.
         let (_, dials) = &self.hosts[from.0];
         let (host, _) = &self.hosts[to.0];
+        // The send fails if the application has crashed that host, which then sends nothing.
         let _ = dials.send(Dial { pipe, host: host.clone(), bytes });
         self.open.insert(pipe, Pipe { socket: *socket, sender: Some(sender), rest: Vec::new() });
         self.numbers.insert(*socket, pipe);

@@ -40,6 +40,13 @@ fn invalid(text: String) -> Failure {
     Failure { text, record: None }
 }
 
+/// The result of one seed.
+struct Run {
+    record: RunRecord,
+    /// The lines of the trace, if it was kept.
+    trace: Vec<String>,
+}
+
 type Configure<S> = Box<dyn Fn(&mut <S as Simulator>::Config) + Sync>;
 
 /// A scenario that runs beside an application.
@@ -96,7 +103,7 @@ impl<S: Simulator> Test<S> {
         seed: u64,
         application: impl Fn(&mut S::Sim, &Cluster<S>) + Sync,
     ) -> Result<RunRecord, Failure> {
-        let (record, _) = self.run_once(&self.script()?, seed, &application, |_| {});
+        let Run { record, .. } = self.run_once(&self.script()?, seed, &application, |_| {});
         if record.verdict == Verdict::Passed {
             return Ok(record);
         }
@@ -122,7 +129,7 @@ impl<S: Simulator> Test<S> {
             let [one, other] = [(); 2].map(|()| self.run_once(&script, seed, &application, trace));
             if let Some(difference) = difference(&one, &other) {
                 let text = format!("two runs with seed {seed} differ\n{difference}");
-                return Err(self.failure(text, one.0));
+                return Err(self.failure(text, one.record));
             }
         }
         Ok(())
@@ -154,8 +161,7 @@ impl<S: Simulator> Test<S> {
         self.name.as_deref().unwrap_or("test")
     }
 
-    /// Performs one run on a new thread. Returns its record, and the lines of its trace if
-    /// `prepare` has enabled them.
+    /// Performs one run on a new thread. `prepare` may enable the trace.
     #[allow(clippy::disallowed_methods, reason = "the caller only waits")]
     fn run_once(
         &self,
@@ -163,7 +169,7 @@ impl<S: Simulator> Test<S> {
         seed: u64,
         application: &(impl Fn(&mut S::Sim, &Cluster<S>) + Sync),
         prepare: fn(&mut HostedWorld<S>),
-    ) -> (RunRecord, Vec<String>) {
+    ) -> Run {
         let run = || {
             let mut config = S::config();
             (self.configure)(&mut config);
@@ -173,14 +179,16 @@ impl<S: Simulator> Test<S> {
             application(sim, cluster);
             let mut record = run::run(&Setup { scenario: self.name(), script, seed }, &mut world);
             if record.verdict == Verdict::Passed && !world.is_finished() {
-                let what = "the scenario ended before all clients had returned: let it `run` longer, or give the clients less to do".to_owned();
+                let what = "the scenario ended before all clients had returned: let it `run` \
+                    longer, or give the clients less to do"
+                    .to_owned();
                 let at = world.now();
                 let event = Observed::ApplicationUnfinished;
                 record.execution.deviations.push(Deviation::new(at, event, what));
                 record = detsim::judge(record, &[]);
             }
             record.evidence = world.evidence();
-            (record, world.simulation().expect("it is simulated").trace())
+            Run { record, trace: world.simulation().expect("it is simulated").trace() }
         };
         // No seed may inherit thread-local state from another, such as the keys of hash maps.
         let ran = std::thread::scope(|scope| scope.spawn(run).join());
@@ -208,15 +216,15 @@ impl<S: Simulator> Test<S> {
 
 /// Describes where two runs first differ, in their stories and in their traces. Returns `None` if
 /// the runs are equal.
-fn difference(
-    (one, trace): &(RunRecord, Vec<String>),
-    (other, other_trace): &(RunRecord, Vec<String>),
-) -> Option<String> {
-    if (one.trace_hash, &one.findings) == (other.trace_hash, &other.findings) {
+fn difference(one: &Run, other: &Run) -> Option<String> {
+    if one.record.trace_hash == other.record.trace_hash
+        && one.record.findings == other.record.findings
+    {
         return None;
     }
-    let mut text = story::compare::render([one, other], ["first run", "second run"]);
-    if let Some((number, one, other)) = first_difference(trace, other_trace) {
+    let mut text =
+        story::compare::render([&one.record, &other.record], ["first run", "second run"]);
+    if let Some((number, one, other)) = first_difference(&one.trace, &other.trace) {
         let [one, other] = [one, other].map(|line| line.unwrap_or("nothing: the run had ended"));
         text.push_str(&format!("\nthe traces first differ at event {number}\n  {one}\n  {other}"));
     }

@@ -36,9 +36,9 @@ pub struct HostedWorld<S: Simulator> {
     cluster: Cluster<S>,
     reports: UnboundedReceiver<Report>,
     pipes: Pipes,
-    /// For each connection of the application, its socket in the loop world, and the queue that
-    /// carries responses back to the application.
+    /// The socket in the loop world for each connection of the application.
     sockets: BTreeMap<Link, SocketId>,
+    /// The queue that carries the responses of each such socket back to the application.
     answers: BTreeMap<SocketId, UnboundedSender<Bytes>>,
     /// When the simulator takes its next step.
     due: Time,
@@ -99,9 +99,11 @@ impl<S: Simulator> HostedWorld<S> {
         let stepped = self.simulator.step();
         self.cluster.apply_changes(self.simulator.sim());
         self.due = Time::ZERO.after(self.simulator.elapsed()).max(self.due.after(STEP));
-        let first_failure = stepped.err().filter(|_| !self.has_failed);
-        self.has_failed |= first_failure.is_some();
-        first_failure
+        if self.has_failed {
+            return None;
+        }
+        self.has_failed = stepped.is_err();
+        stepped.err()
     }
 
     /// Handles a report. Returns an event if the runner must see one before the next report.
@@ -122,7 +124,8 @@ impl<S: Simulator> HostedWorld<S> {
                 self.answers.remove(&socket);
                 inner.hang_up(socket);
             }
-            Report::Asked(action) => return (!self.has_failed).then(|| WorldEvent::Asked(action)),
+            Report::Asked(_) if self.has_failed => {}
+            Report::Asked(action) => return Some(WorldEvent::Asked(action)),
         }
         None
     }

@@ -21,7 +21,9 @@ impl Interner {
         }
         match self.0.get(bytes) {
             Some(first) => *bytes = first.clone(),
-            None => _ = self.0.insert(bytes.clone()),
+            None => {
+                self.0.insert(bytes.clone());
+            }
         }
     }
 

@@ -43,7 +43,8 @@ const WARNINGS: &[&str] = &[
     "not-calling",
 ];
 
-/// The rules of the checker `app` that `option warn=` can turn into warnings.
+/// The rules of the checker `app` that `option warn=` can turn into warnings: all its values except
+/// `none`.
 pub const WARNABLE: &[&str] = WARNINGS.split_at(1).1;
 
 /// The options that scripts can set.
@@ -59,7 +60,7 @@ pub const OPTIONS: &[Parameter] = &[
         "bursts",
         ValueType::Duration,
         "the workloads send most requests at multiples of this interval, so that they \
-                  race with each other and share Raft's batches. A measured run ignores it",
+         race with each other and share Raft's batches. A measured run ignores it",
     ),
     switch(
         "measure",
@@ -112,7 +113,7 @@ pub const OPTIONS: &[Parameter] = &[
     switch(
         "exact-flags",
         "members get only the flags of the script. Otherwise detsim adds their names, data \
-                  directories, URLs and `initial-cluster`",
+         directories, URLs and `initial-cluster`",
     ),
     switch(
         "all-endpoints",
@@ -125,27 +126,26 @@ pub const OPTIONS: &[Parameter] = &[
         "client-window",
         ValueType::Size,
         "the flow-control window of a client's stream. A larger window puts more revisions into \
-                  each response to a watcher that is catching up",
+         each response to a watcher that is catching up",
     )
     .with_default("64KB"),
     parameter(
         "tcp-window",
         ValueType::Size,
         "fixes the window of simulated TCP at this size (32KB at least), so that it fills up \
-         sooner. If \
-                  unset, windows start small and grow to 4MB, as in Linux",
+         sooner. If unset, windows start small and grow to 4MB, as in Linux",
     ),
     parameter(
         "connections",
         ValueType::Count,
         "clients spread their calls over this many connections to each member, instead of \
-                  sharing one",
+         sharing one",
     ),
     parameter(
         "wire",
         ValueType::Words(&["drawn", "messages", "bytes"]),
         "whether the simulated network carries whole messages or encoded bytes in \
-                  arbitrary chunks. `drawn` chooses at random: one seed in sixteen uses bytes",
+         arbitrary chunks. `drawn` chooses at random: one seed in sixteen uses bytes",
     )
     .with_default("drawn"),
     switch(
@@ -156,8 +156,8 @@ pub const OPTIONS: &[Parameter] = &[
     switch(
         "dialects",
         "each client connection uses a random set of protocol features: compression, \
-                  split and padded frames, deadlines, pings, health checks, HTTP/1.0, WebSockets \
-                  and invalid requests",
+         split and padded frames, deadlines, pings, health checks, HTTP/1.0, WebSockets \
+         and invalid requests",
     ),
     parameter(
         "wal-segment",
@@ -169,14 +169,14 @@ pub const OPTIONS: &[Parameter] = &[
     switch(
         "production",
         "members are configured exactly as a detcd process is: `wire=bytes \
-                  wal-segment=64MB mmap follower-reads=direct read-rounds=thrifty \
-                  renewals=prompt`, and snapshots are sent in chunks of 256KB instead of 8KB",
+         wal-segment=64MB mmap follower-reads=direct read-rounds=thrifty \
+         renewals=prompt`, and snapshots are sent in chunks of 256KB instead of 8KB",
     ),
     parameter(
         "database",
         ValueType::Words(&["none", "logical", "pages"]),
         "has no effect, and is accepted so that older plans still run; members always \
-                  have a bbolt database",
+         have a bbolt database",
     ),
     switch("mmap", "members memory-map their bbolt files, as a detcd process does"),
     parameter(
@@ -194,7 +194,7 @@ pub const OPTIONS: &[Parameter] = &[
     switch(
         "simultaneous-starts",
         "a server in the sandbox runs from the moment of its `start`. Normally it waits for \
-                  a random part of its heartbeat interval, so that members do not tick together",
+         a random part of its heartbeat interval, so that members do not tick together",
     ),
     parameter(
         "follower-reads",
@@ -237,7 +237,7 @@ pub const OPTIONS: &[Parameter] = &[
         "linger",
         ValueType::Duration,
         "`converge` ends early once the cluster has served for this long without a failed \
-                  request or a change of leader. If unset, it runs until the recovery deadline",
+         request or a change of leader. If unset, it runs until the recovery deadline",
     ),
     switch(
         "audit",
@@ -248,20 +248,20 @@ pub const OPTIONS: &[Parameter] = &[
     switch(
         "forced-loss",
         "the first `force-new-cluster` may lose the writes that its member's WAL does not \
-                  record as committed. Only simulated worlds can tell which those are",
+         record as committed. Only simulated worlds can tell which those are",
     ),
     switch("tls", "real servers use mutual TLS, as with `--tls`"),
     parameter(
         "go-variables",
         ValueType::Assignments,
         "sets integer variables of a sandboxed etcd before it runs, such as limits that \
-                  have no flag: `wal.SegmentSizeBytes=64KB,mvcc.chanBufLen=4`",
+         have no flag: `wal.SegmentSizeBytes=64KB,mvcc.chanBufLen=4`",
     ),
     parameter(
         "without-exemption",
         ValueType::Words(Exemption::NAMES),
         "turns off these exemptions, which are cases that the checkers normally excuse; \
-                  see `detsim list exemptions`",
+         see `detsim list exemptions`",
     ),
     parameter(
         "warn",
@@ -356,7 +356,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Draws the `wire` option from the seed.
+    /// Draws the `wire` option from the seed. Only one seed in sixteen uses bytes, because they
+    /// double the cost of a run.
     pub fn draw_wire(streams: &Streams) -> &'static str {
         if streams.stream("wire").below(16) == 0 { "bytes" } else { "messages" }
     }
@@ -472,8 +473,12 @@ impl Options {
 
     /// The CPU costs of servers in the sandbox; `None` if they use no simulated CPU time.
     pub fn cpu_costs(&self) -> Option<CpuCosts> {
-        let [calls, system_call, kilobyte] = CALIBRATION.map(|it| self.settings.duration(it.0));
-        (self.is_measured() && !self.settings.has("no-cpu-model")).then_some(CpuCosts {
+        if !self.is_measured() || self.settings.has("no-cpu-model") {
+            return None;
+        }
+        let [calls, system_call, kilobyte] =
+            CALIBRATION.map(|(name, _)| self.settings.duration(name));
+        Some(CpuCosts {
             per_thousand_calls: calls?,
             per_system_call: system_call?,
             per_kilobyte: kilobyte?,

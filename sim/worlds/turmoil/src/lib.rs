@@ -23,6 +23,9 @@ pub type Cluster = detsim_hosted::Cluster<Turmoil>;
 /// The simulation that the application's hosts are added to.
 pub type Sim = turmoil::Sim<'static>;
 
+/// The Unix time at which the members' clocks start: 2025-01-01, as in `sim/kernel/src/clock.rs`.
+const EPOCH_S: u64 = 1_735_689_600;
+
 /// turmoil, as the host of a cluster.
 pub struct Turmoil {
     sim: Sim,
@@ -69,9 +72,8 @@ impl Simulator for Turmoil {
 
     fn config() -> Builder {
         let mut builder = Builder::new();
-        // turmoil's clock starts at the real time by default. Start it where the members' clocks
-        // start.
-        builder.epoch(UNIX_EPOCH + Duration::from_secs(1_735_689_600));
+        // turmoil's clock starts at the real time by default.
+        builder.epoch(UNIX_EPOCH + Duration::from_secs(EPOCH_S));
         // With zero latency, a connection could arrive in the first step, before its target
         // listens.
         builder.min_message_latency(Duration::from_micros(100));

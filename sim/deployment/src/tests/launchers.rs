@@ -198,3 +198,12 @@ fn a_claim_holds_only_the_paths_below_its_mount() {
     assert_has(&problems("/db/data"), &["in the claim c"]);
     assert!(!problems("/db-data").contains("in the claim c"));
 }
+
+#[test]
+fn a_time_span_may_spell_out_its_units() {
+    let printed = |span| of_unit(&format!("RestartSec={span}\nExecStart=/bin/etcd --name a"));
+    assert_has(&printed("90"), &[" delay="]);
+    for span in ["1min 30s", "1 minute 30 seconds", "90sec", "90000msec"] {
+        assert_eq!(printed(span), printed("90"), "{span}");
+    }
+}

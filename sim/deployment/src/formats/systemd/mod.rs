@@ -346,10 +346,14 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     }
 }
 
-/// Parses a time span such as `1min 30s`. Source: systemd.time(7). Returns `None` for
-/// long forms such as `minutes` and for days, and the launcher's default then applies.
+/// Parses a time span such as `1min 30s`. Source: systemd.time(7). Returns `None` for days and
+/// longer units, and the launcher's default then applies.
 fn time_span(text: &str) -> Option<Duration> {
-    let short = text.replace(' ', "").replace("min", "m").replace("sec", "s");
+    let mut short = text.replace(' ', "");
+    // Shorten the units to those of Go's durations. A name must come before its own prefixes.
+    for name in ["seconds", "second", "sec", "minutes", "minute", "min", "hours", "hour", "hr"] {
+        short = short.replace(name, &name[..1]);
+    }
     let short = if short.parse::<f64>().is_ok() { short + "s" } else { short };
     Some(Duration::from_nanos(detcd_config::value::parse_duration(&short).ok()?.try_into().ok()?))
 }

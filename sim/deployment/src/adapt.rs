@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use detsim_record::Located;
 
 use crate::container::Published;
+use crate::member::Scope;
 use crate::{Deployment, Guess, Member, Topic, Unreadable, distinct, url};
 
 /// A cipher suite of TLS 1.2 that works with the Ed25519 keys of stand-in certificates.
@@ -196,7 +197,7 @@ fn replace_ipv6(deployment: &mut Deployment) {
         if url::is_routable(&host) {
             pairs.push((host.clone(), address.to_string()));
         }
-        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, true));
+        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, Scope::All));
         deployment
             .changes
             .push(format!("{host} is replaced by {address}, because the sandbox has no IPv6."));
@@ -212,7 +213,7 @@ fn share_loopback(deployment: &mut Deployment) {
     if local.len() > 1 {
         let address = free_address(deployment).to_string();
         let pairs = ["127.0.0.1", "localhost"].map(|old| (old.to_owned(), address.clone()));
-        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, true));
+        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, Scope::All));
         deployment.changes.push(format!(
             "The loopback address is replaced by {address}. The members share it, but each has its \
              own disk and power supply."

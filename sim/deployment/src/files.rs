@@ -161,18 +161,20 @@ impl Files {
         let parts: Vec<Component<'_>> = parts.collect();
         let end = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
         let directory = owner.parent()?;
-        let above = directory
-            .file_name()
-            .and(directory.parent())
-            .map_or(directory.join(".."), Path::to_owned);
-        let beside = (0..parts.len()).flat_map(|skipped| {
+        let above = match directory.parent() {
+            Some(parent) if directory.file_name().is_some() => parent.to_owned(),
+            _ => directory.join(".."),
+        };
+        let mut candidates = Vec::from_iter(self.root_of(owner).map(|root| root.join(end(0))));
+        for skipped in 0..parts.len() {
+            candidates.push(directory.join(end(skipped)));
             // In the parent directory, a match of the file name alone is too likely to be a
             // coincidence.
-            let has_directory = skipped + 1 < parts.len();
-            [Some(directory.join(end(skipped))), has_directory.then(|| above.join(end(skipped)))]
-        });
-        let below_root = self.root_of(owner).map(|root| root.join(end(0)));
-        below_root.into_iter().chain(beside.flatten()).find(|path| self.exists(path))
+            if skipped + 1 < parts.len() {
+                candidates.push(above.join(end(skipped)));
+            }
+        }
+        candidates.into_iter().find(|path| self.exists(path))
     }
 }
 

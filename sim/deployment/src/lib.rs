@@ -45,7 +45,7 @@ pub use self::container::Volatile;
 use self::files::Files;
 pub use self::formats::RUNNING;
 pub use self::launcher::{Launcher, LauncherKind, Probe, Restart};
-pub use self::member::Member;
+pub use self::member::{Listed, Member};
 pub use self::setting::{Origin, Setting, Source};
 pub use self::stand_ins::Side;
 

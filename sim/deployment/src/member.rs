@@ -20,6 +20,23 @@ use crate::{Edit, Launcher, Origin, Place, Setting, Source, distinct, for_each_s
 /// another.
 const SHARED: [&str; 2] = ["initial-cluster", "initial-cluster-token"];
 
+/// Which settings a replacement of names and addresses changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    /// All except the `SHARED` settings.
+    Own,
+}
+
+/// A member as `initial-cluster` lists it.
+#[derive(Clone, Debug)]
+pub struct Listed {
+    /// The member's name.
+    pub name: String,
+    /// The member's first peer URL.
+    pub url: String,
+}
+
 /// The configuration of one etcd member.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
@@ -192,7 +209,7 @@ impl Member {
 
     /// The URL under which the member's own `initial-cluster` lists it.
     pub(crate) fn own_entry(&self) -> Option<String> {
-        self.listed().into_iter().find(|(name, _)| *name == self.name()).map(|(_, url)| url)
+        self.listed().into_iter().find(|entry| entry.name == self.name()).map(|entry| entry.url)
     }
 
     /// The URLs that the member advertises to its peers.
@@ -200,7 +217,7 @@ impl Member {
         self.list("initial-advertise-peer-urls")
     }
 
-    /// The first URL that the member advertises to its peers.
+    /// The first URL that the member advertises to its peers. The flag has a default, so there is one.
     pub fn peer_url(&self) -> String {
         self.peer_urls().remove(0)
     }
@@ -282,14 +299,14 @@ impl Member {
         self.list(flag).iter().any(|url| url.starts_with("https:"))
     }
 
-    /// The entries of the member's `initial-cluster`, as (name, first peer URL).
-    pub fn listed(&self) -> Vec<(String, String)> {
-        let mut listed: Vec<(String, String)> = Vec::new();
+    /// The entries of the member's `initial-cluster`, one for each name.
+    pub fn listed(&self) -> Vec<Listed> {
+        let mut listed: Vec<Listed> = Vec::new();
         for (name, url) in
             self.list("initial-cluster").iter().filter_map(|entry| entry.split_once('='))
         {
-            if listed.iter().all(|(known, _)| known != name) {
-                listed.push((name.to_owned(), url.to_owned()));
+            if listed.iter().all(|known| known.name != name) {
+                listed.push(Listed { name: name.to_owned(), url: url.to_owned() });
             }
         }
         listed
@@ -326,9 +343,10 @@ impl Member {
     }
 
     /// Replaces host names and addresses, given as (old, new), in the member's settings and
-    /// certificates. The `SHARED` settings are changed only if `is_global`.
-    pub(crate) fn replace(&mut self, pairs: &[(String, String)], is_global: bool) {
-        let is_changed = |name: &str| is_global || !SHARED.contains(&&*flags::setting(name));
+    /// certificates.
+    pub(crate) fn replace(&mut self, pairs: &[(String, String)], scope: Scope) {
+        let is_changed =
+            |name: &str| scope == Scope::All || !SHARED.contains(&&*flags::setting(name));
         let mut replace = |text: &mut String| *text = url::replace(text, pairs);
         let settings = self.given.iter_mut().chain(&mut self.launcher.tool_variables);
         for setting in settings.filter(|setting| is_changed(&setting.name)) {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use crate::formats::THIS_HOST;
+use crate::member::{Listed, Scope};
 use crate::{
     Deployment, Guess, LauncherKind, Member, Origin, Topic, Unreadable, initial_cluster, url,
 };
@@ -29,13 +30,13 @@ pub fn complete(
     let listed = if !pattern.needs_data() {
         pattern.listed()
     } else if before.iter().any(|member| member.is_derived) {
-        before.iter().map(|member| (member.name(), member.peer_url())).collect()
+        before.iter().map(|member| Listed { name: member.name(), url: member.peer_url() }).collect()
     } else {
         Vec::new()
     };
     // A StatefulSet has no members besides its replicas, so derive none for it.
     let is_stateful_set = !pattern.references.is_empty();
-    for (name, peer_url) in &listed {
+    for Listed { name, url: peer_url } in &listed {
         let is_listed_member =
             |member: &Member| member.name() == *name || member.peer_urls().contains(peer_url);
         if !is_stateful_set && !deployment.members.iter().any(is_listed_member) {
@@ -43,7 +44,7 @@ pub fn complete(
         }
     }
     deployment.guesses.extend(unseen_members(&deployment.members, size));
-    let position = |member: &Member| listed.iter().position(|(name, _)| *name == member.name());
+    let position = |member: &Member| listed.iter().position(|entry| entry.name == member.name());
     deployment
         .members
         .sort_by_key(|member| (member.joins(), position(member).unwrap_or(usize::MAX)));
@@ -59,6 +60,15 @@ pub fn complete(
             .place
             .refuse("--members does not apply to a StatefulSet: change its replicas");
     }
+    if size > named {
+        grow(deployment, &pattern, size)?;
+    }
+    Ok(())
+}
+
+/// Derives further members from `pattern`, with invented names and addresses, until there are `size`.
+fn grow(deployment: &mut Deployment, pattern: &Member, size: usize) -> Result<(), Unreadable> {
+    let named = deployment.members.len();
     for number in named + 1..=size {
         let name = format!("{}{number}", stem(&pattern.name()));
         let own = pattern.peer_url();
@@ -70,7 +80,7 @@ pub fn complete(
         }
         let host =
             unused(deployment, own_host).unwrap_or_else(|| format!("member{number}.{own_host}"));
-        derive(deployment, &pattern, &name, &own.replacen(own_host, &host, 1))?;
+        derive(deployment, pattern, &name, &own.replacen(own_host, &host, 1))?;
     }
     // Further members join one at a time, so each lists only itself and the earlier ones.
     if !pattern.needs_data() {
@@ -80,9 +90,7 @@ pub fn complete(
             deployment.members[index].infer("initial-cluster-state", "existing", Origin::Derived);
         }
     }
-    if named < size {
-        deployment.changes.push("The further members join one by one, as with kubeadm.".to_owned());
-    }
+    deployment.changes.push("The further members join one by one, as with kubeadm.".to_owned());
     Ok(())
 }
 
@@ -150,10 +158,11 @@ fn name_hosts(deployment: &mut Deployment) {
         if member.written().iter().any(|setting| setting.value.contains(THIS_HOST)) {
             let listed = member.listed();
             let own = member.peer_url();
-            let entry = listed.iter().find(|(_, url)| *url == own).or(listed.first());
-            let name = entry.map(|(name, _)| name.clone()).filter(|name| !name.contains(THIS_HOST));
+            let entry = listed.iter().find(|entry| entry.url == own).or(listed.first());
+            let name =
+                entry.map(|entry| entry.name.clone()).filter(|name| !name.contains(THIS_HOST));
             let name = name.unwrap_or_else(|| "host1".to_owned());
-            member.replace(&[(THIS_HOST.to_owned(), name.clone())], true);
+            member.replace(&[(THIS_HOST.to_owned(), name.clone())], Scope::All);
             deployment
                 .changes
                 .push(format!("{}: The host's name is assumed to be {name}.", member.place));
@@ -165,11 +174,13 @@ fn name_hosts(deployment: &mut Deployment) {
 /// Fails if two files describe the same member.
 fn refuse_duplicates(members: &[Member]) -> Result<(), Unreadable> {
     let is_same = |one: &Member, other: &Member| {
+        if one.place == other.place {
+            // Only the replicas of a StatefulSet may share their place.
+            return one.references.is_empty();
+        }
         one.name() == other.name()
             && one.peer_url() == other.peer_url()
             && one.aliases == other.aliases
-            && one.place != other.place
-            || one.place == other.place && one.references.is_empty()
     };
     for (index, member) in members.iter().enumerate() {
         if let Some(duplicate) = members[..index].iter().find(|earlier| is_same(earlier, member)) {
@@ -191,12 +202,11 @@ fn stem(name: &str) -> &str {
 /// The next IPv4 address after `host` that no member has.
 fn unused(deployment: &Deployment, host: &str) -> Option<String> {
     let taken: Vec<String> = deployment.members.iter().flat_map(Member::hosts).collect();
-    let listed: Vec<(String, String)> =
-        deployment.members.iter().flat_map(Member::listed).collect();
+    let listed: Vec<Listed> = deployment.members.iter().flat_map(Member::listed).collect();
     let after = (host.parse::<Ipv4Addr>().ok()?.to_bits()..u32::MAX)
         .map(|bits| Ipv4Addr::from_bits(bits + 1));
     let is_free = |address: &String| {
-        !taken.contains(address) && listed.iter().all(|(_, url)| url::host(url) != address)
+        !taken.contains(address) && listed.iter().all(|entry| url::host(&entry.url) != address)
     };
     after.map(|address| address.to_string()).find(is_free)
 }
@@ -228,7 +238,8 @@ fn derive(
     }
     let mut member =
         Member { addresses: Vec::new(), aliases: None, is_derived: true, ..pattern.clone() };
-    member.replace(&pairs, pattern.needs_data());
+    // A member that needs data lists only itself, so its `initial-cluster` is not shared.
+    member.replace(&pairs, if pattern.needs_data() { Scope::All } else { Scope::Own });
     if is_beside && let Some(container) = &mut member.container {
         container.published.clear();
     }
@@ -237,7 +248,7 @@ fn derive(
     let others: Vec<String> = pattern
         .listed()
         .into_iter()
-        .map(|(_, url)| url)
+        .map(|entry| entry.url)
         .filter(|address| *address != own)
         .collect();
     for (derived, given) in member.certificates.iter_mut().zip(&pattern.certificates) {

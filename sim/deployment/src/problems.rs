@@ -11,8 +11,8 @@ use crate::access::ReadOnly;
 use crate::container::{Network, Published, bytes};
 use crate::formats::is_referenced;
 use crate::{
-    DEFAULT_ELECTION_MS, Deployment, Edit, Member, Problem, Remedy, Source, Topic, initial_cluster,
-    url,
+    DEFAULT_ELECTION_MS, Deployment, Edit, Listed, Member, Problem, Remedy, Source, Topic,
+    initial_cluster, url,
 };
 
 /// The settings that `adapt` replaces, so that etcd never sees an invalid value of them in a run.
@@ -90,26 +90,24 @@ fn malformed(member: &Member) -> Vec<Problem> {
     for setting in member.written().into_iter().filter(|setting| is_flag(&setting.flag())) {
         let flag = setting.flag();
         let name = setting.spelled();
-        let (what, title, value) = match (setting.value.split_once(" #"), bytes(&setting.value)) {
-            (Some((value, _)), _) => (
-                "has a comment, which systemd takes as part of the value",
-                format!("Remove the comment after {name}."),
-                value.trim().to_owned(),
-            ),
-            (_, Some(bytes))
-                if flag.ends_with("-bytes")
-                    && setting.value.parse::<u128>().is_err()
-                    && setting.source != Source::Key =>
-            {
-                ("takes only a whole number", format!("Set {flag} to {bytes}."), bytes.to_string())
-            }
-            _ => continue,
+        let mut report = |what: &str, title: String, value: &str| {
+            let remedy = Remedy::new(title, [member.edit(&flag, value)]);
+            all.push(setting.place.warn(format!("{name} {what}."), remedy));
         };
-        all.push(
-            setting
-                .place
-                .warn(format!("{name} {what}."), Remedy::new(title, [member.edit(&flag, &value)])),
-        );
+        let needs_number = flag.ends_with("-bytes") && setting.source != Source::Key;
+        if let Some((value, _)) = setting.value.split_once(" #") {
+            let what = "has a comment, which systemd takes as part of the value";
+            report(what, format!("Remove the comment after {name}."), value.trim());
+        } else if needs_number
+            && setting.value.parse::<u128>().is_err()
+            && let Some(bytes) = bytes(&setting.value)
+        {
+            report(
+                "takes only a whole number",
+                format!("Set {flag} to {bytes}."),
+                &bytes.to_string(),
+            );
+        }
     }
     all
 }
@@ -139,14 +137,19 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
     let is_address = |address: &str| {
         url::host(address).parse::<Ipv4Addr>().is_ok() || url::host(address) == "localhost"
     };
+    // etcd resolves names before it compares two URLs, and detsim cannot know what a name means.
+    let may_match = |entry: &str| {
+        let has_name = !is_address(entry) || !is_address(&own);
+        url::has_loopback_host(entry) || has_name && url::is_alike(entry, &own)
+    };
     let all = Remedy::new(
         "List each member in initial-cluster, with its name and peer URL.",
         [member.edit(FLAG, &initial_cluster(members))],
     );
     let place = member.place_of(FLAG);
     Some(match &entry {
-        None => match listed.iter().find(|(_, url)| *url == own) {
-            Some((meant, _)) => {
+        None => match listed.iter().find(|listed| listed.url == own) {
+            Some(Listed { name: meant, .. }) => {
                 let remedy = Remedy::new(
                     "Give each member the name that it has in initial-cluster.",
                     [member.edit("name", meant)],
@@ -163,12 +166,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
             );
             place.warn(format!("{name} is listed as {entry}, but advertises {own}."), remedy)
         }
-        // etcd resolves names before it compares them.
-        Some(entry)
-            if !member.peer_urls().contains(entry)
-                && (is_address(entry) && is_address(&own) || !url::is_alike(entry, &own))
-                && !url::has_loopback_host(entry) =>
-        {
+        Some(entry) if !member.peer_urls().contains(entry) && !may_match(entry) => {
             place.warn(format!("{name} is listed as {entry}, but advertises {own}."), all)
         }
         _ if members.len() > 1

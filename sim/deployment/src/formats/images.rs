@@ -77,9 +77,9 @@ pub fn is_etcd(container: &Value) -> bool {
     let starts = |command: shell::Command| {
         unwrapped(&shell::words(&command.text, &[])).first().is_some_and(|first| is_server(first))
     };
-    program.ends_with("sh") && commands.any(starts)
-        || is_server(program)
-        || is_image && !program.ends_with("ctl")
+    let is_started_by_shell = program.ends_with("sh") && commands.any(starts);
+    let is_client = program.ends_with("ctl");
+    is_server(program) || is_started_by_shell || is_image && !is_client
 }
 
 /// The release in a tag such as `v3.6.5` or `3.6.5-0`.

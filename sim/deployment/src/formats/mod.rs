@@ -72,6 +72,7 @@ pub fn read_all(
     }
     let mut members = reader.launchers(paths)?;
     members.iter_mut().try_for_each(|member| reader.read_config_file(member))?;
+    // All of these files have just been read, so their paths resolve.
     let is_same = |one: &str, other: &str| {
         std::fs::canonicalize(one).ok() == std::fs::canonicalize(other).ok()
     };
@@ -228,7 +229,6 @@ impl Reader<'_> {
     /// Completes a member after all of its files have been read: removes secrets, applies the
     /// defaults of known images, and determines whether its data is persistent.
     fn finish(&mut self, member: &mut Member) -> Result<(), Unreadable> {
-        let place = member.place.clone();
         let is_setting = |setting: &Setting| {
             flags::is_flag(&setting.flag()) && ![CONFIG_FILE, "version"].contains(&&*setting.flag())
         };
@@ -236,40 +236,17 @@ impl Reader<'_> {
             let mut reason = "no setting of etcd was read".to_owned();
             reason.extend(self.found.guesses.iter().map(|guess| format!("\n{}", guess.what)));
             reason.extend(self.found.problems.first().map(|problem| format!("\n{}", problem.what)));
-            return place.refuse(reason);
+            return member.place.refuse(reason);
         }
         member.file.iter_mut().for_each(|(_, keys)| secrets::remove_from(keys));
         if member.container.as_ref().is_some_and(|container| container.has_scripts) {
-            let what = "The scripts of this image set flags and change the membership, but detsim \
-                does not run them.";
-            self.guess(
-                &Place { line: 0, ..place.clone() },
-                Topic::Starts,
-                what,
-                script::WITHOUT_SCRIPT,
-            );
-            // Variables that are not etcd's flags configure the image's scripts.
-            member.given.retain(|setting| flags::is_flag(&setting.flag()));
-            for (flag, value) in BITNAMI_DEFAULTS {
-                if member.setting(flag).is_none() {
-                    member.infer(flag, value, Origin::Assumed);
-                }
-            }
+            self.assume_bitnami(member);
         }
+        // k3s and RKE2 keep the data at this path below their own directory.
         if member.file.is_some()
             && member.get("data-dir").is_some_and(|data| data.contains("/server/db/etcd"))
         {
-            member.launcher.kind = LauncherKind::Rancher;
-            member.is_generated = true;
-            member.derive_peer_url();
-            let what = "k3s and RKE2 write this file at each start, and decide how a member \
-                without data joins. The cluster may have more members than the files.";
-            self.guess(
-                &place,
-                Topic::EmptyDisk,
-                what,
-                "Try the loss of a disk on a test cluster of k3s or RKE2.",
-            );
+            self.assume_rancher(member);
         }
         member.volatile_flag =
             if volatile(member, "data-dir").is_some() { "data-dir" } else { "wal-dir" };
@@ -281,6 +258,41 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Applies what is known about the scripts of Bitnami's image.
+    fn assume_bitnami(&mut self, member: &mut Member) {
+        let what = "The scripts of this image set flags and change the membership, but detsim \
+                does not run them.";
+        self.guess(
+            &Place { line: 0, ..member.place.clone() },
+            Topic::Starts,
+            what,
+            script::WITHOUT_SCRIPT,
+        );
+        // Variables that are not etcd's flags configure the image's scripts.
+        member.given.retain(|setting| flags::is_flag(&setting.flag()));
+        for (flag, value) in BITNAMI_DEFAULTS {
+            if member.setting(flag).is_none() {
+                member.infer(flag, value, Origin::Assumed);
+            }
+        }
+    }
+
+    /// Treats a configuration file as one that k3s or RKE2 has generated.
+    fn assume_rancher(&mut self, member: &mut Member) {
+        member.launcher.kind = LauncherKind::Rancher;
+        member.is_generated = true;
+        member.derive_peer_url();
+        let what = "k3s and RKE2 write this file at each start, and decide how a member \
+                without data joins. The cluster may have more members than the files.";
+        self.guess(
+            &member.place,
+            Topic::EmptyDisk,
+            what,
+            "Try the loss of a disk on a test cluster of k3s or RKE2.",
+        );
+    }
+
+    /// Records what cannot be known about the data directory without a unit or a manifest.
     fn note_unknown_launcher(&mut self, member: &Member) {
         let data = member.get("data-dir").unwrap_or_default();
         self.guess(

@@ -36,6 +36,12 @@ impl Reader<'_> {
         // The command follows the CPU time in `ps`, and the process ID in `systemctl status`.
         let ps = Regex::new(r"(?m)^[^#\n]*(?:\d:\d\d|─ *\d+) +((?:\S*/)?etcd +-.*)")
             .expect("the pattern is a valid constant");
+        // A copy from `/proc` has zero bytes, unless they were replaced by newlines. A script also
+        // may have the program on a line of its own, but it exports its variables.
+        let has_bare_program =
+            text.text.lines().any(|line| !line.contains([' ', '=']) && is_server(line));
+        let is_process =
+            text.text.contains('\0') || has_bare_program && !text.text.contains("export ");
         let member = if text.text.contains(STARTING) {
             self.log(text)?
         } else if let Some(found) = ps.captures(&text.text) {
@@ -51,10 +57,7 @@ impl Reader<'_> {
                 &Vec::from_iter(found[1].split_whitespace().map(str::to_owned)),
                 Vec::new(),
             )?
-        } else if text.text.contains('\0')
-            || text.text.lines().any(|line| !line.contains([' ', '=']) && is_server(line))
-                && !text.text.contains("export ")
-        {
+        } else if is_process {
             self.process(text)?
         } else {
             return Ok(None);

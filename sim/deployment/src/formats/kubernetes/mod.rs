@@ -26,6 +26,8 @@ const WORKLOADS: [&str; 4] = ["Pod", "StatefulSet", "Deployment", "ReplicationCo
 const REPLICAS_MAX: u64 = 9;
 
 impl Reader<'_> {
+    /// Reads the members of all workloads among these objects. Fails if there are objects, but none
+    /// runs etcd.
     pub(super) fn kubernetes(&mut self, all: &[Object]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
         let has_controller =
@@ -78,6 +80,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the member that one of a workload's `replicas` pods runs.
     fn pod(&mut self, pod: &Pod<'_>, replicas: u64) -> Result<Member, Unreadable> {
         let variables = pod.variables(&mut self.found.guesses);
         let place = pod.owner.at("containers");

@@ -35,15 +35,7 @@ impl Reader<'_> {
         let port = plain(named.map_or(&request["port"], |named| &named["containerPort"]));
         let dialed =
             format!("{}://:{port}", request["scheme"].as_str().unwrap_or("http").to_lowercase());
-        let serves = |flag: &str| {
-            // Without a host, the kubelet dials the address of the pod.
-            let is_local = request["host"].as_str().is_some_and(url::is_loopback);
-            let is_reached = |own: &String| match url::host(own) {
-                host if url::is_loopback(host) => is_local,
-                host => !is_local || !url::is_routable(host),
-            };
-            member.list(flag).iter().any(|own| url::is_alike(own, &dialed) && is_reached(own))
-        };
+        let serves = |flag: &str| reaches(request, &dialed, &member.list(flag));
         let needs_certificate =
             dialed.starts_with("https") && member.get("trusted-ca-file").is_some();
         let is_served = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"]
@@ -93,6 +85,16 @@ impl Reader<'_> {
             ..timed(probe, key, place, path)
         })
     }
+}
+
+/// Whether a probe's `request`, which dials the scheme and port in `dialed`, reaches one of the
+/// listen URLs.
+fn reaches(request: &Value, dialed: &str, listening: &[String]) -> bool {
+    // Without a host, the kubelet dials the address of the pod.
+    let is_local = request["host"].as_str().is_some_and(url::is_loopback);
+    listening.iter().filter(|own| url::is_alike(own, dialed)).any(|own| {
+        if is_local { !url::has_routable_host(own) } else { !url::has_loopback_host(own) }
+    })
 }
 
 /// The remedy for a probe that cannot reach etcd: serve metrics and health checks on the probe's

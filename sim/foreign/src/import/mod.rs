@@ -283,19 +283,23 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     Ok(Imported::whole("detsim", evidence))
 }
 
-/// An operation of another database: its key, the operation, and its accesses.
-type KeyedAccesses<T> = (String, objects::Operation, Vec<T>);
+/// An operation of another database, with its access to one key.
+struct KeyedAccess<T> {
+    key: String,
+    operation: objects::Operation,
+    access: T,
+}
 
 /// Groups operations by key into independently checked parts. `effects` determines the object type.
 fn by_key<T>(
-    operations: Vec<KeyedAccesses<T>>,
+    operations: Vec<KeyedAccess<T>>,
     effects: impl Fn(Vec<Vec<T>>) -> Effects,
 ) -> Vec<Part> {
     let mut keys: BTreeMap<String, (Vec<objects::Operation>, Vec<Vec<T>>)> = BTreeMap::new();
-    for (key, operation, done) in operations {
+    for KeyedAccess { key, operation, access } in operations {
         let (operations, all) = keys.entry(key).or_default();
         operations.push(operation);
-        all.push(done);
+        all.push(vec![access]);
     }
     let part = |(of, (operations, done))| {
         let effects = effects(done);

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::json::{Record, field, is_default, other_fields};
 use super::unsupported::Unsupported;
-use super::{Assumptions, ImportError, Imported, by_key};
+use super::{Assumptions, ImportError, Imported, KeyedAccess, by_key};
 use crate::objects::{Access, CellAccess, Effects, End, Operation};
 
 const FORMAT: &str = "Porcupine";
@@ -103,7 +103,7 @@ pub(super) fn import(
         let key = request.input("Key").map_or_else(|| REGISTER.to_owned(), text);
         let (access, shown) = request.access(&initial);
         let access = CellAccess { key: key.clone(), access, version: None };
-        (key, request.operation(shown, first), vec![access])
+        KeyedAccess { key, operation: request.operation(shown, first), access }
     });
     let parts = by_key(keyed.collect(), |accesses| Effects::States(initial.clone(), accesses));
     Ok(Imported::of(FORMAT, parts))

@@ -4,7 +4,7 @@
 //! these versions are checked too.
 
 use super::super::edn::Edn;
-use super::super::{KeyedAccesses, by_key};
+use super::super::{KeyedAccess, by_key};
 use super::keys::{self, Keyed};
 use super::{Done, Part, Wrong};
 use crate::objects::{Access, CellAccess, Effects};
@@ -110,7 +110,7 @@ fn access_of(
     text: String,
     access: Access,
     version: Option<u64>,
-) -> KeyedAccesses<CellAccess> {
+) -> KeyedAccess<CellAccess> {
     let access = CellAccess { key: keyed.key.clone(), access, version };
-    (keyed.key.clone(), keyed.done.operation(text), vec![access])
+    KeyedAccess { key: keyed.key.clone(), operation: keyed.done.operation(text), access }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::by_key;
 use super::super::edn::Edn;
+use super::super::{KeyedAccess, by_key};
 use super::keys::{self, Keyed};
 use super::{Done, Part, Wrong};
 use crate::objects::{Effects, Growth, Shape};
@@ -38,7 +38,7 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
             (keyed.written()?, Growth::Add(key.clone(), keyed.written()?.to_string()))
         };
         let text = format!("{} {value}", keyed.done.function);
-        growths.push((key, keyed.done.operation(text), vec![growth]));
+        growths.push(KeyedAccess { key, operation: keyed.done.operation(text), access: growth });
     }
     Ok(by_key(growths, |growths| Effects::Growing(Shape::Sets, growths)))
 }

@@ -36,10 +36,18 @@ enum HostState {
     Idle,
 }
 
-/// The capability that a fault needs, the hosts that it affects, and the state they must be in.
-fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostState) {
+/// What must hold for a fault to be injected.
+struct Requirements {
+    /// The capability that the world needs, if the fault needs one.
+    capability: Option<Capability>,
+    /// The members whose hosts the fault affects.
+    members: Vec<MemberIndex>,
+    state: HostState,
+}
+
+fn requirements(fault: &Fault) -> Requirements {
     use HostState::{Any, Idle, Running};
-    match *fault {
+    let (capability, members, state) = match *fault {
         Fault::Kill(member)
         | Fault::Stop(member)
         | Fault::Pause(member)
@@ -69,7 +77,8 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
         Fault::CopyDisk(from, to) => (None, vec![from, to], Idle),
         Fault::Clock(member, _) => (Some(Capability::ClockFaults), vec![member], Any),
         Fault::Install(..) => (Some(Capability::HostSetup), Vec::new(), Any),
-    }
+    };
+    Requirements { capability, members, state }
 }
 
 /// Injects a fault, or ends one.
@@ -79,7 +88,7 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
 /// If the world lacks the capability, or the fault does not fit the state of its hosts.
 pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError> {
     let testbed = world.testbed();
-    let (capability, members, state) = requirements(&fault);
+    let Requirements { capability, members, state } = requirements(&fault);
     if capability.is_some_and(|needed| !testbed.capabilities.has(needed)) {
         return Err(refusal(world, &fault));
     }
@@ -138,8 +147,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
 
 /// The error of a world that cannot inject a fault. It names the capability that the fault needs.
 pub fn refusal(world: &impl World, fault: &Fault) -> WorldError {
-    let (capability, ..) = requirements(fault);
-    match capability {
+    match requirements(fault).capability {
         Some(capability) => world.unsupported(capability),
         None => WorldError::Unsupported { world: world.name(), what: format!("inject {fault:?}") },
     }

@@ -158,7 +158,8 @@ impl Restore {
         value_of(&self.flags, name)
     }
 
-    /// The value of `bump-revision`, or 0.
+    /// The value of `bump-revision`, or 0 if it is not given. The scenario's parser accepts only a
+    /// count there.
     pub fn bumped(&self) -> u64 {
         self.flag("bump-revision").and_then(|by| by.parse().ok()).unwrap_or(0)
     }

@@ -13,7 +13,7 @@ use detcd::time::Now;
 use detcd_wire::{ids, node};
 use detsim_hosts::{Frame, Task, host_of};
 use detsim_language::fault::{SNAPSHOT_TIMEOUT, Side};
-use detsim_record::OpId;
+use detsim_record::{OpId, SnapshotTransfer};
 
 use super::super::observer::Probe;
 use super::super::{Shared, Wire};
@@ -123,7 +123,11 @@ impl Transport for Tap<'_> {
                 let task = Task::Deliver(Box::new(status));
                 return self.world.testbed.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
             }
-            self.world.observer.transfer(self.world.now(), index, true);
+            self.world.observer.transfer(SnapshotTransfer {
+                at: self.world.now(),
+                sender: index,
+                begins: true,
+            });
         }
         self.wire.on_disk_event(event, node);
     }
@@ -155,7 +159,11 @@ impl Transport for Tap<'_> {
     #[inline]
     fn on_input(&mut self, input: &Input, now: Now) {
         if let Input::SnapshotStatus { peer, .. } = input {
-            self.world.observer.transfer(self.world.now(), self.probe.index, false);
+            self.world.observer.transfer(SnapshotTransfer {
+                at: self.world.now(),
+                sender: self.probe.index,
+                begins: false,
+            });
             if self.world.hosts[self.probe.index].crashes_after == Some(*peer) {
                 self.end.get_or_insert(End::Crash);
             }

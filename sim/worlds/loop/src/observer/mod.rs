@@ -335,8 +335,8 @@ impl Observer {
     }
 
     /// Records that a leader begins to send a snapshot, or has ended.
-    pub fn transfer(&mut self, at: Time, sender: MemberIndex, begins: bool) {
-        self.internals.transfers.push(SnapshotTransfer { at, sender, begins });
+    pub fn transfer(&mut self, transfer: SnapshotTransfer) {
+        self.internals.transfers.push(transfer);
     }
 
     /// Records that a member became ready to serve clients.

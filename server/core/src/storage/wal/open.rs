@@ -246,7 +246,7 @@ fn repair(
     if let Some(end) = torn {
         let file = &mut sources[0].file;
         let broken = format!("{path}.broken");
-        copy(disk, &**file, &broken).inspect_err(|_| disk.discard(&broken))?;
+        copy(disk, &**file, &path, &broken).inspect_err(|_| disk.discard(&broken))?;
         file.set_len(end).map_err(WalError::io("ftruncate", &path))?;
         file.sync_data().map_err(WalError::io("fsync", &path))?;
         notes.push(format!("repaired: {path}: {error} at {end}"));
@@ -255,14 +255,14 @@ fn repair(
     Ok(())
 }
 
-/// Copies a file, leaving out blocks of zeros.
-fn copy(disk: &dyn Disk, from: &dyn File, to: &Path) -> Result<(), WalError> {
+/// Copies an open file whose path is `from`, leaving out blocks of zeros.
+fn copy(disk: &dyn Disk, file: &dyn File, from: &Path, to: &Path) -> Result<(), WalError> {
     disk.remove_if_exists(to).map_err(WalError::io("remove", to))?;
     let mut copy = disk.create(to).map_err(WalError::io("open", to))?;
     let mut buffer = vec![0; COPY_BYTES];
     let mut at = 0;
     loop {
-        let read = from.read_at(at, &mut buffer).map_err(WalError::io("read", to))?;
+        let read = file.read_at(at, &mut buffer).map_err(WalError::io("read", from))?;
         if read == 0 {
             return copy.set_len(at).map_err(WalError::io("ftruncate", to));
         }
@@ -270,5 +270,46 @@ fn copy(disk: &dyn Disk, from: &dyn File, to: &Path) -> Result<(), WalError> {
             copy.write_at(at, &buffer[..read]).map_err(WalError::io("write", to))?;
         }
         at += read as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::memory::MemoryDisk;
+
+    #[derive(Debug)]
+    struct Unreadable;
+
+    impl File for Unreadable {
+        fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::Error::other("bad sector"))
+        }
+
+        fn write_at(&mut self, _: u64, _: &[u8]) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn sync_data(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn set_len(&mut self, _: u64) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn len(&self) -> io::Result<u64> {
+            Ok(1)
+        }
+
+        fn try_lock(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_failed_backup_names_the_file_that_cannot_be_read() {
+        let error = copy(&MemoryDisk::new(), &Unreadable, "0.wal", "0.wal.broken").unwrap_err();
+        assert_eq!(error.to_string(), "read 0.wal: bad sector");
     }
 }

@@ -16,6 +16,9 @@ use crate::{Event, Frame, Kernel};
 /// The tokens of clients' sockets begin here. A program on the same host uses the lower ones.
 pub const FIRST_TOKEN: u32 = 1 << 31;
 
+/// The largest flow-control window of HTTP/2. Source: RFC 9113, section 6.9.1.
+const WINDOW_BYTES_MAX: u64 = (1 << 31) - 1;
+
 /// How clients put their frames on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
@@ -236,8 +239,7 @@ impl Sockets for KernelSockets<'_> {
         let Connections { endpoints, host, encoding, open, window_bytes, .. } = self.connections;
         let socket =
             self.kernel.connect(*host, endpoints[endpoint].clone(), FIRST_TOKEN + id as u32);
-        // HTTP/2 limits a window to 2^31 - 1 bytes.
-        let window_bytes = u32::try_from(*window_bytes).unwrap_or(u32::MAX >> 1);
+        let window_bytes = WINDOW_BYTES_MAX.min(*window_bytes) as u32;
         let codec = (*encoding != Encoding::Typed).then(|| Codec::new(speech, window_bytes));
         open.resize_with(open.len().max(id + 1), || None);
         open[id] = Some(Connection { endpoint, socket, tls, codec });

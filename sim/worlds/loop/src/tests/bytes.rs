@@ -56,3 +56,11 @@ fn a_response_cut_off_mid_frame_is_lost() {
     world.inject(Fault::Network(NetworkFault::HealAll)).expect("always possible");
     assert_eq!(value(ask(&mut world, 2, N1, &get("k"))), LARGE);
 }
+
+#[test]
+fn a_client_window_above_the_limit_of_http2_is_cut_to_it() {
+    let options = Options { wire: Wire::Bytes, client_window_bytes: 3 << 30, ..Options::new(1) };
+    let mut world = LoopWorld::cluster(options, 3);
+    run(&mut world, 5_000);
+    assert!(matches!(ask(&mut world, 0, N1, &put("k", "v")), Outcome::Ok(_)));
+}

@@ -367,8 +367,8 @@ impl Deployment {
         problems
     }
 
-    /// Finds the flaws of a certificate that a member presents as a server. Each is the predicate of
-    /// a sentence about the certificate.
+    /// Finds the flaws of a certificate that a member presents as a server. Each is the predicate
+    /// of a sentence about the certificate.
     fn problems(&self, member: &Member, side: Side, certificate: &Certificate) -> Vec<String> {
         let (advertised, connects) = match side {
             Side::Peer => (member.peer_urls(), self.members.len() > 1),

@@ -127,7 +127,8 @@ impl Member {
         claims.iter().find(|(at, _)| Path::new(&data).starts_with(at)).map(|(_, bytes)| *bytes)
     }
 
-    /// The path on the host of the directory that a flag names, if a container mounts it from there.
+    /// The path on the host of the directory that a flag names, if a container mounts it from
+    /// there.
     pub(crate) fn mounted_from(&self, flag: &str) -> Option<PathBuf> {
         self.container.as_ref()?.source_of(&self.get(flag)?)
     }
@@ -217,7 +218,8 @@ impl Member {
         self.list("initial-advertise-peer-urls")
     }
 
-    /// The first URL that the member advertises to its peers. The flag has a default, so there is one.
+    /// The first URL that the member advertises to its peers. The flag has a default, so there is
+    /// one.
     pub fn peer_url(&self) -> String {
         self.peer_urls().remove(0)
     }

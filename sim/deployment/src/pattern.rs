@@ -66,7 +66,8 @@ pub fn complete(
     Ok(())
 }
 
-/// Derives further members from `pattern`, with invented names and addresses, until there are `size`.
+/// Derives further members from `pattern`, with invented names and addresses, until there are
+/// `size`.
 fn grow(deployment: &mut Deployment, pattern: &Member, size: usize) -> Result<(), Unreadable> {
     let named = deployment.members.len();
     for number in named + 1..=size {

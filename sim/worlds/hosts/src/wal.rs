@@ -55,7 +55,7 @@ impl WalReader {
     /// The entries that the segments in `dir` have gained since the last call.
     pub fn read(&mut self, disk: &Disk, dir: &str) -> Vec<Appended> {
         let mut appended = Vec::new();
-        // No directory has the inode 0, so a missing one differs from the one that was opened.
+        // A missing directory counts as the inode 0, so it differs from the one that was opened.
         let directory = disk.metadata(dir).map_or(0, |it| it.inode);
         if let Some((segment, opened_in)) = self.inodes
             && opened_in != directory

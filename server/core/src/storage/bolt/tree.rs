@@ -105,7 +105,8 @@ impl Work<'_> {
         Err(self.too_deep(link))
     }
 
-    /// Puts a row into the tree of the bucket `name`. A bucket cannot replace a value, or the reverse.
+    /// Puts a row into the tree of the bucket `name`. A bucket cannot replace a value, or the
+    /// reverse.
     pub fn put(&mut self, name: &[u8], root: &mut Link, mut row: Row) -> Result<(), BoltError> {
         let leaf = self.leaf(root, &row.key)?;
         if let Elements::EditedLeaf(edit) = &mut leaf.elements {

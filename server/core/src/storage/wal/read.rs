@@ -158,8 +158,8 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let frame = Frame::decode(field);
-        // This is etcd's limit, which its message prints. It ignores the frame's own eight bytes, so
-        // `parse` checks the length again.
+        // This is etcd's limit, which its message prints. It ignores the frame's own eight bytes,
+        // so `parse` checks the length again.
         let limit = self.length as i64 - at as i64 - frame.padding as i64;
         if i64::try_from(frame.record).is_ok_and(|record| record <= limit) {
             if frame.has_valid_padding() {

@@ -121,7 +121,8 @@ fn field(bytes: &[u8], from: usize) -> Result<(u64, Field, usize), &'static str>
             Err("a field reaches past the record")
         }
     };
-    // The wire types are 0 for a varint, 1 for 64 bits, 2 for a length with data, and 5 for 32 bits.
+    // The wire types are 0 for a varint, 1 for 64 bits, 2 for a length with data, and 5 for 32
+    // bits.
     match tag & 7 {
         _ if tag >> 3 == 0 => Err("field number 0"),
         0 => {

@@ -12,8 +12,8 @@ use crate::{Member, Place, Probe, Remedy, Topic, url};
 /// The first path components of etcd's HTTP endpoints.
 const ENDPOINTS: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
 
-/// Caps the seconds and the failure threshold of a probe, so that their product cannot overflow. The
-/// value is a chosen bound, far above those of real probes.
+/// Caps the seconds and the failure threshold of a probe, so that their product cannot overflow.
+/// The value is a chosen bound, far above those of real probes.
 const NUMBER_MAX: u64 = 3_600;
 
 impl Reader<'_> {

@@ -349,8 +349,8 @@ impl Observer {
         *member.entry_in(&mut self.internals.identities) = identity.0;
     }
 
-    /// Records a member's state in full. Returns its number of keys. A member that has no store yet,
-    /// or cannot read it, gives no sample.
+    /// Records a member's state in full. Returns its number of keys. A member that has no store
+    /// yet, or cannot read it, gives no sample.
     pub fn sample(&mut self, seen: Seen, member: &Member) -> u64 {
         let Some((view, raft)) = member.view().zip(raft_view(member)) else { return 0 };
         // In etcd's API, the range from `\0` to `\0` means all keys.

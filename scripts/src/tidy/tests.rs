@@ -64,3 +64,10 @@ fn a_link_must_stay_in_the_repository() {
 fn a_comment_is_not_a_dependency() {
     assert_eq!(check(&tree("=== Cargo.toml\n[workspace.dependencies]\n# Why a = b.\n")), []);
 }
+
+#[test]
+fn a_carriage_return_is_a_trailing_blank() {
+    let mut tree = Tree::default();
+    tree.add("README.md", b"# Title\r\n".to_vec());
+    assert_eq!(Vec::from_iter(check(&tree).iter().map(|finding| finding.rule)), ["blanks"]);
+}

@@ -77,7 +77,8 @@ fn check_title(path: &str, source: &Source, findings: &mut Findings) {
 }
 
 fn check_blanks(path: &str, source: &Source, findings: &mut Findings) {
-    for (at, line) in source.text.lines().enumerate() {
+    // `lines` would strip the carriage returns.
+    for (at, line) in source.text.split('\n').enumerate() {
         if line.ends_with([' ', '\t', '\r']) {
             findings.add(path, at + 1, "blanks", "remove the blanks at the end of the line");
         }

@@ -65,13 +65,8 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
 }
 
 impl Habit {
-    /// The occurrences in a file's text, or none if a program wrote the file.
+    /// The number of occurrences in a file's text.
     fn count(&self, text: &str) -> usize {
-        // Code generators put their marker into the first lines.
-        let opening = &text[..text.floor_char_boundary(300)];
-        if opening.contains("@generated") {
-            return 0;
-        }
         text.match_indices(self.word)
             .filter(|(at, word)| (self.is_occurrence)(&text[..*at], &text[at + word.len()..]))
             .count()

@@ -19,7 +19,7 @@ pub struct Source {
 /// The repository's files by path from its root.
 #[derive(Clone, Debug, Default)]
 pub struct Tree {
-    /// Text files.
+    /// Text files, except generated code.
     pub texts: BTreeMap<String, Source>,
     /// Every file's size in bytes.
     pub sizes: BTreeMap<String, u64>,
@@ -27,6 +27,10 @@ pub struct Tree {
 
 impl Tree {
     /// Reads the repository at `root`.
+    ///
+    /// # Errors
+    ///
+    /// If git cannot list the files, or one of them cannot be read.
     pub fn read(root: &Path) -> io::Result<Tree> {
         let listed = Command::new("git")
             .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
@@ -60,7 +64,7 @@ impl Tree {
         }
     }
 
-    /// The text of a file, which is empty if the file is missing or binary.
+    /// The text of a file, which is empty if the file is missing, binary or generated.
     pub fn text(&self, path: &str) -> &str {
         self.texts.get(path).map_or("", |source| &source.text)
     }

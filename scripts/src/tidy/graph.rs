@@ -50,6 +50,7 @@ struct Crate<'a> {
 pub fn check(tree: &Tree, findings: &mut Findings) {
     let crates = crates(tree, findings);
     let rows = drawing(tree.text(DOCUMENT));
+    let production = production_edges(&rows);
     let mut report = |path: &str, line, message| findings.add(path, line, "graph", message);
     for (name, row) in rows.iter().filter(|(name, _)| !crates.contains_key(**name)) {
         report(DOCUMENT, row.line, format!("`{name}` is not a crate: remove its line"));
@@ -69,17 +70,17 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
         }
 
         // The drawing must lead to each dependency on one of our crates, directly or not.
-        let mut used = below(&rows, name);
+        let mut used = reachable(name, &production);
         for (line, Edge { to, is_for_tests }) in edges {
             let is_drawn = *is_for_tests && row.edges.iter().any(|edge| edge.to == *to);
-            if crates.contains_key(to) && !used.contains(to) && !is_drawn {
+            if crates.contains_key(to) && !used.contains(to.as_str()) && !is_drawn {
                 let what = format!("the crate graph in {DOCUMENT} does not lead to `{to}`");
                 report(path, *line, format!("{what}: move what both need to a lower crate"));
             }
         }
 
         // A crate in the directory of its user would look like a private part of that user.
-        used.extend(row.edges.iter().map(|edge| &edge.to));
+        used.extend(row.edges.iter().map(|edge| edge.to.as_str()));
         for inner in used.into_iter().filter_map(|to| crates.get(to)) {
             if inner.path.starts_with(path.trim_end_matches("Cargo.toml")) {
                 let message = format!("`{name}` uses this crate: move it out of that directory");
@@ -143,14 +144,27 @@ impl Manifest {
     }
 }
 
-/// The crates to which the drawing leads from `name`, without the edges of tests.
-fn below<'a>(rows: &'a BTreeMap<&str, Row>, name: &'a String) -> BTreeSet<&'a String> {
+/// The edges of the drawing as (user, used) pairs, without those of tests.
+fn production_edges<'a>(rows: &'a BTreeMap<&str, Row>) -> Vec<(&'a str, &'a str)> {
+    let mut pairs = Vec::new();
+    for (name, row) in rows {
+        let edges = row.edges.iter().filter(|edge| !edge.is_for_tests);
+        pairs.extend(edges.map(|edge| (*name, edge.to.as_str())));
+    }
+    pairs
+}
+
+/// The nodes that one or more (from, to) edges lead to from `start`.
+pub fn reachable<'a>(start: &'a str, edges: &[(&'a str, &'a str)]) -> BTreeSet<&'a str> {
     let mut reached = BTreeSet::new();
-    let mut pending = vec![name];
-    while let Some(user) = pending.pop() {
-        let edges = rows.get(user.as_str()).into_iter().flat_map(|row| &row.edges);
-        let used = edges.filter(|edge| !edge.is_for_tests).map(|edge| &edge.to);
-        pending.extend(used.filter(|to| reached.insert(*to)));
+    let mut pending = vec![start];
+    while let Some(node) = pending.pop() {
+        for &(from, to) in edges {
+            if from == node && !reached.contains(to) {
+                reached.insert(to);
+                pending.push(to);
+            }
+        }
     }
     reached
 }

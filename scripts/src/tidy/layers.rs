@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::code::is_in_word;
+use super::graph::reachable;
 use super::{Findings, Tree};
 
 /// Each source directory with its modules, lowest layer first.
@@ -145,22 +146,38 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// A source file, with the module of its directory that it belongs to.
+struct File<'a> {
+    module: &'a str,
+    path: &'a str,
+    code: &'a str,
+}
+
+/// The first place where one module uses another.
+struct Import<'a> {
+    user: &'a str,
+    used: &'a str,
+    path: &'a str,
+    line: usize,
+}
+
 /// Reports modules that use a higher layer or are not listed.
 pub fn check(tree: &Tree, findings: &mut Findings) {
     for (directory, order) in LAYERS {
-        let mut report = |path: &str, line, message| findings.add(path, line, "layer", message);
-        let layer = |module: &str| order.iter().position(|known| *known == module);
-        for (name, path, _) in files(tree, directory).filter(|(name, ..)| layer(name).is_none()) {
-            report(
-                path,
-                0,
-                format!("`{name}` has no layer: add it to `scripts/src/tidy/layers.rs`"),
-            );
+        for File { module, path, .. } in files(tree, directory) {
+            if !order.contains(&module) {
+                let message =
+                    format!("`{module}` has no layer: add it to `scripts/src/tidy/layers.rs`");
+                findings.add(path, 0, "layer", message);
+            }
         }
-        for ((user, used), (path, line)) in imports(tree, directory) {
-            if layer(user).is_some() && layer(user) < layer(used) {
-                let what = format!("`{user}` uses `{used}`, which is in a higher layer");
-                report(path, line, format!("{what}: move what both need"));
+        for Import { user, used, path, line } in imports(tree, directory) {
+            let mut higher = order.iter().skip_while(|module| **module != user).skip(1);
+            if higher.any(|module| *module == used) {
+                let message = format!(
+                    "`{user}` uses `{used}`, which is in a higher layer: move what both need"
+                );
+                findings.add(path, line, "layer", message);
             }
         }
     }
@@ -170,14 +187,9 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
 pub fn check_cycles(tree: &Tree, findings: &mut Findings) {
     for (root, _) in tree.ending("/src/lib.rs") {
         let imports = imports(tree, root.trim_end_matches("lib.rs"));
-        for (&(user, used), &(path, line)) in &imports {
-            let mut reached = BTreeSet::new();
-            let mut pending = vec![used];
-            while let Some(module) = pending.pop() {
-                let next = imports.keys().filter(|(from, _)| *from == module).map(|(_, to)| *to);
-                pending.extend(next.filter(|module| reached.insert(*module)));
-            }
-            if reached.contains(user) {
+        let edges = Vec::from_iter(imports.iter().map(|import| (import.user, import.used)));
+        for Import { user, used, path, line } in imports {
+            if reachable(used, &edges).contains(user) {
                 let message =
                     format!("`{user}` uses `{used}`, which depends on it: move what both need");
                 findings.add(path, line, "cycle", message);
@@ -186,33 +198,34 @@ pub fn check_cycles(tree: &Tree, findings: &mut Findings) {
     }
 }
 
-/// Maps each pair of a module and a module that it uses to the file and line of the first such use.
-fn imports<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<(&'a str, &'a str), (&'a str, usize)> {
+/// The imports among the modules of a directory, one for each pair of modules.
+fn imports<'a>(tree: &'a Tree, directory: &str) -> Vec<Import<'a>> {
     let reexported = reexported(tree, directory);
-    let modules = BTreeSet::from_iter(files(tree, directory).map(|(module, ..)| module));
-    let mut imports = BTreeMap::new();
-    for (module, path, code) in files(tree, directory) {
+    let modules = BTreeSet::from_iter(files(tree, directory).map(|file| file.module));
+    let mut imports: Vec<Import<'a>> = Vec::new();
+    for File { module: user, path, code } in files(tree, directory) {
         for (line, name) in uses(code, &prefixes(directory, &path[directory.len()..])) {
             // A name that the root re-exports stands for the module that defines it.
             let used = match reexported.get(name) {
                 Some(owner) if !modules.contains(name) => owner,
                 _ => name,
             };
-            if used != module {
-                imports.entry((module, used)).or_insert((path, line));
+            let is_known = imports.iter().any(|known| known.user == user && known.used == used);
+            if used != user && !is_known {
+                imports.push(Import { user, used, path, line });
             }
         }
     }
     imports
 }
 
-/// The module, path and code of each file below a directory, except its root and its tests.
-fn files<'a>(tree: &'a Tree, directory: &str) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
+/// The files below a directory, except its root and its tests.
+fn files<'a>(tree: &'a Tree, directory: &str) -> impl Iterator<Item = File<'a>> {
     tree.ending(".rs").filter_map(move |(path, source)| {
         let file = path.strip_prefix(directory)?;
         let module = file.split(['/', '.']).next()?;
         let is_exempt = matches!(module, "lib" | "main" | "mod") || file.contains("tests");
-        (!is_exempt).then_some((module, path, source.code.as_str()))
+        (!is_exempt).then_some(File { module, path, code: &source.code })
     })
 }
 
@@ -279,9 +292,9 @@ fn reexported<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<&'a str, &'a str>
         if let Some(module) = names.next() {
             modules.extend(names.map(|name| (name, module)));
             // A glob re-exports all public items of its module.
-            for (owner, _, code) in files(tree, directory) {
-                if paths.ends_with('*') && owner == module {
-                    modules.extend(public_items(code).map(|name| (name, module)));
+            for file in files(tree, directory) {
+                if paths.ends_with('*') && file.module == module {
+                    modules.extend(public_items(file.code).map(|name| (name, module)));
                 }
             }
         }

@@ -37,18 +37,23 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
     }
 }
 
-/// The lines outside code fences, numbered from 1.
-pub fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+/// The lines outside code blocks and their fences, numbered from 1.
+pub fn prose(text: &str) -> Vec<(usize, &str)> {
+    let mut lines = Vec::new();
     let mut is_fenced = false;
-    (1..).zip(text.lines()).filter(move |(_, line)| {
-        is_fenced ^= line.starts_with("```");
-        !is_fenced
-    })
+    for (number, line) in (1..).zip(text.lines()) {
+        if line.starts_with("```") {
+            is_fenced = !is_fenced;
+        } else if !is_fenced {
+            lines.push((number, line));
+        }
+    }
+    lines
 }
 
 /// The lines that are headings.
 pub fn headings(text: &str) -> impl Iterator<Item = &str> {
-    prose(text).map(|(_, line)| line).filter(|line| line.starts_with('#'))
+    prose(text).into_iter().map(|(_, line)| line).filter(|line| line.starts_with('#'))
 }
 
 /// The targets of a line's links and images within the repository.

@@ -1,5 +1,5 @@
-//! Masks comments and the contents of string and character literals in Rust source. Lines and
-//! columns are preserved, so positions in the mask match those in the file.
+//! Masks comments and the contents of string and character literals in Rust source. Each character
+//! becomes one character, so lines and columns match those in the file, but byte offsets may not.
 
 use super::code::is_in_word;
 
@@ -50,13 +50,7 @@ impl Masker<'_> {
     /// Masks the content of a literal, which may contain escaped quotes.
     fn literal(&mut self, quote: char) {
         self.keep(1);
-        let mut is_escaped = false;
-        let end = self.rest.find(|c| {
-            let ends = c == quote && !is_escaped;
-            is_escaped = c == '\\' && !is_escaped;
-            ends
-        });
-        self.blank(end.unwrap_or(self.rest.len()), LITERAL);
+        self.blank(literal_end(self.rest, quote), LITERAL);
         self.keep(1);
     }
 
@@ -73,6 +67,18 @@ impl Masker<'_> {
         self.out.extend(blanked.chars().map(|c| if c == '\n' { c } else { filler }));
         self.rest = rest;
     }
+}
+
+/// The offset of the first `quote` in `text` that is not escaped, or else the text's length.
+fn literal_end(text: &str, quote: char) -> usize {
+    let mut is_escaped = false;
+    for (at, character) in text.char_indices() {
+        if character == quote && !is_escaped {
+            return at;
+        }
+        is_escaped = character == '\\' && !is_escaped;
+    }
+    text.len()
 }
 
 /// The offset just past the block comment that `text` begins with. Block comments nest.

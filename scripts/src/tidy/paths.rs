@@ -85,7 +85,7 @@ fn scenario(path: &str) -> Option<String> {
 /// The prose of a document, or the lines of another file that are comments, numbered from 1.
 fn commentary<'a>(path: &str, source: &'a Source) -> Vec<(usize, &'a str)> {
     if path.ends_with(".md") {
-        return prose(&source.text).collect();
+        return prose(&source.text);
     }
     let is_comment =
         |line: &str| ["//", "# "].iter().any(|mark| line.trim_start().starts_with(mark));

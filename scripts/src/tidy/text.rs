@@ -66,7 +66,7 @@ fn check_width(path: &str, source: &Source, findings: &mut Findings) {
 }
 
 fn check_title(path: &str, source: &Source, findings: &mut Findings) {
-    let lines = prose(&source.text).filter(|(_, line)| line.starts_with("# "));
+    let lines = prose(&source.text).into_iter().filter(|(_, line)| line.starts_with("# "));
     let titles = Vec::from_iter(lines.map(|(number, _)| number));
     if titles.first() != Some(&1) {
         findings.add(path, 1, "title", "open the document with its title, `# Title`");

@@ -86,7 +86,8 @@ pub fn commit(root: &Path) -> String {
     if is_unchanged_since(root, &head) { head } else { head + CHANGED }
 }
 
-/// The recorded results.
+/// The recorded results. This takes no lock, so results can be missing while another process
+/// records one. Their jobs then count as stale.
 ///
 /// # Errors
 ///
@@ -114,6 +115,6 @@ pub fn record(root: &Path, result: &JobResult) -> Result<(), String> {
     results.retain(|other| other.job != result.job);
     let at = results.partition_point(|other| other.job < result.job);
     results.insert(at, result.clone());
-    let line = |result| serde_json::to_string(result).expect("it is plain data") + "\n";
+    let line = |result| serde_json::to_string(result).expect("a result is plain data") + "\n";
     std::fs::write(root.join(PATH), results.iter().map(line).collect::<String>()).map_err(with_path)
 }

@@ -22,6 +22,7 @@ fn all(tree: &Tree) -> Vec<Ignored<'_>> {
             if !code.contains("#[ignore") && !is_conditional {
                 continue;
             }
+            // Only a plain `#[ignore = "..."]` can name a job, so `cfg_attr` is always reported.
             let job = text.split_once(": .ci/full ").and_then(|(_, job)| job.strip_suffix("\"]"));
             let mut later = source.code.lines().skip(at);
             let filter = match later.find_map(|line| line.split_once("fn ")?.1.split_once('(')) {

@@ -1,9 +1,10 @@
 //! Every error variant must be constructed somewhere. An unused one suggests a check that does not
 //! exist.
 //!
-//! Applies to enums that derive `Error`. A variant counts as used if it appears in code as
-//! `Enum::Variant` or `Self::Variant`, or has `#[from]`. The rule relies on rustfmt's layout, in
-//! which each variant begins a line that is indented by four spaces.
+//! The rule applies to enums that derive `Error`. A variant counts as used if it appears in code as
+//! `Enum::Variant` or `Self::Variant`, or has `#[from]`. A pattern counts too, so the rule misses a
+//! variant that is only matched. The rule relies on rustfmt's layout, in which each variant begins
+//! a line that is indented by four spaces.
 
 use super::code::has_word;
 use super::{Findings, Tree};

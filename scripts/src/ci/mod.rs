@@ -7,7 +7,7 @@ pub mod table;
 use std::path::Path;
 
 use self::results::{JobResult, Outcome};
-use self::runner::{Runner, Tally};
+use self::runner::{Priority, Runner, Tally};
 use self::table::{Job, Table};
 
 const USAGE: &str = "\
@@ -28,7 +28,8 @@ The exit code is 0 if all passed, 1 if one failed or could not run here, and 2 f
 ///
 /// # Errors
 ///
-/// If an argument is unknown, or the table or the results cannot be read.
+/// If an argument is unknown, no job is named, the table or the results cannot be read, a result
+/// cannot be recorded, or a job's command cannot be started.
 pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
     let mut is_parallel = false;
     let mut prints_names = false;
@@ -92,7 +93,9 @@ fn list(root: &Path, table: &Table) -> Result<String, String> {
     for job in &table.jobs {
         let last = results.iter().find(|last| last.job == job.name);
         let is_current = last.is_some_and(|last| last.is_current(root));
-        stale += usize::from(!is_current);
+        if !is_current {
+            stale += 1;
+        }
         let last = last
             .map_or("never run".to_owned(), |last| format!("{} {}", last.columns(), last.commit));
         let mark = if job.quick { '*' } else { ' ' };
@@ -116,22 +119,15 @@ fn run_jobs(
 ) -> Result<bool, String> {
     let program = std::env::current_exe().expect("a process may know its own file");
     let built = program.parent().expect("a file is in a directory");
-    let series = |jobs: Vec<&Job>, is_background| {
-        let mut runner = Runner { root, prelude, built, is_background, test_results: Vec::new() };
-        let mut ended = Vec::new();
-        for job in jobs {
-            let result = runner.run(job).map_err(|error| format!("{}: {error}", job.name))?;
-            results::record(root, &result)?;
-            ended.push(result);
-        }
-        Ok::<_, String>((ended, runner.test_results))
-    };
-    let (first, second) = std::thread::scope(|scope| {
-        let second = scope.spawn(|| series(background, true));
-        (series(foreground, false), second.join().expect("it does not panic"))
+    let runner = |priority| Runner { root, prelude, built, priority, test_results: Vec::new() };
+    let mut normal = runner(Priority::Normal);
+    let mut lowest = runner(Priority::Lowest);
+    let [first, second] = std::thread::scope(|scope| {
+        let thread = scope.spawn(|| lowest.run_all(background));
+        [normal.run_all(foreground), thread.join().expect("a runner does not panic")]
     });
-    let (ended, test_results): (Vec<_>, Vec<_>) = [first?, second?].into_iter().unzip();
-    Ok(summarize(&ended.concat(), Tally::of(&test_results.concat())))
+    let tests = Tally::of(&[normal.test_results, lowest.test_results].concat());
+    Ok(summarize(&[first?, second?].concat(), tests))
 }
 
 /// Prints each job's result and the count of tests. Returns whether all jobs passed.

@@ -32,6 +32,13 @@ impl Tally {
     }
 }
 
+/// The CPU priority of a job's commands, as an argument of `nice`.
+#[derive(Clone, Copy)]
+pub enum Priority {
+    Normal = 0,
+    Lowest = 19,
+}
+
 /// Runs jobs, and passes their output on.
 pub struct Runner<'a> {
     /// The repository.
@@ -40,19 +47,30 @@ pub struct Runner<'a> {
     pub prelude: &'a str,
     /// The directory of Cargo's programs.
     pub built: &'a Path,
-    /// Whether commands run at the lowest priority.
-    pub is_background: bool,
+    /// The priority of all commands.
+    pub priority: Priority,
     /// The closing line of each test program so far.
     pub test_results: Vec<String>,
 }
 
 impl Runner<'_> {
-    /// Runs a job. A step that fails does not stop the later ones.
+    /// Runs the jobs in order, and records each result as soon as it is known.
     ///
     /// # Errors
     ///
-    /// If a command cannot be started, or its output cannot be read.
-    pub fn run(&mut self, job: &Job) -> io::Result<JobResult> {
+    /// If a command cannot be started, its output cannot be read, or a result cannot be recorded.
+    pub fn run_all(&mut self, jobs: Vec<&Job>) -> Result<Vec<JobResult>, String> {
+        let mut ended = Vec::new();
+        for job in jobs {
+            let result = self.run(job).map_err(|error| format!("{}: {error}", job.name))?;
+            results::record(self.root, &result)?;
+            ended.push(result);
+        }
+        Ok(ended)
+    }
+
+    /// Runs a job. A step that fails does not stop the later ones.
+    fn run(&mut self, job: &Job) -> io::Result<JobResult> {
         let commit = results::commit(self.root);
         let ended = |result, seconds, causes| JobResult {
             job: job.name.clone(),
@@ -102,7 +120,7 @@ impl Runner<'_> {
         let tools = self.built.with_file_name("tools");
         let inherited = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("nice");
-        command.args(["-n", if self.is_background { "19" } else { "0" }, "bash"]);
+        command.args(["-n", &(self.priority as u8).to_string(), "bash"]);
         command.env("PATH", format!("{}:{}:{inherited}", self.built.display(), tools.display()));
         command.env("BUILT", self.built).env("TOOLS", tools);
         command.env(NO_SKIPS, "1").env("CARGO_TERM_COLOR", "never");
@@ -113,7 +131,7 @@ impl Runner<'_> {
     /// Runs a command, prints its output, and keeps the closing lines of its test programs.
     fn follow(&mut self, command: &mut Command) -> io::Result<ExitStatus> {
         let mut child = command.spawn()?;
-        for line in BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n') {
+        for line in BufReader::new(child.stdout.take().expect("the output is piped")).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
             println!("{line}");
             if line.starts_with("test result: ") {

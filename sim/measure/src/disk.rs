@@ -37,7 +37,7 @@ pub struct Syncs {
 ///
 /// # Errors
 ///
-/// Fails if the text has neither format, or has too few syncs.
+/// Fails if the text has neither format, is malformed, or has too few syncs.
 pub fn read(text: &str) -> Result<Syncs, String> {
     // fio prints its notes and warnings before the JSON.
     let json = if text.starts_with('{') { Some(0) } else { text.find("\n{") };
@@ -156,6 +156,9 @@ fn of_metrics(metrics: &str) -> Result<Distribution, String> {
             "the file has {HISTOGRAM} more than once: pass a single scrape of one member"
         ));
     }
+    if buckets[0].0 < 0.0 {
+        return Err(format!("{HISTOGRAM} has a bucket with a negative bound"));
+    }
     // Assume that syncs are spread evenly within a bucket. The last bucket has no upper bound, so
     // use twice its lower bound.
     let mut points = Vec::new();
@@ -239,6 +242,12 @@ mod tests {
             (mean(&syncs) / (value("_sum") * 1e9 / value("_count")) - 1.0).abs() < 0.05,
             "{syncs:?}"
         );
+    }
+
+    #[test]
+    fn a_negative_bound_is_refused() {
+        let text = format!("{HISTOGRAM}_bucket{{le=\"-1\"}} 200\n{HISTOGRAM}_sum 1\n");
+        assert!(read(&text).unwrap_err().contains("negative"));
     }
 
     #[test]

@@ -55,9 +55,11 @@ pub fn read(text: &str) -> Result<Syncs, String> {
     for (share, nanos) in points {
         let share = (share * ALL).round() as u32;
         let nanos = three_digits(nanos);
+        // After rounding, the shares must still increase, and the times must not decrease.
         match percentiles.last() {
-            Some((last, _)) if *last >= share => {}
-            last => percentiles.push((share, nanos.max(last.map_or(0, |(_, previous)| *previous)))),
+            None => percentiles.push((share, nanos)),
+            Some(&(last, _)) if last >= share => {}
+            Some(&(_, previous)) => percentiles.push((share, nanos.max(previous))),
         }
     }
     let job = |name: &str| jobs.iter().flatten().find(|job| job["jobname"] == name);
@@ -94,6 +96,7 @@ struct Distribution {
     points: Vec<(f64, f64)>,
 }
 
+/// The jobs of the last report in fio's output.
 fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
     let mut report = Value::Null;
     // With `--status-interval`, fio prints a report again and again. The last one is complete.
@@ -106,6 +109,7 @@ fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
     Ok(jobs.clone())
 }
 
+/// The times of the one job that has timed small syncs.
 fn of_fio(jobs: &[Value]) -> Result<Distribution, String> {
     // Count syncs by `N`, because `sync.total_ios` is 0 under `--fdatasync`. Old versions of fio
     // lack that field, and get the error below.
@@ -114,7 +118,7 @@ fn of_fio(jobs: &[Value]) -> Result<Distribution, String> {
     let [job] = Vec::from_iter(small)[..] else {
         return Err(
             "exactly one job must have timed small syncs, with `--fdatasync=1`: run fio 3.5 \
-                    or later as `detsim bench disk` says"
+             or later as `detsim bench disk` says"
                 .to_owned(),
         );
     };
@@ -133,6 +137,7 @@ fn of_fio(jobs: &[Value]) -> Result<Distribution, String> {
     Ok(Distribution { count: count(&job), points })
 }
 
+/// The times of the syncs that [`HISTOGRAM`] has counted in a scrape.
 fn of_metrics(metrics: &str) -> Result<Distribution, String> {
     let samples = |ending: &str| {
         let name = format!("{HISTOGRAM}{ending}");
@@ -159,6 +164,13 @@ fn of_metrics(metrics: &str) -> Result<Distribution, String> {
     if buckets[0].0 < 0.0 {
         return Err(format!("{HISTOGRAM} has a bucket with a negative bound"));
     }
+    Ok(Distribution { count: all as u64, points: interpolate(buckets, all, seconds) })
+}
+
+/// Estimates [`Distribution::points`] from a histogram of `all` syncs that took `seconds` together.
+/// A bucket is its upper bound in nanoseconds, and its cumulative count. The bounds must ascend,
+/// and must not be negative.
+fn interpolate(buckets: Vec<(f64, f64)>, all: f64, seconds: f64) -> Vec<(f64, f64)> {
     // Assume that syncs are spread evenly within a bucket. The last bucket has no upper bound, so
     // use twice its lower bound.
     let mut points = Vec::new();
@@ -176,7 +188,8 @@ fn of_metrics(metrics: &str) -> Result<Distribution, String> {
                 above_first += (count - below) * f64::midpoint(lower, upper);
             }
         }
-        (lower, below) = (upper, count);
+        lower = upper;
+        below = count;
     }
     // Most syncs of a fast disk fall into the first bucket. Use the histogram's sum to estimate
     // where in that bucket they lie. The estimate of the other buckets can use up the whole sum, so
@@ -184,12 +197,14 @@ fn of_metrics(metrics: &str) -> Result<Distribution, String> {
     if let [(first, lower), (share, upper), ..] = &mut points[..] {
         let mean = ((seconds * 1e9 - above_first) / (*share * all))
             .clamp(lower.max(*upper / 50.0), *upper);
+        // The syncs are spread around that mean. They stay within the bucket, and take at least
+        // half the mean.
         let reach = (mean - *lower).min(*upper - mean).min(mean / 2.0);
         *first = 0.0;
         *lower = mean - reach;
         *upper = mean + reach;
     }
-    Ok(Distribution { count: all as u64, points })
+    points
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ impl Estimate {
         let mut sorted = samples.to_vec();
         sorted.sort_unstable_by(f64::total_cmp);
         let count = sorted.len();
-        let last = sorted.len().checked_sub(1)?;
+        let last = count.checked_sub(1)?;
         // The number of samples below the true median is binomial. Use logarithms to avoid
         // underflow.
         let mut ln_chance = count as f64 * 0.5_f64.ln();
@@ -93,6 +93,7 @@ struct RankTest {
     direction: Difference,
 }
 
+/// Tests whether the samples of B rank differently from those of A. No sample may be NaN.
 fn rank_test(a: &[f64], b: &[f64]) -> RankTest {
     let mut all = [a, b].concat();
     all.sort_unstable_by(f64::total_cmp);
@@ -129,12 +130,15 @@ fn rank_test(a: &[f64], b: &[f64]) -> RankTest {
 /// index.
 fn subset_sums(numbers: &[usize], count: usize) -> Vec<f64> {
     let total: usize = numbers.iter().sum();
+    // `ways[taken][sum]` counts the choices of `taken` of the numbers so far that add up to `sum`.
     let mut ways = vec![vec![0.0; total + 1]; count + 1];
     ways[0][0] = 1.0;
     for number in numbers {
         for taken in (1..=count).rev() {
             let (fewer, own) = ways.split_at_mut(taken);
-            own[0][*number..].iter_mut().zip(&fewer[taken - 1]).for_each(|(to, from)| *to += from);
+            for (to, from) in own[0][*number..].iter_mut().zip(&fewer[taken - 1]) {
+                *to += from;
+            }
         }
     }
     ways.swap_remove(count)
@@ -145,16 +149,18 @@ fn subset_sums(numbers: &[usize], count: usize) -> Vec<f64> {
 /// rate is below the limit, `Some(false)` if it is above, and `None` if a longer observation is
 /// needed.
 pub fn is_rarer(count: u64, allowed: f64) -> Option<bool> {
-    // The log probabilities of exactly 0, 1, 2, … events in a Poisson process at the limiting rate.
-    let ln_chances = (1..).scan(-allowed, |ln_chance: &mut f64, next: u32| {
-        Some(std::mem::replace(ln_chance, *ln_chance + (allowed / f64::from(next)).ln()))
-    });
-    let fewer_than =
-        |count: u64| ln_chances.clone().take(count as usize).map(f64::exp).sum::<f64>();
-    if fewer_than(count + 1) <= ALPHA {
+    // In a Poisson process at the limiting rate, these become the probability of fewer than `count`
+    // events, and the logarithm of the probability of exactly `count`.
+    let mut fewer = 0.0;
+    let mut ln_exactly = -allowed;
+    for events in 1..=count {
+        fewer += ln_exactly.exp();
+        ln_exactly += (allowed / events as f64).ln();
+    }
+    if fewer + ln_exactly.exp() <= ALPHA {
         return Some(true);
     }
-    (1.0 - fewer_than(count) <= ALPHA).then_some(false)
+    (1.0 - fewer <= ALPHA).then_some(false)
 }
 
 #[cfg(test)]

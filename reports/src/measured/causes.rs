@@ -12,9 +12,8 @@ use crate::render::table::Table;
 
 // The thresholds in this file are chosen margins. They select the advice, and affect no verdict.
 
-/// Two zones count as equally good if their mean latencies differ by less than this factor. The
-/// sentence in `advice` calls it 10%.
-const ALIKE: f64 = 1.1;
+/// Two zones count as equally good if their mean latencies differ by less than this percentage.
+const ALIKE_PERCENT: f64 = 10.0;
 /// A resource is saturated if it is busy for this share of the time.
 const SATURATED: f64 = 0.85;
 /// Reads count as limited by the network if the CPU is busy for less than this share of the time.
@@ -56,7 +55,7 @@ pub(super) fn zones(subject: &Subject) -> Table {
 }
 
 /// The percentage of the median write's latency that each of the [`PARTS`] takes, in the median
-/// run. Returns `None` if no run had a constant load without faults.
+/// run. Returns `None` if no run measured these parts under a constant load without faults.
 fn shares(subject: &Subject) -> Option<[f64; 4]> {
     let of_run = |run: &Run| {
         let parts = PARTS.map(|part| run.figures.get(&format!("write.{part}_ns")).copied());
@@ -88,7 +87,7 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     if loads.is_empty() {
         return None;
     }
-    let saturated = loads.into_iter().find_map(saturated);
+    let saturated = loads.into_iter().find_map(describe_saturated);
     let Some([network, disk, computing, waiting]) = shares(subject) else {
         let only_reads = subject.requests_of("write").is_none();
         if saturated.is_none() && only_reads && subject.busy(CPU) < IDLE {
@@ -129,7 +128,7 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
 
 /// Names the saturated resources, and says how to relieve the busiest. `all` must be sorted with
 /// the busiest first. Returns `None` if no resource is saturated.
-fn saturated(all: &[Utilization]) -> Option<String> {
+fn describe_saturated(all: &[Utilization]) -> Option<String> {
     let count = all.partition_point(|one| one.share >= SATURATED);
     let change = match all[..count].first()?.resource {
         CPU => CORES.to_owned(),
@@ -147,7 +146,7 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
     let rate = |rate: u64| show(Unit::Rate, rate as f64);
     let mut sentences = Vec::new();
     for run in &subject.runs {
-        let found = match run.saturation {
+        let point = match run.saturation {
             None => continue,
             Some(Saturation::Above(holds)) => {
                 sentences.push(format!(
@@ -157,38 +156,35 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
                 ));
                 continue;
             }
-            Some(Saturation::Below(grows)) => {
-                format!(
-                    "below the ramp: the backlog of requests keeps growing even at {}",
-                    rate(grows)
-                )
-            }
-            Some(Saturation::Between(holds, grows)) => {
-                format!(
-                    "at {}, where the backlog keeps growing. It sustains {}",
-                    rate(grows),
-                    rate(holds)
-                )
-            }
+            Some(Saturation::Below(grows)) => format!(
+                "below the ramp: the backlog of requests keeps growing even at {}",
+                rate(grows)
+            ),
+            Some(Saturation::Between { sustained: holds, overloading: grows }) => format!(
+                "at {}, where the backlog keeps growing. It sustains {}",
+                rate(grows),
+                rate(holds)
+            ),
         };
         let zone = run.leader_zone.as_ref().map(|zone| format!(" and the leader in zone {zone}"));
         sentences.push(format!(
-            "With seed {}{}, the cluster saturates {found}.",
+            "With seed {}{}, the cluster saturates {point}.",
             run.seed,
             zone.unwrap_or_default()
         ));
-        sentences.push(limit(run));
+        sentences.push(describe_limit(run));
     }
+    // The sentence about a sustained load names no seed, so consecutive runs can repeat it.
     sentences.dedup();
     sentences
 }
 
 /// Says what limits a run's throughput at its saturation point.
-fn limit(run: &Run) -> String {
+fn describe_limit(run: &Run) -> String {
     let Some(all) = &run.utilizations else {
         return "Only a simulated run can show which resource saturates.".to_owned();
     };
-    if let Some(sentence) = saturated(all) {
+    if let Some(sentence) = describe_saturated(all) {
         return sentence;
     }
     let mut text = match &run.usual_error {
@@ -221,12 +217,12 @@ fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
     let means: Vec<(f64, &str)> = means.collect::<Option<_>>()?;
     let best = means.iter().map(|(mean, _)| *mean).reduce(f64::min)?;
     let &(worst, avoided) = means.iter().max_by(|(one, _), (other, _)| one.total_cmp(other))?;
-    let good = Vec::from_iter(
-        means.iter().filter(|(mean, _)| *mean <= ALIKE * best).map(|(_, zone)| *zone),
-    );
+    let good_max = (1.0 + ALIKE_PERCENT / 100.0) * best;
+    let good =
+        Vec::from_iter(means.iter().filter(|(mean, _)| *mean <= good_max).map(|(_, zone)| *zone));
     if good.len() == means.len() {
         return Some(format!(
-            "The leader's zone changes the mean {kind} latency by less than 10%."
+            "The leader's zone changes the mean {kind} latency by less than {ALIKE_PERCENT}%."
         ));
     }
     let [best, worst] = [best, worst].map(|mean| show(Unit::Time, mean));

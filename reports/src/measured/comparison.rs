@@ -142,8 +142,8 @@ impl Comparison {
         };
         say("B lacks the baseline's figures for", self.missing.clone());
         say("More seeds are needed to decide whether B is worse in", self.possible_regressions());
-        say("B is better in", self.names(|change| change.is_worse() == Some(false)));
-        say("B is worse in", self.names(|change| change.is_worse() == Some(true)));
+        say("B is better in", self.names(Change::is_better));
+        say("B is worse in", self.names(Change::is_worse));
         if let Some(tolerance) = self.tolerance {
             let tolerance = show(Unit::Share, 100.0 * tolerance);
             say(&format!("This is a regression of more than {tolerance} in"), self.regressions());
@@ -162,18 +162,19 @@ impl Comparison {
         for change in &self.changes {
             let [[a, a_interval], [b, b_interval]] =
                 change.estimates.map(|estimate| estimate_cells(&change.figure, &estimate));
-            let is_worse = change.is_worse();
             let ratio = change.ratio();
             // A ratio of zero or infinity says nothing, and an insignificant one would mislead.
-            let ratio = if ratio.is_normal() && is_worse.is_some() {
+            let ratio = if ratio.is_normal() && (change.is_worse() || change.is_better()) {
                 format!("{ratio:.2}")
             } else {
                 String::new()
             };
-            let result = Cell::from(result(change)).class(match is_worse {
-                Some(true) => "unmet",
-                Some(false) => "passed",
-                None => "skipped",
+            let result = Cell::from(result(change)).class(if change.is_worse() {
+                "unmet"
+            } else if change.is_better() {
+                "passed"
+            } else {
+                "skipped"
             });
             table.row(cells![change.figure.name, a, a_interval, b, b_interval, ratio, result]);
         }
@@ -200,11 +201,11 @@ impl Comparison {
 }
 
 fn result(change: &Change) -> &'static str {
-    match change.is_worse() {
-        Some(true) => "worse",
-        Some(false) => "better",
-        None if change.difference == Difference::TooFewSamples => "too few runs",
-        None => "no difference shown",
+    match change.difference {
+        Difference::TooFewSamples => "too few runs",
+        Difference::NotShown => "no difference shown",
+        _ if change.is_worse() => "worse",
+        _ => "better",
     }
 }
 

@@ -154,7 +154,9 @@ impl Run {
                 (!summary.has_open).then(|| nanos(summary.longest)),
             );
         }
-        figures.extend(longest.map(|outage| ("outage_ns".to_owned(), Some(nanos(outage)))));
+        if let Some(outage) = longest {
+            figures.insert("outage_ns".to_owned(), Some(nanos(outage)));
+        }
         for (name, nanos) in PARTS.iter().zip(measurement.parts.into_iter().flatten()) {
             figures.insert(format!("write.{name}_ns"), Some(nanos as f64));
         }
@@ -175,17 +177,18 @@ impl Run {
     }
 
     /// Records the run's saturation point.
-    pub fn saturates(&mut self, found: Saturation) {
+    pub fn set_saturation(&mut self, found: Saturation) {
         let figure = match found {
             Saturation::Below(_) => Some(0.0),
-            Saturation::Between(_, grows) => Some(grows as f64),
+            Saturation::Between { overloading, .. } => Some(overloading as f64),
             Saturation::Above(_) => None,
         };
         self.figures.insert(SATURATION.to_owned(), figure);
         self.saturation = Some(found);
     }
 
-    /// Whether the run had an outage during which no alert would have fired.
+    /// Whether the run had an outage, and no alert would have fired by its end. An outage that
+    /// never ended is noticed by any alert, however late.
     pub fn has_silent_outage(&self) -> bool {
         let Some((outage, alerts)) = self.outage.zip(self.alerts.as_ref()) else { return false };
         !alerts
@@ -276,6 +279,7 @@ impl Subject {
     }
 
     /// Groups the runs by the zone of their leader. The zone is empty if the leader was not placed.
+    /// Of each group's fields, only `runs` is set.
     pub fn by_zone(&self) -> BTreeMap<&str, Subject> {
         let mut zones = BTreeMap::<&str, Subject>::new();
         for run in &self.runs {
@@ -331,14 +335,17 @@ impl Change {
         if a == b { 1.0 } else { b / a }
     }
 
-    /// Returns `Some(true)` if B is significantly worse, `Some(false)` if it is significantly
-    /// better, and otherwise `None`.
-    pub fn is_worse(&self) -> Option<bool> {
-        match self.difference {
-            Difference::Lower => Some(self.figure.unit == Unit::Rate),
-            Difference::Higher => Some(self.figure.unit != Unit::Rate),
-            Difference::NotShown | Difference::TooFewSamples => None,
+    /// Whether B is significantly worse than A.
+    pub fn is_worse(&self) -> bool {
+        match self.figure.unit {
+            Unit::Rate => self.difference == Difference::Lower,
+            Unit::Time | Unit::Share => self.difference == Difference::Higher,
         }
+    }
+
+    /// Whether B is significantly better than A.
+    pub fn is_better(&self) -> bool {
+        matches!(self.difference, Difference::Lower | Difference::Higher) && !self.is_worse()
     }
 
     /// Whether even the best end of B's interval is worse than the worst end of A's by more than
@@ -354,7 +361,7 @@ impl Change {
     /// Whether B is significantly worse, and its median differs from A's by more than the fraction
     /// `tolerance`.
     pub fn is_regression(&self, tolerance: f64) -> bool {
-        self.is_worse() == Some(true) && (self.ratio() - 1.0).abs() > tolerance
+        self.is_worse() && (self.ratio() - 1.0).abs() > tolerance
     }
 }
 

@@ -67,7 +67,7 @@ pub fn keeps_growing<E>(
 /// Classifies the backlog of a constant load during `period`. Each request is given as (time due,
 /// time served), in nanoseconds. A failed request is served at [`NEVER`].
 pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
-    let backlog = counts(requests, &period);
+    let backlog = waiting_counts(requests, &period);
     let part = |index: usize| &backlog[index * COUNTS..][..COUNTS];
     let means = [1, 2, 3, 4].map(|index| part(index).iter().sum::<f64>() / COUNTS as f64);
     let [second, third, fourth, last] = means;
@@ -77,13 +77,14 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     let noise = (per_part / 100.0).max(0.5);
     let rises_steadily =
         means.is_sorted_by(|one, next| one + noise < *next) && last > GROWTH_SINCE_THIRD * third;
+    // A fifth of a part's requests already wait in the second part, and the rise lasts to the end.
     let rises_throughout = second > per_part / 5.0 && last > GROWTH_SINCE_FOURTH * fourth;
     // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
     let is_large = least_at_end > per_part;
     let has_grown = least_at_end > second;
     if has_grown && is_large && rises_steadily && rises_throughout {
         Backlog::Runaway
-    } else if has_grown && (is_large || rises_steadily) || oscillates_upwards(requests, &period) {
+    } else if (has_grown && (is_large || rises_steadily)) || oscillates_upwards(requests, &period) {
         Backlog::Rising
     } else {
         Backlog::Steady
@@ -91,7 +92,7 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
 }
 
 /// How many requests wait at evenly spaced times.
-fn counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS] {
+fn waiting_counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS] {
     let step = ((period.end - period.start) / (PARTS * COUNTS) as u64).max(1);
     let mut backlog = [0.0; PARTS * COUNTS];
     for (at, change) in requests.iter().flat_map(|&(due, served)| [(due, 1.0), (served, -1.0)]) {
@@ -110,7 +111,7 @@ fn counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS]
 /// backlog swings ever higher, but drains between commits.
 fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
     let served = Vec::from_iter(requests.iter().copied().filter(|(_, served)| *served != NEVER));
-    let backlog = counts(&served, period);
+    let backlog = waiting_counts(&served, period);
     let median =
         |part: Range<usize>| Estimate::of(&backlog[part]).expect("the range is not empty").median;
     let all = backlog.len();
@@ -137,14 +138,19 @@ pub fn guess(ramp: &[Interval]) -> u64 {
 pub enum Saturation {
     /// The backlog grows even at this rate, the lowest of the range.
     Below(u64),
-    /// The first rate is sustained, and at the second rate the backlog grows.
-    Between(u64, u64),
+    /// The saturation point lies between two rates of the range.
+    Between {
+        /// The highest rate that was sustained.
+        sustained: u64,
+        /// The lowest rate at which the backlog kept growing.
+        overloading: u64,
+    },
     /// Even this rate, the highest of the range, is sustained.
     Above(u64),
 }
 
-/// Searches `rates` for the saturation point, starting near `guess`. `grows` runs a constant load
-/// at a rate, and returns whether its backlog keeps growing.
+/// Searches `rates`, which must not be empty, for the saturation point, starting near `guess`.
+/// `grows` runs a constant load at a rate, and returns whether its backlog keeps growing.
 ///
 /// # Errors
 ///
@@ -157,19 +163,19 @@ pub fn search<E>(
     let (least, most) = rates.into_inner();
     let up = |rate: u64, factor: f64| ((rate as f64 * factor) as u64).max(rate + 1);
     let down = |rate: u64, factor: f64| ((rate as f64 / factor).ceil() as u64).min(rate - 1);
-    let mut holds = None;
-    let mut fails = None;
+    let mut sustained = None;
+    let mut overloading = None;
     let mut rate = if up(guess, PRECISION) >= most { most } else { guess.max(least) };
     let mut stride = PRECISION;
     loop {
         if grows(rate)? {
-            fails = Some(rate);
+            overloading = Some(rate);
         } else {
-            holds = Some(rate);
+            sustained = Some(rate);
         }
-        rate = match (holds, fails) {
+        rate = match (sustained, overloading) {
             (Some(low), Some(high)) if high <= up(low, PRECISION) => {
-                return Ok(Saturation::Between(low, high));
+                return Ok(Saturation::Between { sustained: low, overloading: high });
             }
             (Some(low), Some(high)) => (low * high).isqrt().max(low + 1),
             (Some(_), None) if rate == most => return Ok(Saturation::Above(most)),
@@ -246,7 +252,7 @@ mod tests {
         ] {
             for guess in [0, 30, 700, 1_000, 2_500, 5_000] {
                 let found = queue.search(10..=5_000, guess);
-                let Saturation::Between(holds, grows) = found else {
+                let Saturation::Between { sustained: holds, overloading: grows } = found else {
                     panic!("{queue:?}: {found:?}")
                 };
                 assert!(

@@ -159,7 +159,7 @@ impl Ramp {
             }
             Ok(grows)
         })?;
-        run.saturates(found);
+        run.set_saturation(found);
         Ok(())
     }
 }

@@ -127,9 +127,8 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             _ => Vec::new(),
         };
         let worse = Vec::from_iter(changes.iter().filter(|change| change.is_regression(TOLERANCE)));
-        let is_gain = |change: &Change| {
-            change.is_worse() == Some(false) && (change.ratio() - 1.0).abs() > TOLERANCE
-        };
+        let is_gain =
+            |change: &Change| change.is_better() && (change.ratio() - 1.0).abs() > TOLERANCE;
         // Keep the old baseline unless the figures have improved. An improvement becomes the new
         // baseline, so that losing it again counts as a regression.
         let has_improved = worse.is_empty() && changes.iter().any(is_gain);

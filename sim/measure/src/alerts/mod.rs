@@ -43,8 +43,11 @@ const FAILURES: [&str; 7] = [
     "Unknown",
 ];
 
+/// A member that is up reports this gauge, its quota and the size in use. So the values of those
+/// gauges can be paired by their positions.
 const SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
 
+/// Each threshold appears in both `query` and `holds`, and the two must agree.
 const ALERTS: [Alert; 13] = [
     Alert {
         name: "etcdMembersDown",
@@ -120,6 +123,7 @@ const ALERTS: [Alert; 13] = [
         minutes: 15,
         query: "max(rate(etcd_server_proposals_failed_total[15m])) > 5",
         holds: |series, at| {
+            // The threshold is 5 failures a second, over the window of 900 seconds.
             series
                 .increases("etcd_server_proposals_failed_total", at, 15)
                 .any(|(_, increase)| increase > 5.0 * 900.0)
@@ -189,21 +193,25 @@ fn earliest(mut fired: Vec<Fired>) -> Vec<Fired> {
     fired
 }
 
+impl Alert {
+    /// The first firing of the alert, if its condition ever holds for long enough.
+    fn first_firing(&self, series: &Series) -> Option<Fired> {
+        let mut held_samples = 0;
+        for step in 0..series.steps() {
+            held_samples = if (self.holds)(series, step) { held_samples + 1 } else { 0 };
+            // A waiting time of n steps spans n + 1 samples.
+            if held_samples > self.minutes * 60 / STEP_SECONDS {
+                let at_seconds = series.begins_seconds + (step * STEP_SECONDS) as u64;
+                return Some(Fired { name: self.name, at_seconds });
+            }
+        }
+        None
+    }
+}
+
 /// Returns the alerts that fire, in the order of their first firing.
 pub fn evaluate(series: &Series) -> Vec<Fired> {
-    let first_firing = |alert: &Alert| {
-        let needed = alert.minutes * 60 / STEP_SECONDS;
-        let mut held = 0;
-        let step = (0..series.steps()).position(|at| {
-            held = if (alert.holds)(series, at) { held + 1 } else { 0 };
-            held > needed
-        })?;
-        Some(Fired {
-            name: alert.name,
-            at_seconds: series.begins_seconds + (step * STEP_SECONDS) as u64,
-        })
-    };
-    earliest(ALERTS.iter().filter_map(first_firing).collect())
+    earliest(ALERTS.iter().filter_map(|alert| alert.first_firing(series)).collect())
 }
 
 /// The file name under which [`promtool_test`] refers to the output of [`promtool_rules`].

@@ -51,10 +51,11 @@ impl Name {
 }
 
 /// The series of all members. A sample is `None` while its member cannot be scraped.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Series {
     /// The time of the first sample, in seconds since the run began.
     pub(super) begins_seconds: u64,
+    /// There is at least one series, and all have the same number of samples.
     all: Vec<(Name, Vec<Option<f64>>)>,
 }
 
@@ -89,30 +90,62 @@ fn growth(scrapes: &[Scrape<'_>], last: &Metrics, series: &str) -> f64 {
     Estimate::of(&Vec::from_iter(rates)).map_or(0.0, |rate| rate.median)
 }
 
+/// The scrapes of each member, in the order of time.
+fn scrapes_by_member(history: &History) -> BTreeMap<usize, Vec<Scrape<'_>>> {
+    let mut members = BTreeMap::<_, Vec<_>>::new();
+    for operation in &history.operations {
+        if matches!(&operation.call, Call::Http { path } if path == "/metrics") {
+            let metrics = match operation.body() {
+                Some(Body::Metrics(metrics)) => Some(&**metrics),
+                _ => None,
+            };
+            let scrape = Scrape { at: operation.invoked.0, metrics };
+            members.entry(operation.member.0).or_default().push(scrape);
+        }
+    }
+    members
+}
+
+/// The series that alerts read, and that occur in any of the scrapes.
+fn series_read<'a>(scrapes: &[Scrape<'a>]) -> BTreeSet<&'a String> {
+    let mut names = BTreeSet::new();
+    for metrics in scrapes.iter().filter_map(|scrape| scrape.metrics) {
+        let plain = metrics.counters.keys().chain(metrics.gauges.keys());
+        names.extend(plain.filter(|series| READ.contains(&split_series(series).0)));
+        names.extend(metrics.buckets.keys());
+    }
+    names
+}
+
+/// The 99th percentile of a histogram; `None` if it has no observations. It is interpolated within
+/// its bucket, as by PromQL's `histogram_quantile`. A bucket is its upper bound in seconds, and its
+/// cumulative count.
+fn p99(mut buckets: Vec<(f64, f64)>) -> Option<f64> {
+    buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let (_, total) = buckets.last().filter(|(_, count)| *count > 0.0)?;
+    let rank = 0.99 * total;
+    let within = buckets.iter().position(|(_, count)| *count >= rank)?;
+    let (lower, below) = within.checked_sub(1).map_or((0.0, 0.0), |at| buckets[at]);
+    let (upper, count) = buckets[within];
+    let part = (rank - below) / (count - below);
+    Some(if upper.is_finite() { lower + (upper - lower) * part } else { lower })
+}
+
 impl Series {
     /// Builds the series from the scrapes of `/metrics` in a history. Returns `None` if no scrape
     /// succeeded.
     pub fn of(history: &History) -> Option<Series> {
-        let mut members: BTreeMap<usize, Vec<Scrape<'_>>> = BTreeMap::new();
-        for operation in &history.operations {
-            if matches!(&operation.call, Call::Http { path } if path == "/metrics") {
-                let metrics = match operation.body() {
-                    Some(Body::Metrics(metrics)) => Some(&**metrics),
-                    _ => None,
-                };
-                members
-                    .entry(operation.member.0)
-                    .or_default()
-                    .push(Scrape { at: operation.invoked.0, metrics });
-            }
-        }
+        let members = scrapes_by_member(history);
         let scrapes = || members.values().flatten();
         let begins =
             scrapes().filter(|scrape| scrape.metrics.is_some()).map(|scrape| scrape.at).min()?;
-        let lasts =
+        let lasts_seconds =
             ((scrapes().map(|scrape| scrape.at).max()? - begins) / SECOND) as usize + LATER_SECONDS;
-        let times =
-            || (0..=lasts).step_by(STEP_SECONDS).map(|seconds| begins + seconds as u64 * SECOND);
+        let times = || {
+            (0..=lasts_seconds)
+                .step_by(STEP_SECONDS)
+                .map(|seconds| begins + seconds as u64 * SECOND)
+        };
         let mut all = Vec::new();
         for (member, scrapes) in &members {
             // The member's first scrape also stands for the time before it.
@@ -124,14 +157,8 @@ impl Series {
                 name("up"),
                 times().map(|at| Some(f64::from(latest(at).metrics.is_some()))).collect(),
             ));
-            let successful = || scrapes.iter().filter_map(|scrape| scrape.metrics);
-            let plain = successful()
-                .flat_map(|metrics| metrics.counters.keys().chain(metrics.gauges.keys()));
-            let plain = plain.filter(|series| READ.contains(&split_series(series).0));
             let last = latest(u64::MAX);
-            for series in BTreeSet::from_iter(
-                plain.chain(successful().flat_map(|metrics| metrics.buckets.keys())),
-            ) {
+            for series in series_read(scrapes) {
                 let grows = last.metrics.map_or(0.0, |last| growth(scrapes, last, series));
                 let sample = |at: u64| {
                     let later = at.saturating_sub(last.at) as f64 / SECOND as f64;
@@ -176,7 +203,7 @@ impl Series {
     }
 
     /// The highest 99th percentile of the last five minutes among a metric's histograms, in
-    /// seconds. It is interpolated within its bucket, as by PromQL's `histogram_quantile`.
+    /// seconds. Streams and `Defragment` calls are left out, as in the alert on slow requests.
     pub(super) fn slowest_p99(&self, metric: &str, at: usize) -> f64 {
         let mut histograms: BTreeMap<(usize, &str), Vec<(f64, f64)>> = BTreeMap::new();
         for (name, count) in self.increases(metric, at, 5) {
@@ -189,17 +216,6 @@ impl Series {
                 histograms.entry((name.member, labels)).or_default().push((bound, count));
             }
         }
-        // A bucket is its upper bound in seconds, and its cumulative count.
-        let p99 = |mut buckets: Vec<(f64, f64)>| {
-            buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
-            let (_, total) = buckets.last().filter(|(_, count)| *count > 0.0)?;
-            let rank = 0.99 * total;
-            let within = buckets.iter().position(|(_, count)| *count >= rank)?;
-            let (lower, below) = within.checked_sub(1).map_or((0.0, 0.0), |at| buckets[at]);
-            let (upper, count) = buckets[within];
-            let part = (rank - below) / (count - below);
-            Some(if upper.is_finite() { lower + (upper - lower) * part } else { lower })
-        };
         histograms.into_values().filter_map(p99).fold(0.0, f64::max)
     }
 

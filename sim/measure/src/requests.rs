@@ -121,9 +121,9 @@ pub struct Measurement {
     pub ramp: Vec<Interval>,
     /// How busy the hardware was, if it is simulated.
     pub utilizations: Option<Vec<Utilization>>,
-    /// See [`crate::resources::split`].
+    /// See [`crate::resources::split_latency`].
     pub parts: Option<[u64; 4]>,
-    /// See [`crate::resources::written`].
+    /// See [`crate::resources::busiest_disk_rates`].
     pub written: Option<[f64; 2]>,
     /// Whether the period had a fault, an operator's request or a failed request. If not, a long
     /// wait counts as latency and not as an outage.

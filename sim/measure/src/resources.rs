@@ -24,7 +24,7 @@ pub struct Utilization {
 }
 
 /// Finds the busiest resource of each kind between two readings of the counters. The result is
-/// sorted with the busiest first.
+/// sorted with the busiest first. A kind that was never busy is left out.
 pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<Utilization> {
     let name = |host: usize| members.get(host).map_or("the clients", |name| &name.0);
     let period_ns = last.at.since(first.at).as_nanos().max(1) as f64;
@@ -65,7 +65,7 @@ pub fn listed(all: &[Utilization]) -> String {
 
 /// The bytes per second and syncs per second of the busiest disk. Returns `None` if no bytes were
 /// written.
-pub fn written([first, last]: &[Usage; 2]) -> Option<[f64; 2]> {
+pub fn busiest_disk_rates([first, last]: &[Usage; 2]) -> Option<[f64; 2]> {
     let period_ns = last.at.since(first.at).as_nanos() as u64;
     let disks = first.hosts.iter().zip(&last.hosts).map(|(before, after)| {
         // An overloaded disk needs longer than the period to write what it received, so divide by
@@ -90,7 +90,11 @@ pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
 /// spent per request. Waiting is the rest.
 ///
 /// Returns `None` unless both readings have the same leader, and writes were served between them.
-pub fn split(
+///
+/// # Panics
+///
+/// If either reading lacks the host of a member or of the clients, or a link between them.
+pub fn split_latency(
     [first, last]: &[Usage; 2],
     median_ns: u64,
     entry_members: &[MemberIndex],
@@ -120,10 +124,8 @@ pub fn split(
     };
     let disk = sync_ns(last_voter).max(sync_ns(leader));
     // The estimates can exceed the median, so each part gets at most what the earlier ones left.
-    let mut left = median_ns;
-    Some([network, disk, computing.checked_div(served)?, median_ns].map(|part| {
-        let part = part.min(left);
-        left -= part;
-        part
-    }))
+    let network = network.min(median_ns);
+    let disk = disk.min(median_ns - network);
+    let computing = computing.checked_div(served)?.min(median_ns - network - disk);
+    Some([network, disk, computing, median_ns - network - disk - computing])
 }

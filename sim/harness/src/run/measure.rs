@@ -190,7 +190,7 @@ pub fn measurement(history: &History) -> Measurement {
     Measurement {
         is_disturbed: history.facts().disturbances().any(|at| period.contains(&at))
             || measured.any(is_unusual),
-        written: usage.and_then(resources::written),
+        written: usage.and_then(resources::busiest_disk_rates),
         utilizations: usage.map(|usage| resources::utilizations(usage, &history.members)),
         parts: usage.and_then(|usage| parts(usage, &samples, &period)),
         requests: RequestClass::WORDS
@@ -210,7 +210,7 @@ pub fn measurement(history: &History) -> Measurement {
     }
 }
 
-/// Splits the median write latency into the parts that [`resources::split`] defines, in
+/// Splits the median write latency into the parts that [`resources::split_latency`] defines, in
 /// nanoseconds.
 fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Option<[u64; 4]> {
     let mut writes =
@@ -223,7 +223,7 @@ fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Op
     writes.retain(|write| write.latency.abs_diff(median) <= median / TYPICAL_WITHIN);
     let vias = Vec::from_iter(writes.iter().map(|write| write.operation.member));
     let served = samples.iter().filter(|sample| period.contains(&sample.operation.completed));
-    resources::split(usage, median, &vias, served.count() as u64)
+    resources::split_latency(usage, median, &vias, served.count() as u64)
 }
 
 /// The requests of a load that has ended, and their period. The period begins `warm_up` before the

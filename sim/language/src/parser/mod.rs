@@ -89,7 +89,7 @@ impl Reader {
         let mut line = Line { number, comment: self.parser.begin(text)?, ..Line::default() };
         line.repeat = self.repeat(number)?;
         if line.repeat.is_some() || self.parser.peek().is_none() {
-            self.parser.end()?;
+            self.parser.expect_end()?;
             return Ok(line);
         }
         self.statements += 1;
@@ -122,7 +122,7 @@ impl Reader {
         {
             self.sidecars.push((Target::Name(name.clone()), host.to_owned()));
         }
-        self.parser.end()?;
+        self.parser.expect_end()?;
         Ok(statement)
     }
 

@@ -70,7 +70,7 @@ syntax! {
 
     "host n1 address=10.1.0.1 hostname=db1": "gives a host its addresses and its name"
     Statement::Configure(targets, Configuration::Host(host)) =
-        ["host" {targets: HOSTS} {host: HOST}],
+        ["host" {targets: SINGLE_HOST} {host: HOST}],
         place Declaration, needs [HostSetup], members targets;
 
     "file n1 /etc/etcd.yaml from=etcd.yaml": "puts a file on a host; or write `text=` or `line=`"
@@ -227,13 +227,16 @@ syntax! {
 }
 
 /// Accepts only a single named member, because two hosts cannot have the same address.
-const HOSTS: Custom<Vec<Target>> = custom(
+const SINGLE_HOST: Custom<Vec<Target>> = custom(
     |parser| Ok(vec![Target::Name(MEMBER.parse(parser)?)]),
     |targets| TARGETS.print(targets),
 );
 
-const PATH: Word<String> =
-    Word("an absolute path", |text| text.starts_with('/').then(|| text.to_owned()), free("").2);
+const PATH: Word<String> = Word(
+    "an absolute path",
+    |text| text.starts_with('/').then(|| text.to_owned()),
+    |text| show_free(text),
+);
 
 const CAPABILITY: Custom<Capability> = Custom {
     parse: |parser| Ok(Capability::ALL[parser.one_of("a capability", Capability::NAMES)?]),
@@ -270,12 +273,17 @@ fn needs_of_options(options: &Settings) -> impl Iterator<Item = Capability> {
     needs.into_iter().flatten()
 }
 
+/// The members in the `cluster` line.
 const INITIAL: Custom<Vec<String>> = custom(
-    |parser| match std::mem::replace(&mut parser.has_cluster, true) {
-        true => {
-            invalid(parser.column(), "a script has only one `cluster`: add hosts with `member`")
+    |parser| {
+        if parser.has_cluster {
+            return invalid(
+                parser.column(),
+                "a script has only one `cluster`: add hosts with `member`",
+            );
         }
-        false => Many(NEW_MEMBER).parse(parser),
+        parser.has_cluster = true;
+        Many(NEW_MEMBER).parse(parser)
     },
     |members| Many(NEW_MEMBER).print(members),
 );
@@ -294,6 +302,7 @@ const SIZES: Then<Word<Vec<usize>>> = Then(
     },
 );
 
+/// What follows `at` and its time: an action or a request.
 const SCHEDULED: Custom<Action> = custom(
     |parser| {
         super::find_form(parser, "an action", ACTION.forms.iter().chain(REQUEST.forms).collect())?;
@@ -309,18 +318,21 @@ pub const WORKLOAD: Custom<Named> = custom(
 const NEMESIS: Custom<Named> =
     custom(|parser| named(parser, "a nemesis", parser.vocabulary.nemeses), WORKLOAD.print);
 
+/// Parses the name of one of `kinds`, and the settings that follow it.
 fn named(parser: &mut Parser, what: &str, kinds: &[Entry]) -> Parsed<Named> {
     let names: Vec<&str> = kinds.iter().map(|entry| entry.name).collect();
     let entry = kinds[parser.one_of(what, &names)?];
     Ok(Named { kind: entry.name.to_owned(), settings: parser.settings(entry.parameters)? })
 }
 
+/// The current or a former name of a checker.
 const CHECKER: Custom<String> = name(|parser| {
     let former = former_names().map(|(name, _)| name).filter(|name| !name.contains('/'));
     parser.word_of("a checker", parser.vocabulary.checkers).or_else(|unknown| {
         parser.word_of("a checker", &Vec::from_iter(former)).map_err(|_| unknown)
     })
 });
+/// A list of checkers. The empty list stands for `all`.
 const CHECKERS: Custom<Vec<String>> = custom(
     |parser| if parser.takes("all") { Ok(Vec::new()) } else { Many(CHECKER).parse(parser) },
     |checkers| if checkers.is_empty() { " all".to_owned() } else { Many(CHECKER).print(checkers) },
@@ -377,6 +389,7 @@ fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
         }
         _ => {}
     }
+    // Remove the variables that only applications have, and check the rest as in any other text.
     let known = apps::VARIABLES.into_iter().chain(parser.app_hosts.iter().map(String::as_str));
     let rest = known.fold(command.to_owned(), |text, variable| text.replace(variable, ""));
     check_variables(parser, &rest).map_err(|_| {

@@ -68,14 +68,17 @@ impl Parser {
         self.cursor.rest.iter().map(|token| &token.kind)
     }
 
+    /// The next token.
     pub fn peek(&self) -> Option<&TokenKind> {
         self.rest().next()
     }
 
+    /// The next token, if it is a word without quotes.
     pub fn peek_word(&self) -> Option<&str> {
         if let Some(TokenKind::Word(word)) = self.peek() { Some(word) } else { None }
     }
 
+    /// Drops the next token, if there is one.
     pub fn advance(&mut self) {
         self.cursor.rest.pop_front();
     }
@@ -88,7 +91,7 @@ impl Parser {
     }
 
     /// Leaves a hint for the next token, and for `more` tokens after it.
-    fn hint(&mut self, more: usize, hint: Hint) {
+    fn leave_hint(&mut self, more: usize, hint: Hint) {
         let last = self.cursor.rest.get(more).map_or(self.cursor.end, |token| token.column);
         self.cursor.hints.push((self.column()..=last, hint));
     }
@@ -97,7 +100,7 @@ impl Parser {
     /// for a suggestion.
     pub fn note_expected<'w>(&mut self, what: &str, words: impl IntoIterator<Item = &'w str>) {
         let words = words.into_iter().map(str::to_owned).collect();
-        self.hint(0, Hint::Described(what.to_owned(), words));
+        self.leave_hint(0, Hint::Described(what.to_owned(), words));
     }
 
     /// Descriptions of what would have been valid here, and the valid words.
@@ -140,7 +143,7 @@ impl Parser {
         if is_next {
             self.advance();
         } else {
-            self.hint(0, Hint::Word(word));
+            self.leave_hint(0, Hint::Word(word));
         }
         is_next
     }
@@ -176,7 +179,11 @@ impl Parser {
     }
 
     /// Tries every alternative, and keeps the one that reads the most tokens, even if it fails.
-    /// In a tie, a success is preferred to a specific error, and that to a mismatch.
+    /// In a tie, a success is preferred to a specific error, and that to a mismatch. Among
+    /// equals, the first one wins.
+    ///
+    /// Only the tokens are restored between alternatives. A name that an alternative declares stays
+    /// declared, and a word that it respells without reading any token stays respelled.
     pub fn longest<T>(&mut self, alternatives: &[Parse<T>]) -> Parsed<T> {
         let rank = |parsed: &Parsed<T>| (parsed.is_ok(), matches!(parsed, Err(Failure::At(..))));
         let start = self.cursor.rest.clone();
@@ -210,11 +217,11 @@ impl Parser {
         if self.cursor.semicolon.is_some_and(|column| column < self.column()) {
             return 1;
         }
-        let goes_on = |token: &&TokenKind| match token {
+        let continues_request = |token: &&TokenKind| match token {
             TokenKind::Word(word) => !["and", "else", ")"].contains(&word.as_str()),
             other => **other != TokenKind::Semicolon,
         };
-        self.rest().take_while(goes_on).count()
+        self.rest().take_while(continues_request).count()
     }
 
     /// Takes the setting with this name from among the next `len` tokens.
@@ -240,7 +247,7 @@ impl Parser {
         is_wanted: &dyn Fn(&TokenKind) -> bool,
     ) -> Parsed<Option<Token>> {
         let Some(index) = self.rest().take(len).position(is_wanted) else {
-            self.hint(len.saturating_sub(1), hint(name));
+            self.leave_hint(len.saturating_sub(1), hint(name));
             return Ok(None);
         };
         let token = self.cursor.rest.remove(index);
@@ -250,7 +257,8 @@ impl Parser {
         }
     }
 
-    /// Parses the value of a setting, as if it were a line of one word.
+    /// Parses the value of a setting, as if it were a line of one word. Panics if the token is not
+    /// a setting.
     pub fn value_of<T>(&mut self, setting: Token, syntax: &dyn Syntax<Value = T>) -> Parsed<T> {
         let Token { column, kind: TokenKind::Setting { name, value, .. } } = setting else {
             unreachable!("the token comes from `take_setting`")
@@ -266,10 +274,11 @@ impl Parser {
         parsed
     }
 
-    /// Takes all following settings and switches that are in `parameters`.
+    /// Takes all following settings and switches that are in `parameters`. Fails if one is given
+    /// twice or has an invalid value, or if another setting follows them.
     pub fn settings(&mut self, parameters: &[Parameter]) -> Parsed<Settings> {
         let mut settings = Settings::default();
-        while let Some((Parameter { name, kind, .. }, text)) = self.parameter(parameters) {
+        while let Some((Parameter { name, kind, .. }, text)) = self.peek_parameter(parameters) {
             let column = self.column();
             self.advance();
             if settings.has(name) {
@@ -285,7 +294,7 @@ impl Parser {
         }
         for parameter in parameters {
             let hint = if parameter.kind == ValueType::Switch { Hint::Word } else { Hint::Setting };
-            self.hint(0, hint(parameter.name));
+            self.leave_hint(0, hint(parameter.name));
         }
         match self.peek() {
             Some(TokenKind::Setting { .. }) => Err(Failure::Mismatch),
@@ -294,7 +303,7 @@ impl Parser {
     }
 
     /// The parameter that the next token sets, and the text of its value.
-    fn parameter(&self, parameters: &[Parameter]) -> Option<(Parameter, String)> {
+    fn peek_parameter(&self, parameters: &[Parameter]) -> Option<(Parameter, String)> {
         let (name, value) = match self.peek()? {
             TokenKind::Setting { name, value, .. } => (name, Some(value)),
             TokenKind::Word(word) => (word, None),
@@ -307,7 +316,7 @@ impl Parser {
     }
 
     /// Requires the end of the line.
-    pub fn end(&self) -> Parsed<()> {
+    pub fn expect_end(&self) -> Parsed<()> {
         if self.peek().is_none() { Ok(()) } else { Err(Failure::Mismatch) }
     }
 }

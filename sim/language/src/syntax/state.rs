@@ -33,10 +33,13 @@ pub(crate) struct Parser {
     /// The first word of the current statement.
     pub keyword: &'static str,
     pub vocabulary: Vocabulary,
+    /// Names of members, in the order of their declarations.
     pub members: Vec<String>,
+    /// Names of applications.
     pub apps: Vec<String>,
     /// `${NAME.host}` for every application, also those below: two may need each other's address.
     pub app_hosts: Vec<String>,
+    /// Names that `let` has given to members.
     pub bound: Vec<String>,
     /// Names of saved snapshots.
     pub backups: Vec<String>,
@@ -46,6 +49,7 @@ pub(crate) struct Parser {
     pub watches: Vec<String>,
     /// Names that `as=` has given to revisions.
     pub revisions: Vec<String>,
+    /// Whether a `cluster` line has been seen, even an invalid one.
     pub has_cluster: bool,
 }
 
@@ -59,11 +63,13 @@ impl Parser {
         self.members.iter().chain(&self.apps).chain(&self.bound)
     }
 
+    /// Whether this word is one of [`Parser::hosts`].
     pub fn is_host(&self, word: &str) -> bool {
         self.hosts().any(|name| name == word)
     }
 
-    /// Moves the cursor to the start of a new line. Returns the line's comment.
+    /// Moves the cursor to the start of a new line. Returns the line's comment. Fails if the line
+    /// cannot be split into tokens.
     pub fn begin(&mut self, text: &str) -> Parsed<Option<String>> {
         let lexed = lexer::lex(text).or_else(|(column, what)| invalid(column, what))?;
         self.cursor = Cursor::new(lexed.tokens, lexed.end);

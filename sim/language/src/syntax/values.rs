@@ -62,11 +62,12 @@ pub(crate) const fn natural<T: TryFrom<u64> + Display>() -> Word<T> {
 
 /// Text outside a setting. The printer also quotes text that would look like a setting.
 pub(crate) const fn free(what: &'static str) -> Word<String> {
-    Word(
-        what,
-        TEXT.1,
-        |text| if text.contains('=') { quoted(text) } else { quoted_if_needed(text) },
-    )
+    Word(what, TEXT.1, |text| show_free(text))
+}
+
+/// Prints the text of a [`free`] value.
+pub(crate) fn show_free(text: &str) -> String {
+    if text.contains('=') { quoted(text) } else { quoted_if_needed(text) }
 }
 
 /// One word of a list: a description for error messages, and each word with its value.

@@ -115,7 +115,8 @@ impl ValueType {
     }
 }
 
-/// A parsed value. Each variant belongs to the [`ValueType`] of the same name.
+/// A parsed value. Each variant belongs to the [`ValueType`] of the same name. In addition, a ramp
+/// of a single rate is a `Rate`, and assignments are a `Text`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Value {
@@ -146,7 +147,7 @@ impl fmt::Display for Value {
             Value::Span(low, high) => {
                 write!(f, "{}..{}", show_duration(*low), show_duration(*high))
             }
-            Value::Percent(rate) => f.write_str(&show_percent(*rate)),
+            Value::Percent(share) => f.write_str(&show_percent(*share)),
             Value::Size(bytes) => f.write_str(&show_size(*bytes)),
             Value::Text(text) => f.write_str(&quoted_if_needed(text)),
             Value::Words(words) => f.write_str(&words.join(",")),
@@ -209,7 +210,7 @@ impl Settings {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value)
     }
 
-    /// Whether a switch was given.
+    /// Whether a setting or a switch of this name was given.
     pub fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
@@ -219,7 +220,7 @@ impl Settings {
     pub fn number(&self, name: &str) -> Option<u64> {
         match self.get(name)? {
             Value::Count(number) | Value::Rate(number) | Value::Size(number) => Some(*number),
-            Value::Percent(rate) => Some(u64::from(*rate)),
+            Value::Percent(share) => Some(u64::from(*share)),
             _ => None,
         }
     }
@@ -273,7 +274,8 @@ impl Settings {
         }
     }
 
-    /// Returns these settings with defaults filled in, in the order of `parameters`.
+    /// Returns these settings with defaults filled in, in the order of `parameters`. Settings that
+    /// are not among `parameters` are dropped. A default that does not parse counts as none.
     #[must_use]
     pub fn with_defaults(&self, parameters: &[Parameter]) -> Settings {
         let filled = parameters.iter().filter_map(|parameter| {
@@ -293,6 +295,7 @@ pub(crate) fn digits(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| !text.starts_with('+'))
 }
 
+/// Reads `200/s` as 200.
 pub(crate) fn rate(text: &str) -> Option<u64> {
     digits(text.strip_suffix("/s")?)
 }
@@ -310,7 +313,7 @@ pub(crate) fn decimal(text: &str, decimals: u32) -> Option<u64> {
 }
 
 /// The inverse of [`decimal`], without trailing zeros.
-pub(crate) fn undecimal(units: u64, decimals: u32) -> String {
+pub(crate) fn show_decimal(units: u64, decimals: u32) -> String {
     let scale = 10_u64.pow(decimals);
     let text = format!("{}.{:0width$}", units / scale, units % scale, width = decimals as usize);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -339,32 +342,34 @@ const HOUR_NS: u64 = 60 * MINUTE_NS;
 const DAY_NS: u64 = 24 * HOUR_NS;
 
 /// The canonical form of a duration: whole days or hours, else seconds, milliseconds, microseconds
-/// or nanoseconds, whichever is the largest that it reaches.
+/// or nanoseconds, whichever is the largest that it reaches. Like every duration in a script, it
+/// must fit into 64 bits of nanoseconds.
 pub fn show_duration(duration: Duration) -> String {
     match duration.as_nanos() as u64 {
         0 => "0s".to_owned(),
         nanos if nanos % DAY_NS == 0 => format!("{}d", nanos / DAY_NS),
         nanos if nanos % HOUR_NS == 0 => format!("{}h", nanos / HOUR_NS),
-        nanos if nanos >= 1_000_000_000 => format!("{}s", undecimal(nanos, 9)),
-        nanos if nanos >= 1_000_000 => format!("{}ms", undecimal(nanos, 6)),
-        nanos if nanos >= 1_000 => format!("{}us", undecimal(nanos, 3)),
+        nanos if nanos >= 1_000_000_000 => format!("{}s", show_decimal(nanos, 9)),
+        nanos if nanos >= 1_000_000 => format!("{}ms", show_decimal(nanos, 6)),
+        nanos if nanos >= 1_000 => format!("{}us", show_decimal(nanos, 3)),
         nanos => format!("{nanos}ns"),
     }
 }
 
 /// Reads `2.5%` as 250 of 10,000.
 pub(crate) fn percent(text: &str) -> Option<u32> {
-    let rate = decimal(text.strip_suffix('%')?, 2)?;
-    (rate <= 10_000).then_some(rate as u32)
+    let share = decimal(text.strip_suffix('%')?, 2)?;
+    (share <= 10_000).then_some(share as u32)
 }
 
-/// The canonical form of a rate per 10,000.
-pub fn show_percent(rate: u32) -> String {
-    format!("{}%", undecimal(u64::from(rate), 2))
+/// The canonical form of a share, which is given in hundredths of a percent.
+pub fn show_percent(share: u32) -> String {
+    format!("{}%", show_decimal(u64::from(share), 2))
 }
 
 const SIZE_UNITS: [(&str, u64); 3] = [("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10)];
 
+/// Reads `512` or `64KB` as a number of bytes. The units are powers of 1024.
 pub(crate) fn size(text: &str) -> Option<u64> {
     for (unit, bytes) in SIZE_UNITS {
         if let Some(number) = text.strip_suffix(unit) {

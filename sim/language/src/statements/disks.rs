@@ -5,7 +5,7 @@ use crate::capability::Capability;
 use crate::fault::{DiskModel, OperationTime, SyncTime, Throttling};
 use crate::lexer::TokenKind;
 use crate::syntax::*;
-use crate::value::{decimal, duration, show_duration, undecimal};
+use crate::value::{decimal, duration, show_decimal, show_duration};
 
 /// Matches only a line that has the word `usual`. Without it, the same settings are faults.
 pub const USUAL_DISK: Custom<DiskModel> = Custom {
@@ -65,7 +65,7 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
     |points| {
         let point = |&(share, time): &(u32, u64)| {
             let time = show_duration(std::time::Duration::from_nanos(time));
-            format!("{}:{time}", undecimal(share.into(), DECIMALS))
+            format!("{}:{time}", show_decimal(share.into(), DECIMALS))
         };
         points.iter().map(point).collect::<Vec<String>>().join(",")
     },

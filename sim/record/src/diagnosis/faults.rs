@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use self::Grade::*;
 use crate::words;
 use crate::{
     Fault, FaultEvent, FaultKind, Finding, History, LinkEnd, MemberIndex, NemesisEvent, Outcome,
@@ -28,6 +29,23 @@ const PERMANENT: [Phrase; 7] = [WIPED, RESTORED, FORCED, COPIED, MOVED, DAMAGED,
 /// How many causes the sentence of a shrunk run lists.
 const CAUSES_MAX: usize = 4;
 
+/// How serious a fault is, the most serious first. Lost data outranks a lost process.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Grade {
+    Restore,
+    /// A forced new cluster, or a copied disk.
+    Takeover,
+    Wipe,
+    Move,
+    PowerLoss,
+    ToolKill,
+    /// Any fault that has a [`FaultKind`].
+    Impairment,
+    Exit,
+    Down,
+    Restart,
+}
+
 /// A fault of one kind, on all the members that one nemesis event concerns.
 struct FaultPhrase<'a> {
     phrase: Phrase,
@@ -36,42 +54,26 @@ struct FaultPhrase<'a> {
 }
 
 /// ` after the disks of n1 and n2 were wiped`: the latest kind of permanent fault, and the latest
-/// fault since. Empty if nothing is known, as for an imported history.
+/// fault since. For a shrunk run it lists all causes, if they are few. It is `, without any fault`
+/// if members were only started, and empty if nothing is known, as for an imported history.
 pub fn before(run: &RunRecord, finding: &Finding) -> String {
     let history = &run.history;
     if finding.severity == Severity::Harness {
         return String::new();
     }
-    // A crash does not precede itself.
-    let own = super::signature::exit(history, finding)
-        .map(|exit| (exit.at, FaultEvent::Ended(exit.member)));
-    let is_own = |event: &NemesisEvent| {
-        own.as_ref().is_some_and(|(at, fault_event)| {
-            event.at == *at && event.fault_events.contains(fault_event)
-        })
-    };
-    // A script continues at the very instant at which a response arrives. So a fault with the same
-    // time as that response came after it.
-    let [_, last] = super::loss::ends(history, finding);
-    let answered = last.filter(|operation| matches!(operation.outcome, Some(Outcome::Ok(_))));
-    let is_later = |event: &NemesisEvent| {
-        event.at > finding.at
-            || event.at == finding.at && answered.is_some_and(|op| op.completed == event.at)
-    };
-    let earlier =
-        || history.nemesis_events.iter().filter(|event| !is_later(event) && !is_own(event));
+    let earlier = preceding_events(history, finding);
     if run.is_shrunk
-        && let Some(causes) = causes(run, finding, earlier())
+        && let Some(causes) = causes(run, finding, &earlier)
     {
         return format!(" after {causes}");
     }
     let faults: Vec<FaultPhrase<'_>> =
-        earlier().filter_map(|event| main_fault(history, event, finding.at)).collect();
+        earlier.iter().filter_map(|event| main_fault(history, event, finding.at)).collect();
     let Some(latest) = faults.last() else {
-        let is_start = |event: &NemesisEvent| {
+        let is_start = |event: &&NemesisEvent| {
             matches!(event.fault_events.first(), Some(FaultEvent::Started(_)))
         };
-        let is_quiet = earlier().count() > 0 && earlier().all(is_start);
+        let is_quiet = !earlier.is_empty() && earlier.iter().all(is_start);
         let is_notable =
             is_quiet && history.external.is_none() && finding.severity != Severity::Unmet;
         return if is_notable { ", without any fault".to_owned() } else { String::new() };
@@ -91,17 +93,30 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     format!(" after {text} and {}", latest.describe(history))
 }
 
+/// The nemesis events that happened before a finding, in order.
+fn preceding_events<'a>(history: &'a History, finding: &Finding) -> Vec<&'a NemesisEvent> {
+    // A crash does not precede itself.
+    let crash = super::signature::exit(history, finding);
+    let is_own = |event: &NemesisEvent| {
+        crash.is_some_and(|exit| {
+            event.at == exit.at && event.fault_events.contains(&FaultEvent::Ended(exit.member))
+        })
+    };
+    // A script continues at the very instant at which a response arrives. So a fault with the same
+    // time as that response came after it.
+    let [_, last] = super::loss::first_and_last(history, finding);
+    let ends_with_reply = last.is_some_and(|op| op.reply().is_some() && op.completed == finding.at);
+    let is_later = |at| at > finding.at || (at == finding.at && ends_with_reply);
+    history.nemesis_events.iter().filter(|event| !is_later(event.at) && !is_own(event)).collect()
+}
+
 /// All faults and maintenance requests before a finding, in order: `a compaction was requested and
 /// n1 restarted`. `None` if there are none, or too many for a sentence.
-fn causes<'a>(
-    run: &RunRecord,
-    finding: &Finding,
-    events: impl Iterator<Item = &'a NemesisEvent>,
-) -> Option<String> {
+fn causes(run: &RunRecord, finding: &Finding, events: &[&NemesisEvent]) -> Option<String> {
     let history = &run.history;
     let stalls = run.evidence.stalls.iter().filter(|stall| stall.at <= finding.at);
     let places = BTreeSet::from_iter(stalls.map(|stall| stall.place.clone()));
-    let faults = events.filter_map(|event| {
+    let faults = events.iter().filter_map(|event| {
         let fault = main_fault(history, event, finding.at)?;
         let mut text = fault.describe(history);
         if fault.phrase == STALLED && (1..=CAUSES_MAX).contains(&places.len()) {
@@ -116,12 +131,14 @@ fn causes<'a>(
         Some((request.invoked, format!("{} was requested", request.call.maintenance()?)))
     });
     let mut all = Vec::from_iter(faults.chain(requests));
-    let mut seen = BTreeSet::new();
     all.sort_by_key(|(at, _)| *at);
-    let all = Vec::from_iter(
-        all.into_iter().map(|(_, text)| text).filter(|text| seen.insert(text.clone())),
-    );
-    (1..=CAUSES_MAX).contains(&all.len()).then(|| words::and(all))
+    let mut distinct = Vec::new();
+    for (_, text) in all {
+        if !distinct.contains(&text) {
+            distinct.push(text);
+        }
+    }
+    (1..=CAUSES_MAX).contains(&distinct.len()).then(|| words::and(distinct))
 }
 
 /// Members by name: `n1, n2 and n3`.
@@ -155,36 +172,43 @@ fn main_fault<'a>(
             .faults()
             .any(|fault| fault.kind == FaultKind::Damage && fault.members.contains(member))
     };
-    // The lower a grade is, the more serious the fault. Lost data outranks a lost process.
     let graded = event.fault_events.iter().filter_map(|fault_event| {
         Some(match fault_event {
-            FaultEvent::Restored(member) => (0, one(RESTORED, member)),
-            FaultEvent::Forced(member) => (1, one(FORCED, member)),
-            FaultEvent::Copied { to, .. } => (1, one(COPIED, to)),
-            FaultEvent::Wiped(member) => (2, one(WIPED, member)),
-            FaultEvent::Elsewhere(member) => (3, one(MOVED, member)),
+            FaultEvent::Restored(member) => (Restore, one(RESTORED, member)),
+            FaultEvent::Forced(member) => (Takeover, one(FORCED, member)),
+            FaultEvent::Copied { to, .. } => (Takeover, one(COPIED, to)),
+            FaultEvent::Wiped(member) => (Wipe, one(WIPED, member)),
+            FaultEvent::Elsewhere(member) => (Move, one(MOVED, member)),
             // Damage in the same event means that the power loss discarded synced data.
-            FaultEvent::PowerLost(member) if is_damaged(member) => (4, one(FORGOT, member)),
-            FaultEvent::PowerLost(member) => (4, one(["# lost power"; 2], member)),
-            FaultEvent::ToolKilled(member) => (5, one(["a tool was killed on #"; 2], member)),
-            FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => (6, of_fault(fault)?),
+            FaultEvent::PowerLost(member) if is_damaged(member) => (PowerLoss, one(FORGOT, member)),
+            FaultEvent::PowerLost(member) => (PowerLoss, one(["# lost power"; 2], member)),
+            FaultEvent::ToolKilled(member) => {
+                (ToolKill, one(["a tool was killed on #"; 2], member))
+            }
+            FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => {
+                (Impairment, of_fault(fault)?)
+            }
             FaultEvent::Ended(host) if history.is_app_done(*host, event.at) => return None,
-            FaultEvent::Ended(member) if has_exited(member) => (7, one(["# exited"; 2], member)),
-            FaultEvent::Ended(member) if is_back(member) => (9, one(["# restarted"; 2], member)),
-            FaultEvent::Ended(member) => (8, one(["# went down"; 2], member)),
+            FaultEvent::Ended(member) if has_exited(member) => (Exit, one(["# exited"; 2], member)),
+            FaultEvent::Ended(member) if is_back(member) => {
+                (Restart, one(["# restarted"; 2], member))
+            }
+            FaultEvent::Ended(member) => (Down, one(["# went down"; 2], member)),
             FaultEvent::Started(_) | FaultEvent::Narrows(_) | FaultEvent::Ends { .. } => {
                 return None;
             }
         })
     });
-    let mut graded: Vec<(u8, FaultPhrase<'a>)> = graded.collect();
+    let mut graded = Vec::from_iter(graded);
     graded.sort_by_key(|(grade, _)| *grade);
-    graded.into_iter().map(|(_, fault)| fault).reduce(|mut gravest, other| {
+    let mut faults = graded.into_iter().map(|(_, fault)| fault);
+    let mut gravest = faults.next()?;
+    for other in faults {
         if other.phrase == gravest.phrase {
             gravest.members.extend(other.members);
         }
-        gravest
-    })
+    }
+    Some(gravest)
 }
 
 /// The phrase for a fault, or `None` if its kind is not described by itself.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use crate::{Body, Finding, History, Operation, Rule, Time, TxnOpReply, TxnReply, UNRECORDED};
 
 /// The first and the last operation of a finding's evidence.
-pub fn ends<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operation>; 2] {
+pub fn first_and_last<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operation>; 2] {
     [finding.operations.first(), finding.operations.last()]
         .map(|op| history.operations.get(op?.0 as usize))
 }
@@ -30,7 +30,7 @@ pub struct Lost {
 
 /// The acknowledged writes that a finding proves to be lost with disks; `None` if none.
 pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
-    let [Some(earlier), Some(later)] = ends(history, finding) else { return None };
+    let [Some(earlier), Some(later)] = first_and_last(history, finding) else { return None };
     // The revision that the cluster had just before the later operation.
     let seen =
         || revision(history, later, finding.at).map(|shown| shown - i64::from(is_change(later)));
@@ -41,12 +41,13 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
         }
         Rule::RevisionDecreased => {
             // The writes of the replaced cluster are lost, unless they are in the snapshot.
-            let begun = history.restored.iter().filter_map(|restored| {
+            // A restored cluster begins when its first member enters it.
+            let restores = history.restored.iter().filter_map(|restored| {
                 Some((restored.entered.iter().map(|(_, at)| *at).min()?, restored.saved))
             });
-            let mut begun = begun.filter(|(at, _)| *at <= finding.at).rev();
-            let (until, save) = begun.next()?;
-            let since = begun.next().map_or(Time::ZERO, |(at, _)| at);
+            let mut latest_first = restores.filter(|(at, _)| *at <= finding.at).rev();
+            let (until, save) = latest_first.next()?;
+            let since = latest_first.next().map_or(Time::ZERO, |(at, _)| at);
             let kept = match history.operations.get(save.0 as usize).and_then(Operation::body) {
                 Some(&Body::Snapshot { revision: revision @ 1.., .. }) => revision,
                 _ => seen()?,
@@ -55,24 +56,32 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
         }
         _ => return None,
     };
-    let cluster = |operation: &Operation| operation.reply().map(|reply| reply.header.cluster_id);
-    // Writes to an independent cluster are not lost. A restore changes the cluster ID, but not
-    // the hosts.
-    let in_cluster =
-        history.operations.iter().filter(|operation| cluster(operation) == cluster(earlier));
-    let hosts = BTreeSet::from_iter(in_cluster.map(|operation| operation.member));
-    let on_hosts = history.operations.iter().filter(|operation| hosts.contains(&operation.member));
-    let clusters = BTreeSet::from_iter(on_hosts.map(cluster));
+    // Writes to an independent cluster are not lost.
+    let clusters = related_clusters(history, earlier);
     let is_lost = |operation: &&Operation| {
         span.contains(&operation.completed)
             && operation.id != later.id
             && is_change(operation)
-            && (finding.is(Rule::RevisionDecreased) || clusters.contains(&cluster(operation)))
+            && (finding.is(Rule::RevisionDecreased) || clusters.contains(&cluster_id(operation)))
             && operation.revision() > Some(kept)
     };
     let lost = history.operations.iter().filter(is_lost);
     let revisions: Vec<i64> = lost.filter_map(Operation::revision).collect();
     Some(Lost { count: revisions.len() as u64, revision: *revisions.iter().max()? })
+}
+
+/// The ID of the cluster that answered an operation, if it succeeded.
+fn cluster_id(operation: &Operation) -> Option<u64> {
+    Some(operation.reply()?.header.cluster_id)
+}
+
+/// The IDs of all clusters that ran on the hosts of the cluster that answered `answered`. A restore
+/// changes the cluster ID, but not the hosts.
+fn related_clusters(history: &History, answered: &Operation) -> BTreeSet<Option<u64>> {
+    let all = history.operations.iter();
+    let in_cluster = all.clone().filter(|operation| cluster_id(operation) == cluster_id(answered));
+    let hosts = BTreeSet::from_iter(in_cluster.map(|operation| operation.member));
+    all.filter(|operation| hosts.contains(&operation.member)).map(cluster_id).collect()
 }
 
 /// Whether an operation was acknowledged as having changed keys.

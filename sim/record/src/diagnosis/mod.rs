@@ -9,13 +9,11 @@ mod signature;
 mod tests;
 mod waivers;
 
-pub use self::loss::is_change;
-
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-pub use signature::signature;
-
+pub use self::loss::is_change;
+pub use self::signature::signature;
 use crate::names::Names;
 use crate::{Finding, Rule, RunRecord, Time, Verdict, words};
 
@@ -56,7 +54,7 @@ impl<'a> Diagnosis<'a> {
         for other in others {
             let is_new = named.insert(other.signature());
             let both_are_expectations = finding.is_expectation() && other.is_expectation();
-            if other.is_assertion() || is_new && both_are_expectations {
+            if other.is_assertion() || (is_new && both_are_expectations) {
                 also.push(signature(run, other));
             } else if is_new {
                 consequences.push((other.signature(), run.count(other)));
@@ -107,14 +105,14 @@ pub fn rank(run: &mut RunRecord) {
 pub fn last_output(run: &RunRecord, finding: &Finding) -> Vec<String> {
     const LINES_MAX: usize = 3;
     const CHARS_MAX: usize = 200;
-    let host = finding.members.first().filter(|host| run.history.app_on(**host).is_some());
-    let Some(&host) = host.filter(|host| host.0 < run.evidence.logs.len()) else {
+    let Some(&host) = finding.members.first() else { return Vec::new() };
+    if run.history.app_on(host).is_none() || host.0 >= run.evidence.logs.len() {
         return Vec::new();
-    };
+    }
     let lines = &run.evidence.logs[host].lines;
     let earlier = &lines[..lines.partition_point(|line| line.at <= finding.at)];
     let name = &run.history.members[host].0;
-    let last = earlier.iter().skip(earlier.len().saturating_sub(LINES_MAX));
+    let last = earlier[earlier.len().saturating_sub(LINES_MAX)..].iter();
     last.map(|line| format!("{name}| {}", words::cut(&without_escapes(&line.message), CHARS_MAX)))
         .collect()
 }

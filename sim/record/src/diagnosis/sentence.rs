@@ -19,12 +19,12 @@ const QUOTE_CHARS_MAX: usize = 240;
 
 /// The sentence for a finding, given the other findings of its run.
 pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
-    let mut template = template(run, finding);
+    let mut template = template_for(run, finding);
     let harm = HARMS.iter().find_map(|rule| others.iter().find(|other| other.is(*rule)));
     if let Some((_, cause)) = template.split_once(" at risk:")
         && let Some(harm) = harm
     {
-        let harm = self::template(run, harm);
+        let harm = template_for(run, harm);
         template = format!("{}:{cause}", harm.split(':').next().unwrap_or_default());
     }
     if !template.contains("{after}") {
@@ -35,7 +35,7 @@ pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
     let mut parts = template.split('{');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for (name, rest) in parts.filter_map(|part| part.split_once('}')) {
-        text.push_str(&value(run, finding, name));
+        text.push_str(&expand(run, finding, name));
         text.push_str(rest);
     }
     if !text.ends_with(['.', '…']) {
@@ -44,8 +44,9 @@ pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
     text
 }
 
-/// A finding's template, in the singular or with its count.
-fn template(run: &RunRecord, finding: &Finding) -> String {
+/// A finding's template, in the singular or with its count. Panics if the table of rules has a
+/// malformed `[one|# many]`.
+fn template_for(run: &RunRecord, finding: &Finding) -> String {
     let (template, count) = match loss::lost_writes(&run.history, finding) {
         Some(lost) => (LOST, lost.count),
         None => {
@@ -58,42 +59,48 @@ fn template(run: &RunRecord, finding: &Finding) -> String {
     if count == 1 { format!("{one}{rest}") } else { many.replace('#', &count.to_string()) + rest }
 }
 
-/// The highest revision before a finding, and the one that its last operation saw. The first
-/// operation is only one client's view: lost writes of others may have gone further.
-fn revisions(run: &RunRecord, finding: &Finding) -> [Option<i64>; 2] {
-    let seen = |operation: Option<&Operation>| loss::revision(&run.history, operation?, finding.at);
-    let [from, to] = loss::ends(&run.history, finding).map(seen);
-    [from.max(loss::lost_writes(&run.history, finding).map(|lost| lost.revision)), to]
-}
-
-/// The text that replaces a placeholder, which is given without its braces.
-fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
-    let history = &run.history;
-    let [first, last] = loss::ends(history, finding);
-    let call = |operation: Option<&Operation>| match operation {
+/// An operation's request in backticks, or `a request` if the finding cites no operation.
+fn call(operation: Option<&Operation>) -> String {
+    match operation {
         Some(operation) => {
             format!("`{}`", words::cut(&words::call(&operation.call), CALL_CHARS_MAX))
         }
         None => "a request".to_owned(),
-    };
+    }
+}
+
+/// Says how the revision changed from a finding's first operation to its last.
+fn revision_change(run: &RunRecord, finding: &Finding) -> String {
+    let [first, last] = loss::first_and_last(&run.history, finding);
+    if finding.operations.len() == 1 {
+        return if finding.is(Rule::LostWrite) {
+            format!("{} has no effect in the committed log", call(first))
+        } else {
+            format!("{} lacks an earlier change", call(last))
+        };
+    }
+    let seen = |operation: Option<&Operation>| loss::revision(&run.history, operation?, finding.at);
+    // The first operation is only one client's view: lost writes of others may have gone further.
+    let newest_lost = loss::lost_writes(&run.history, finding).map(|lost| lost.revision);
+    match (seen(first).max(newest_lost), seen(last)) {
+        (Some(from), Some(to)) if to < from => format!("the revision fell from {from} to {to}"),
+        (Some(from), Some(to)) if to == from && last.is_some_and(loss::is_change) => {
+            format!("{} was given revision {to} again", call(last))
+        }
+        _ => format!("{} does not reflect {}", call(last), call(first)),
+    }
+}
+
+/// The text that replaces a placeholder, which is given without its braces.
+fn expand(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
+    let history = &run.history;
+    let [first, last] = loss::first_and_last(history, finding);
     let quote = |text: &str| words::cut(text.lines().next().unwrap_or_default(), QUOTE_CHARS_MAX);
     match placeholder {
         "who" => faults::members(history, finding.members.iter().copied()),
         "first" => call(first),
         "last" => call(last),
-        "revisions" => match revisions(run, finding) {
-            _ if finding.operations.len() == 1 && !finding.is(Rule::LostWrite) => {
-                format!("{} lacks an earlier change", call(last))
-            }
-            _ if finding.operations.len() == 1 => {
-                format!("{} has no effect in the committed log", call(first))
-            }
-            [Some(from), Some(to)] if to < from => format!("the revision fell from {from} to {to}"),
-            [Some(from), Some(to)] if to == from && last.is_some_and(loss::is_change) => {
-                format!("{} was given revision {to} again", call(last))
-            }
-            _ => format!("{} does not reflect {}", call(last), call(first)),
-        },
+        "revisions" => revision_change(run, finding),
         "exit" => {
             match super::signature::exit(history, finding).filter(|exit| !exit.reason.is_empty()) {
                 Some(exit) => format!("\"{}\"", quote(&exit.reason)),

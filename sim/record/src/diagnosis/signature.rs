@@ -12,7 +12,7 @@ pub fn signature(run: &RunRecord, finding: &Finding) -> String {
         Some(Rule::ReplicaDivergence) => {
             divergence_point(&run.internals, finding).map(str::to_owned)
         }
-        Some(Rule::NotAllowed) => request(&run.history, finding).map(str::to_owned),
+        Some(Rule::NotAllowed) => request_kind(&run.history, finding).map(str::to_owned),
         Some(Rule::AppTwoHolders | Rule::AppTwoLiveHolders | Rule::PausedHolder) => {
             contested_resource(&run.history, finding)
         }
@@ -30,15 +30,17 @@ pub fn signature(run: &RunRecord, finding: &Finding) -> String {
 fn divergence_point(internals: &Internals, finding: &Finding) -> Option<&'static str> {
     let member = *finding.members.first()?;
     let mut applied = internals.applied.iter().filter(|applied| applied.member == member);
-    let process = applied.clone().find(|applied| applied.at == finding.at)?.incarnation;
-    if process > 0 && applied.find(|applied| applied.incarnation == process)?.at == finding.at {
+    let incarnation = applied.clone().find(|applied| applied.at == finding.at)?.incarnation;
+    // A process's first record is of the state that it has loaded.
+    let loaded = applied.find(|applied| applied.incarnation == incarnation)?;
+    if incarnation > 0 && loaded.at == finding.at {
         return Some("at a restart");
     }
     internals.loads().any(|load| load == (member, finding.at)).then_some("at a snapshot")
 }
 
 /// etcd's name for the request of a finding, if it is one on keys or leases.
-fn request(history: &History, finding: &Finding) -> Option<&'static str> {
+fn request_kind(history: &History, finding: &Finding) -> Option<&'static str> {
     Some(match history.operations.get(finding.operations.last()?.0 as usize)?.call {
         Call::Range(_) => "Range",
         Call::Put(_) => "Put",
@@ -58,10 +60,8 @@ fn request(history: &History, finding: &Finding) -> Option<&'static str> {
 /// The name of the exclusive resource that has two holders.
 fn contested_resource(history: &History, finding: &Finding) -> Option<String> {
     let claims = &history.app_on(*finding.members.first()?)?.claims;
-    let mut then =
-        claims.iter().filter(|timed| timed.latest == finding.at).map(|timed| &timed.claim);
-    then.find_map(|claim| match claim {
-        Claim::Acquire(holding) => Some(holding.name.clone()),
+    claims.iter().find_map(|timed| match &timed.claim {
+        Claim::Acquire(holding) if timed.latest == finding.at => Some(holding.name.clone()),
         _ => None,
     })
 }
@@ -85,7 +85,7 @@ fn stable_words(message: &str) -> String {
             return word.rsplit('/').next();
         }
         let is_test = word.starts_with("Test") || word.starts_with("test_");
-        (is_test || !word.is_empty() && word.chars().all(char::is_alphabetic)).then_some(word)
+        (is_test || (!word.is_empty() && word.chars().all(char::is_alphabetic))).then_some(word)
     });
     plain.collect::<Vec<_>>().join(" ")
 }

@@ -1,18 +1,18 @@
 //! Explains which checks were waived by exemptions, and which event caused each exemption.
 
 use super::sentence::CALL_CHARS_MAX;
-use crate::{CheckReport, Exemption, History, RunRecord, Time, Waived, words};
+use crate::{Exemption, History, RunRecord, Time, Waived, words};
 
 impl RunRecord {
     /// A line for each event that has waived obligations of a rule, in the order of the events.
     pub fn waivers(&self) -> Vec<String> {
-        let all = self
-            .checks
-            .iter()
-            .flat_map(|check| check.waived.iter().map(move |waived| (check, waived)));
-        let mut all = Vec::from_iter(all);
+        let mut all = Vec::new();
+        for check in &self.checks {
+            all.extend(check.waived.iter().map(|waived| (&check.checker, waived)));
+        }
         all.sort_by_key(|(_, waived)| waived.since);
-        let line = |(check, waived): (&CheckReport, &Waived)| {
+        let mut lines = Vec::new();
+        for (checker, waived) in all {
             let Waived { rule, exemption, since, count } = waived;
             let at = words::duration(since.0);
             // The record has no event for an election that no fault has caused.
@@ -26,13 +26,16 @@ impl RunRecord {
                 format!("after {} at {at}", event_at(&self.history, *since))
             };
             let count = words::counted(*count, "obligations");
-            format!("{count} of {}/{rule} by the exemption {exemption}, {cause}", check.checker)
-        };
-        all.into_iter().map(line).collect()
+            lines
+                .push(format!("{count} of {checker}/{rule} by the exemption {exemption}, {cause}"));
+        }
+        lines
     }
 }
 
-/// Describes what happened at exactly this time: nemesis events, or else a request.
+/// Describes what happened at exactly this time. A waiver records only the time of its cause, so
+/// the first kind of event that has that time is named. If none has, the cause was a change of Raft
+/// state, which the history does not show.
 fn event_at(history: &History, at: Time) -> String {
     let events = history.nemesis_events.iter().filter(|event| event.at == at);
     let events = Vec::from_iter(events.map(|event| format!("`{}`", event.what)));
@@ -50,11 +53,6 @@ fn event_at(history: &History, at: Time) -> String {
     }
     let request =
         history.operations.iter().rfind(|request| request.invoked == at || request.completed == at);
-    request.map_or("a change of raft state".to_owned(), |operation| {
-        format!(
-            "op {} ({})",
-            operation.id.0,
-            words::cut(&words::call(&operation.call), CALL_CHARS_MAX)
-        )
-    })
+    let Some(request) = request else { return "a change of raft state".to_owned() };
+    format!("op {} ({})", request.id.0, words::cut(&words::call(&request.call), CALL_CHARS_MAX))
 }

@@ -67,6 +67,17 @@ impl Finding {
         self.rule == rule.name() && rule.entry().checkers.contains(&self.checker.as_str())
     }
 
+    /// Whether the finding is a violated assertion of an application. Each of those counts as a
+    /// separate failure, and never as a repetition or a consequence of another.
+    pub fn is_assertion(&self) -> bool {
+        self.is(Rule::Always) || self.is(Rule::Unreachable)
+    }
+
+    /// Whether the finding is a failed expectation of the scenario.
+    pub fn is_expectation(&self) -> bool {
+        self.checker == "expect"
+    }
+
     /// Whether `name` is this finding's checker, its rule or `checker/rule`, today or formerly.
     pub fn is_named(&self, name: &str) -> bool {
         let signature = self.signature();
@@ -75,7 +86,7 @@ impl Finding {
         let is_former_checker = current_name(name) != name;
         let is_meant = |full: &str| match full.split_once('/') {
             Some((checker, rule)) => {
-                full == name || rule == name || is_former_checker && checker == name
+                full == name || rule == name || (is_former_checker && checker == name)
             }
             None => full == name,
         };
@@ -86,11 +97,14 @@ impl Finding {
     /// response under several rules that have since been merged. So if `name` is a former name, any
     /// finding of the checker that replaces it counts.
     pub fn fulfils(&self, name: &str) -> bool {
-        let mut successors = former_names()
+        if self.is_named(name) {
+            return true;
+        }
+        // A name that only the histories of other tools still use counts as a former one.
+        let is_current = Rule::all().any(|rule| rule.name() == name && !rule.is_foreign());
+        let mut renamings = former_names()
             .filter(|(former, _)| *former == name || former.rsplit('/').next() == Some(name));
-        let is_former = Rule::all().all(|rule| rule.name() != name || rule.is_foreign());
-        self.is_named(name)
-            || is_former && successors.any(|(_, now)| now.split('/').next() == Some(&self.checker))
+        !is_current && renamings.any(|(_, now)| now.split('/').next() == Some(&self.checker))
     }
 
     /// `checker/rule`, which identifies a failure and is preserved by shrinking.
@@ -211,7 +225,8 @@ impl CheckReport {
         }
     }
 
-    /// Adds the same checker's report on another part of the run.
+    /// Adds the same checker's report on another part of the run. All its findings are kept, until
+    /// [`CheckReport::abridge`] is called.
     pub fn append(&mut self, other: CheckReport) {
         self.findings.extend(other.findings);
         for (rule, count) in other.omitted {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClientId, Finding, History, MemberIndex, Operation, ProcessExit, Rule, Time};
+use crate::{ClientId, History, MemberIndex, Operation, ProcessExit, Time};
 
 /// An application whose calls are in the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,19 +214,6 @@ impl Assertion {
     }
 }
 
-impl Finding {
-    /// Whether the finding is a violated assertion of an application. Each of those counts as a
-    /// separate failure, and never as a repetition or a consequence of another.
-    pub fn is_assertion(&self) -> bool {
-        self.is(Rule::Always) || self.is(Rule::Unreachable)
-    }
-
-    /// Whether the finding is a failed expectation of the scenario.
-    pub fn is_expectation(&self) -> bool {
-        self.checker == "expect"
-    }
-}
-
 /// An interval in which an application definitely held an exclusive resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Tenure<'a> {
@@ -248,20 +235,21 @@ impl App {
         let app = self;
         for claimed in &self.claims {
             match &claimed.claim {
-                Claim::Acquire(holding) => _ = open.entry(holding).or_insert(claimed.latest),
+                Claim::Acquire(holding) => {
+                    // Acquiring a resource again does not begin a new tenure.
+                    open.entry(holding).or_insert(claimed.latest);
+                }
                 Claim::Release(holding) => {
-                    let tenure = |from| Tenure { from, until: claimed.earliest, app, holding };
-                    all.extend(open.remove(holding).map(tenure));
+                    if let Some(from) = open.remove(holding) {
+                        all.push(Tenure { from, until: claimed.earliest, app, holding });
+                    }
                 }
                 Claim::Assertion(_) | Claim::Request(_) => {}
             }
         }
-        all.extend(open.into_iter().map(|(holding, from)| Tenure {
-            from,
-            until: ended,
-            app,
-            holding,
-        }));
+        for (holding, from) in open {
+            all.push(Tenure { from, until: ended, app, holding });
+        }
         all
     }
 
@@ -301,11 +289,9 @@ impl History {
 
     /// A client's number, after the name of the application that it stands for: `a1/3`.
     pub fn client_name(&self, client: ClientId) -> String {
-        match self.app_of(client).map(|app| app.host) {
-            None => client.0.to_string(),
-            Some(None) => format!("app/{}", client.0),
-            Some(Some(host)) => format!("{}/{}", self.members[host].0, client.0),
-        }
+        let Some(app) = self.app_of(client) else { return client.0.to_string() };
+        let name = app.host.map_or("app", |host| &self.members[host].0);
+        format!("{name}/{}", client.0)
     }
 
     /// An application's calls to the members, in the order of their invocations.
@@ -325,40 +311,35 @@ impl History {
             .map(|(_, ttl)| ttl)
     }
 
-    /// Finds an application that has tested nothing, because neither it nor an application that it
-    /// is connected with got a response from etcd. A sidecar that ran commands does not count,
-    /// since it may work on files alone.
+    /// Finds an application that has tested nothing: it got no response from etcd, and either it is
+    /// connected with no other application, or none got a response. A sidecar that ran commands
+    /// does not count, since it may work on files alone.
     pub fn unconnected_app(&self) -> Option<&App> {
-        let is_own = |operation: &Operation, app: &App| {
+        let is_etcd_used = self.apps.iter().any(|app| self.uses_etcd(app));
+        self.apps.iter().find(|app| !(self.uses_etcd(app) || (is_etcd_used && self.is_linked(app))))
+    }
+
+    /// Whether an application has received or served a response or a watch message. It is presumed
+    /// to have done so if some of its calls could not be read, or if it has run commands.
+    fn uses_etcd(&self, app: &App) -> bool {
+        let is_own = |operation: &Operation| {
             self.app_of(operation.client).is_some_and(|owner| owner.host == app.host)
                 || Some(operation.member) == app.host
         };
-        let uses_etcd = |app: &App| {
-            let watches = self.watched.iter().map(|watched| self.operation(watched.op));
-            let mut answered = self
-                .operations
-                .iter()
-                .filter(|operation| operation.reply().is_some())
-                .chain(watches);
-            app.unread.is_some()
-                || !app.commands.is_empty()
-                || answered.any(|operation| is_own(operation, app))
-        };
+        let answered = self.operations.iter().filter(|operation| operation.reply().is_some());
+        let watches = self.watched.iter().map(|watched| self.operation(watched.op));
+        app.unread.is_some() || !app.commands.is_empty() || answered.chain(watches).any(is_own)
+    }
+
+    /// Whether an application calls another one, or is called by one.
+    fn is_linked(&self, app: &App) -> bool {
+        // A connection to the API server proves nothing, since it may refuse every request.
         let api_server = self.api_server().and_then(|server| server.host);
-        let is_linked = |app: &App| {
-            // A connection to the API server proves nothing, since it may refuse every request.
-            if api_server.is_some_and(|host| app.callees.contains(&host)) {
-                return self.api_requests_of(app).any(|(_, request)| request.has_succeeded());
-            }
-            !app.callees.is_empty()
-                || self
-                    .apps
-                    .iter()
-                    .flat_map(|other| &other.callees)
-                    .any(|callee| Some(*callee) == app.host)
-        };
-        let is_used = self.apps.iter().any(uses_etcd);
-        self.apps.iter().find(|app| !(uses_etcd(app) || is_used && is_linked(app)))
+        if api_server.is_some_and(|host| app.callees.contains(&host)) {
+            return self.api_requests_of(app).any(|(_, request)| request.has_succeeded());
+        }
+        let mut callees = self.apps.iter().flat_map(|other| &other.callees);
+        !app.callees.is_empty() || callees.any(|callee| Some(*callee) == app.host)
     }
 
     /// The operations of the harness's own clients, whose deadlines, links and logins are known.

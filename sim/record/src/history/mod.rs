@@ -7,6 +7,7 @@ mod load;
 mod nemesis_event;
 mod process;
 mod served;
+mod settings;
 mod situation;
 
 use std::collections::BTreeSet;
@@ -18,7 +19,8 @@ pub use self::app::*;
 pub use self::facts::*;
 pub use self::load::{HostUsage, LinkUsage, Load, Usage};
 pub use self::nemesis_event::*;
-pub use self::process::{Release, ServerProcess};
+pub use self::process::*;
+pub use self::settings::*;
 pub use self::situation::Situation;
 use super::{Body, Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
 use crate::Imported;
@@ -64,7 +66,12 @@ pub struct Operation {
 /// invocation (inclusive), and up to its completion. Both counts are 0 if unknown, and events with
 /// equal timestamps are then concurrent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sequence(pub u32, pub u32);
+pub struct Sequence(
+    /// The count at the invocation.
+    pub u32,
+    /// The count at the completion; `u32::MAX` while the operation is pending.
+    pub u32,
+);
 
 /// An invocation or a completion in the order of a history: its time, and its part of a
 /// [`Sequence`]. Virtual time stands still between an answer and the client's next request, so time
@@ -137,117 +144,6 @@ pub struct Watched {
     pub at: Time,
     /// The message.
     pub message: WatchMessage,
-}
-
-/// A process exited, on its own or because it was asked to stop. A kill or a power loss is only a
-/// nemesis event.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProcessExit {
-    /// The time of the exit.
-    pub at: Time,
-    /// The member's index.
-    pub member: MemberIndex,
-    /// The process's exit code.
-    pub code: i32,
-    /// The fatal log line's `error` or message, or the panic's text.
-    pub reason: String,
-    /// The process panicked, which is a bug whatever the scenario expects.
-    pub panicked: bool,
-    /// The process had been sent SIGTERM.
-    #[serde(default)]
-    pub requested: bool,
-    /// Whether the scenario expects this exit.
-    pub expected: bool,
-    /// The conditions that held for the member, and under which a correct process may exit.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub causes: Vec<ExitCause>,
-    /// The stacks that Go has printed, if the process has crashed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub stacks: Vec<Stack>,
-}
-
-/// The functions on the stack of a goroutine, the innermost first, with their packages' paths.
-pub type Stack = Vec<String>;
-
-impl ProcessExit {
-    /// Whether the process stopped as it was asked to: with success, or by the signal itself, which
-    /// etcd raises again when it has shut down.
-    pub const fn is_orderly_stop(&self) -> bool {
-        const BY_SIGTERM: i32 = 128 + 15;
-        self.requested && matches!(self.code, 0 | BY_SIGTERM)
-    }
-}
-
-/// A condition under which a correct process may exit. The exit's error must match the condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ExitCause {
-    /// An injected `EIO` has occurred in this process.
-    IoError,
-    /// The disk was full while this process ran.
-    NoSpace,
-    /// The disk was read-only while this process ran.
-    ReadOnly,
-    /// The process started from damaged files, and has not served.
-    Damage,
-    /// The member's removal was requested, and it has logged that it learned of it.
-    Removal,
-    /// The member was joining a cluster during faults, or after its own removal.
-    Joining,
-    /// A fault has made the first calls of an application fail.
-    FailedStart,
-}
-
-/// The cluster configuration that replies and time bounds depend on. The defaults are etcd's flag
-/// defaults, and generous bounds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Settings {
-    /// The largest `--max-txn-ops` of any process.
-    pub max_txn_ops: usize,
-    /// The largest `--max-learners` of any process.
-    pub max_learners: usize,
-    /// The longest `--election-timeout` of any process.
-    pub election_timeout_ms: u64,
-    /// The shortest TTL that any process gives a lease: 1.5 election timeouts, rounded up.
-    pub lease_ttl_min_s: i64,
-    /// After healing, every operation through a survivor must succeed once this has passed, and
-    /// every watch must have delivered what was written before.
-    pub recovery_within_ms: u64,
-    /// The smallest `--quota-backend-bytes` of any process. A database of this size may refuse
-    /// writes.
-    pub quota_bytes: u64,
-    /// The smallest `--max-request-bytes` of any member.
-    pub max_request_bytes: u64,
-    /// The smallest `--compaction-batch-limit` of any member.
-    pub compaction_batch_limit: u64,
-    /// The longest `--compaction-sleep-interval` of any member.
-    pub compaction_sleep_ms: u64,
-    /// The shortest `--auth-token-ttl` of any member.
-    pub auth_token_ttl_s: u64,
-    /// How many revisions a watcher that is far behind gets at a time.
-    pub watch_batch_revisions: u64,
-    /// How many watchers that are behind catch up at a time.
-    pub watchers_per_sync: u64,
-}
-
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings {
-            max_txn_ops: 128,
-            max_learners: 1,
-            election_timeout_ms: 1_000,
-            lease_ttl_min_s: 2,
-            recovery_within_ms: 10_000,
-            quota_bytes: 2 << 30,
-            max_request_bytes: 1536 << 10,
-            compaction_batch_limit: 1_000,
-            compaction_sleep_ms: 10,
-            auth_token_ttl_s: 300,
-            watch_batch_revisions: 1_000,
-            watchers_per_sync: 512,
-        }
-    }
 }
 
 /// A cluster restored from a saved snapshot.
@@ -491,7 +387,7 @@ impl History {
     ///
     /// # Panics
     ///
-    /// If the operation has an outcome already.
+    /// If the history does not have the operation, or if that has an outcome already.
     pub fn complete(&mut self, op: OpId, outcome: Outcome, at: Time) -> &mut Operation {
         let invoked_so_far = self.next_op().0;
         let operation = &mut self.operations[op.0 as usize];
@@ -546,39 +442,5 @@ impl History {
             |hosts: &BTreeSet<_>| 2 * lost.intersection(hosts).count() > hosts.len();
         let is_forced = processes.forced().any(|process| (from..=to).contains(&process.from));
         is_forced || has_lost_most(&inside) || has_lost_most(&outside)
-    }
-}
-
-/// The speed of links and disks, as far as a scenario describes them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hardware {
-    /// The longest round trip, in nanoseconds.
-    pub round_trip_ns: u64,
-    /// The time of a slow sync, in nanoseconds.
-    pub sync_ns: u64,
-    /// The lowest bandwidth, in bytes per second; `None` if nothing has a limit.
-    pub bandwidth: Option<u64>,
-}
-
-impl Hardware {
-    /// Merges in another link or disk, keeping the worse value of each figure.
-    pub fn add(&mut self, other: Hardware) {
-        self.round_trip_ns = self.round_trip_ns.max(other.round_trip_ns);
-        self.sync_ns = self.sync_ns.max(other.sync_ns);
-        self.bandwidth = self.bandwidth.into_iter().chain(other.bandwidth).min();
-    }
-
-    /// Checks that the hardware is fast enough for this election timeout. The error says why it is
-    /// not.
-    pub fn fits(&self, election: Duration) -> Result<(), &'static str> {
-        // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
-        if Duration::from_nanos(self.round_trip_ns) >= election {
-            return Err("even without faults, a round trip takes an election timeout");
-        }
-        // An election needs two syncs in a row, and the first write after it two more.
-        if Duration::from_nanos(self.sync_ns) * 4 >= election {
-            return Err("even without faults, a few syncs take an election timeout");
-        }
-        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The server processes of a run: which release each was, and which flags it had.
+//! The processes of a run: the release and the flags of each server, and how processes exited.
 
 use std::fmt;
 
@@ -85,6 +85,65 @@ impl ServerProcess {
         // The value is a number or a duration, and any form of zero turns compaction off.
         retention.is_some_and(|value| value.contains(|digit| matches!(digit, '1'..='9')))
     }
+}
+
+/// A process exited, on its own or because it was asked to stop. A kill or a power loss is only a
+/// nemesis event.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProcessExit {
+    /// The time of the exit.
+    pub at: Time,
+    /// The member's index.
+    pub member: MemberIndex,
+    /// The process's exit code.
+    pub code: i32,
+    /// The fatal log line's `error` or message, or the panic's text.
+    pub reason: String,
+    /// The process panicked, which is a bug whatever the scenario expects.
+    pub panicked: bool,
+    /// The process had been sent SIGTERM.
+    #[serde(default)]
+    pub requested: bool,
+    /// Whether the scenario expects this exit.
+    pub expected: bool,
+    /// The conditions that held for the member, and under which a correct process may exit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<ExitCause>,
+    /// The stacks that Go has printed, if the process has crashed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<Stack>,
+}
+
+/// The functions on the stack of a goroutine, the innermost first, with their packages' paths.
+pub type Stack = Vec<String>;
+
+impl ProcessExit {
+    /// Whether the process stopped as it was asked to: with success, or by the signal itself, which
+    /// etcd raises again when it has shut down.
+    pub const fn is_orderly_stop(&self) -> bool {
+        const BY_SIGTERM: i32 = 128 + 15;
+        self.requested && matches!(self.code, 0 | BY_SIGTERM)
+    }
+}
+
+/// A condition under which a correct process may exit. The exit's error must match the condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ExitCause {
+    /// An injected `EIO` has occurred in this process.
+    IoError,
+    /// The disk was full while this process ran.
+    NoSpace,
+    /// The disk was read-only while this process ran.
+    ReadOnly,
+    /// The process started from damaged files, and has not served.
+    Damage,
+    /// The member's removal was requested, and it has logged that it learned of it.
+    Removal,
+    /// The member was joining a cluster during faults, or after its own removal.
+    Joining,
+    /// A fault has made the first calls of an application fail.
+    FailedStart,
 }
 
 impl History {

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 /// The most bytes that are held inline.
 const INLINE_MAX: usize = 23;
 
-/// A key or a value, in bytewise order. Serialised as text when it is UTF-8.
+/// A key or a value, in bytewise order. It is serialized as text if it is UTF-8 and does not begin
+/// with `\x`, and otherwise as `\x` and hexadecimal digits.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Blob(pub SmallBytes);
 

@@ -41,7 +41,7 @@ impl Build {
         }
         Some(format!(
             "it was recorded with simulation version {}, but this detsim has version {}; to \
-                 repeat it, use {}",
+             repeat it, use {}",
             recorder.simulation,
             self.simulation,
             recorder.source()
@@ -65,7 +65,10 @@ impl fmt::Display for Build {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Build { version, format, simulation, commit } = self;
         write!(f, "detsim {version} format={format} simulation={simulation}")?;
-        commit.iter().try_for_each(|commit| write!(f, " commit={commit}"))
+        if let Some(commit) = commit {
+            write!(f, " commit={commit}")?;
+        }
+        Ok(())
     }
 }
 

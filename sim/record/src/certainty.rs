@@ -45,9 +45,10 @@ impl BranchOutcomes {
 }
 
 impl Certainty {
-    /// The earliest time from which every branch fails.
+    /// The earliest branch time from which every branch that was run has failed; `None` if one from
+    /// the last branch time has not.
     pub fn certain_from(&self) -> Option<u64> {
-        let certain = self.moments.iter().rev().take_while(|odds| odds.failed == odds.runs);
-        certain.last().map(|odds| odds.at)
+        let certain = self.moments.iter().rev().take_while(|it| it.failed == it.runs);
+        certain.last().map(|outcomes| outcomes.at)
     }
 }

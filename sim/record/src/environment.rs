@@ -59,7 +59,8 @@ impl Environment {
     }
 
     /// Describes how this environment differs from an earlier one: `the server was etcd 3.5.0, and
-    /// is etcd 3.5.5`. Paths, and fields that either one omits, are ignored.
+    /// is etcd 3.5.5`. Paths, `hashes_memory`, and fields that either one omits are ignored.
+    /// Only the first difference is described.
     pub fn change_since(&self, then: &Environment) -> Option<String> {
         let change = |what: &str, then: &str, now: &str| {
             (then != now).then(|| format!("{what} was {then}, and is {now}"))
@@ -72,8 +73,8 @@ impl Environment {
                 || known(&format!("the SHA-256 of {}", now.release()), &then.sha256, &now.sha256),
             )
         };
-        // A scenario that names only a minor version means any of its patches, and one that names
-        // no server means any.
+        // A scenario that names no server means any, and one that names only a minor version means
+        // any of its patches. Of several servers, only the last may lack its patch version.
         let is_covered = then.servers.is_empty()
             || self.releases().starts_with(&format!("{}.", then.releases()));
         let server = if is_covered {

@@ -78,7 +78,7 @@ impl ConcurrencyCall {
     pub fn name(&self) -> &Blob {
         match self {
             ConcurrencyCall::Leader { name } | ConcurrencyCall::Observe { name } => name,
-            other => &other.contender().expect("all others have one").name,
+            other => &other.contender().expect("every request but a read has a contender").name,
         }
     }
 

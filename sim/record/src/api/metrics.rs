@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The counters and gauges of etcd and gRPC in a `/metrics` response, rounded down. A series is
-/// named as in the response, without the quotes: `grpc_server_started_total{grpc_method=Put,...}`.
+/// The counters and gauges of etcd and gRPC in a `/metrics` response, without their fractions. A
+/// series is named as in the response, without the quotes: `grpc_calls{grpc_method=Put,...}`.
 /// The count of a histogram is a counter. The hundreds of gRPC series that are zero are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Metrics {
@@ -27,7 +27,8 @@ const BUCKETS: [&str; 4] = [
 ];
 
 impl Metrics {
-    /// Reads Prometheus' text format, version 0.0.4.
+    /// Reads Prometheus' text format, version 0.0.4, as etcd writes it: a `# TYPE` line precedes
+    /// each metric, and samples have no timestamps.
     ///
     /// # Errors
     ///
@@ -54,7 +55,7 @@ impl Metrics {
                 _ if BUCKETS.contains(&name) => &mut metrics.buckets,
                 _ => continue,
             };
-            if series.starts_with("etcd_") || series.starts_with("grpc_") && value != 0 {
+            if series.starts_with("etcd_") || (series.starts_with("grpc_") && value != 0) {
                 table.insert(series.replace('"', ""), value);
             }
         }
@@ -76,7 +77,8 @@ impl Metrics {
     }
 }
 
-/// A series' name, and its labels as `name=value`.
+/// A series' name, and its labels as `name=value`. A value that contains a comma is split there
+/// too.
 pub fn split_series(series: &str) -> (&str, impl Iterator<Item = &str> + Clone) {
     let (name, labels) = series.split_once('{').unwrap_or((series, ""));
     (name, labels.trim_end_matches('}').split_terminator(','))

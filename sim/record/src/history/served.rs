@@ -23,26 +23,28 @@ impl History {
         Ok(history)
     }
 
-    /// Moves the calls in `between_apps` to the end of the operations.
+    /// Moves the calls in `between_apps` to the end of the operations. No operation may be added
+    /// afterwards, or [`History::with_served_apart`] could not find those calls again.
     pub fn append_served(&mut self) {
         let Some(served) = self.between_apps.take() else { return };
-        let first = self.next_op().0;
+        let first_served = self.next_op().0;
         let first_caller =
             self.operations.iter().map(|operation| operation.client.0 + 1).max().unwrap_or(0);
         self.first_caller = Some(ClientId(first_caller));
         for call in served.operations {
             let client = ClientId(first_caller + call.client.0);
-            self.operations.push(Operation { id: OpId(first + call.id.0), client, ..call });
+            self.operations.push(Operation { id: OpId(first_served + call.id.0), client, ..call });
         }
         for mut watched in served.watched {
-            watched.op.0 += first;
+            watched.op.0 += first_served;
             self.watched.push(watched);
         }
         self.watched.sort_by_key(|watched| watched.at);
     }
 
     /// Moves all operations to `between_apps`. This is for runs in which an application has served
-    /// all requests instead of the members.
+    /// all requests instead of the members. [`History::append_served`] must not have moved any
+    /// calls yet.
     pub fn set_all_apart(&mut self) {
         // In `between_apps`, the first client IDs stand for the applications.
         let first_own = self.apps.len() as u32;
@@ -64,19 +66,23 @@ impl History {
     pub fn with_served_apart(&self) -> Option<History> {
         let first_caller = self.first_caller?;
         let mut cluster = History { first_caller: None, ..self.clone() };
-        let first =
+        // Every appended caller has a higher ID than the cluster's clients, and follows them.
+        let first_served =
             self.operations.partition_point(|operation| operation.client < first_caller) as u32;
         let mut served = History {
-            operations: cluster.operations.split_off(first as usize),
-            watched: cluster.watched.extract_if(.., |watched| watched.op.0 >= first).collect(),
+            operations: cluster.operations.split_off(first_served as usize),
+            watched: cluster
+                .watched
+                .extract_if(.., |watched| watched.op.0 >= first_served)
+                .collect(),
             ..History::default()
         };
         for call in &mut served.operations {
-            call.id.0 -= first;
+            call.id.0 -= first_served;
             call.client.0 -= first_caller.0;
         }
         for watched in &mut served.watched {
-            watched.op.0 -= first;
+            watched.op.0 -= first_served;
         }
         cluster.between_apps = Some(Box::new(served));
         Some(cluster)

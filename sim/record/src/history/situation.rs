@@ -22,6 +22,7 @@ macro_rules! situations {
     };
 }
 
+// Reports print these doc comments: each is the text of `Situation::meaning`.
 situations! {
     /// any fault
     AnyFault,

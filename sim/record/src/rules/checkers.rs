@@ -29,6 +29,7 @@ macro_rules! checkers {
     };
 }
 
+// Users see these doc comments: each is the text of `Checker::description`.
 checkers! {
     /// Each operation took effect once, between its request and response, with the right result.
     Linearizability "linearizability";

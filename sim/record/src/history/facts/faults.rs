@@ -65,6 +65,8 @@ impl Faults {
         lasting.chain(self.instant.iter().map(|instant| (instant.at, &instant.fault)))
     }
 
+    /// Takes in one of the `fault_events` of `event`. Events must come in the order of time. The
+    /// end of a fault whose beginning was not recorded is ignored.
     pub(super) fn follow(&mut self, event: &NemesisEvent, change: &FaultEvent) {
         let at = event.at;
         match change {

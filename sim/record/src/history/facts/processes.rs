@@ -80,7 +80,7 @@ pub enum NewData {
     Restored,
     /// Another data directory on the same disk.
     Moved,
-    /// A copy of this host's disk.
+    /// A copy of the disk of the given host.
     CopiedFrom(MemberIndex),
 }
 
@@ -139,6 +139,7 @@ impl Processes {
         })
     }
 
+    /// Takes in one of the `fault_events` of `event`. Events must come in the order of time.
     pub(super) fn follow(&mut self, event: &NemesisEvent, change: &FaultEvent) {
         let at = event.at;
         let mut replace = |host, data| {
@@ -185,5 +186,7 @@ impl Processes {
 
 /// Ends the intervals that are still open. They are the last ones.
 fn close<'a>(ends: impl DoubleEndedIterator<Item = &'a mut Time>, at: Time) {
-    ends.rev().take_while(|end| **end == Time::NEVER).for_each(|end| *end = at);
+    for end in ends.rev().take_while(|end| **end == Time::NEVER) {
+        *end = at;
+    }
 }

@@ -16,7 +16,7 @@ pub enum RequestClass {
     Write,
     LeaseGrant,
     LeaseKeepAlive,
-    /// Watch events, each from the invocation of its put to its arrival.
+    /// Watch events, each from the time at which its put was due to its arrival.
     Watch,
     /// All of the above but watch events.
     All,

@@ -6,9 +6,7 @@
 //! finds a bug just outside its scope. In `detsim_judge`, the module `health` decides when a
 //! fault's exemption applies.
 
-use super::Rule;
-
-use crate::Time;
+use crate::{Rule, Time};
 
 /// An exemption that is in force, and the event that has caused it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +32,7 @@ pub struct Definition {
 
 macro_rules! exemptions {
     ($($(#[$source:meta])* $exemption:ident $name:literal,
-       $cause:literal, $scope:literal, $end:literal;)*) => {
+       $cause:literal, $scope:expr, $end:literal;)*) => {
         /// A reason to waive an obligation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Exemption { $($(#[$source])* $exemption,)* }
@@ -57,6 +55,16 @@ macro_rules! exemptions {
     };
 }
 
+// The scopes that several exemptions share.
+const SLOW_CLUSTER: &str =
+    "requests may time out or be refused, and events and expiries may be late";
+const LATE_MEMBER: &str = "the member's responses and timers may be late, and it does not count toward a quorum; if \
+     it is the leader, its followers need not answer either";
+const SILENT_MEMBER: &str = "the member need not answer and does not count toward a quorum; if it is the leader, its \
+     followers need not answer either";
+const FAULTY_LINK: &str =
+    "a request need not be answered if it, or its quorum, needs the faulty link";
+
 exemptions! {
     /// A member serves once its cluster has a leader, and it has published its client URLs.
     Starting "starting",
@@ -65,94 +73,83 @@ exemptions! {
         "when the member is ready to serve and has a leader";
     /// Under overload, queues grow until any deadline is missed, including Raft's.
     Overload "overload",
-    "clients have at least 100 requests, or 1 MiB of them, in flight",
-    "requests may time out or be refused, and events and expiries may be late",
-    "ten election timeouts after the load has fallen, or when the member answers a new \
-     request";
-
+        "clients have at least 100 requests, or 1 MiB of them, in flight",
+        SLOW_CLUSTER,
+        "ten election timeouts after the load has fallen, or when the member answers a new \
+         request";
     /// Hardware that is too slow lets queues grow, as overload does.
     SlowHardware "slow-hardware",
-    "even without faults, links or disks are too slow for the data or for the election timeout",
-    "requests may time out or be refused, and events and expiries may be late",
-    "when the data has been transferred";
-
+        "even without faults, links or disks are too slow for the data or for the election \
+         timeout",
+        SLOW_CLUSTER,
+        "when the data has been transferred";
     /// In real time, a client that does not get to run cannot read its answer.
     BusyHarness "busy-harness",
-    "detsim's own clients are short of processor time",
-    "requests may time out, and events may be late",
-    "when the clients run on time again";
-
+        "detsim's own clients are short of processor time",
+        "requests may time out, and events may be late",
+        "when the clients run on time again";
     /// A member refuses streams beyond `--max-concurrent-streams` (RFC 9113, section 5.1.2).
     StreamLimit "stream-limit",
-    "a member has as many calls open as its --max-concurrent-streams allows",
-    "further calls to that member may be refused",
-    "when the member has fewer calls open";
-
+        "a member has as many calls open as its --max-concurrent-streams allows",
+        "further calls to that member may be refused",
+        "when the member has fewer calls open";
     /// A member answers a proposal when it applies its entry. It never applies the entries that a
     /// snapshot covers.
     OvertakenProposal "overtaken-proposal",
-    "a member installs a snapshot while one of its proposals is in flight",
-    "that proposal may time out",
-    "one request timeout after it was proposed";
-
+        "a member installs a snapshot while one of its proposals is in flight",
+        "that proposal may time out",
+        "one request timeout after it was proposed";
     /// In each round, etcd lets only a limited number of lagging watchers catch up, chosen at
     /// random.
     WatcherLimit "watcher-limit",
-    "a member has more watches open than etcd lets catch up at once",
-    "the events of those watches may be late",
-    "after 14 rounds of 100 ms for each such batch of watches";
-
+        "a member has more watches open than etcd lets catch up at once",
+        "the events of those watches may be late",
+        "after 14 rounds of 100 ms for each such batch of watches";
     /// `Observe` watches from the newest revision on, and ends without an error if that watch does.
     CompactedObserver "compacted-observer",
-    "a compaction overtakes the internal watch that serves an election's observer",
-    "the observer's stream may end",
-    "at once: a new observer begins at the newest revision";
-
+        "a compaction overtakes the internal watch that serves an election's observer",
+        "the observer's stream may end",
+        "at once: a new observer begins at the newest revision";
     /// Raft is available only while a majority runs (Raft paper, section 2).
     MemberDown "member-down",
         "a member is down, restarting or stopping",
-        "the member need not answer and does not count toward a quorum; if it is the leader, its \
-         followers need not answer either",
+        SILENT_MEMBER,
         "when the member is ready to serve";
     /// To its peers, a paused member is the same as one that is down.
     Paused "paused",
         "a process is paused",
-        "the member's responses and timers may be late, and it does not count toward a quorum; if \
-         it is the leader, its followers need not answer either",
+        LATE_MEMBER,
         "when it resumes";
     /// Progress needs messages handled well within an election timeout (Raft paper, section 5.6).
     SlowProcessor "slow-processor",
         "a member's CPU is slowed down, or its threads are stalled",
-        "the member's responses and timers may be late, and it does not count toward a quorum; if \
-         it is the leader, its followers need not answer either",
+        LATE_MEMBER,
         "when the fault ends";
     /// Entries are durable before they are acknowledged (Raft paper, figure 2).
     SlowDisk "slow-disk",
         "a disk hangs, is slow, full or read-only",
-        "the member need not answer and does not count toward a quorum; if it is the leader, its \
-         followers need not answer either",
+        SILENT_MEMBER,
         "when the operations that were issued under the fault have completed";
     /// Timers run on the monotonic clock. Faults of the wall clock exempt nothing.
     ClockDrift "clock-drift",
         "a monotonic clock drifts or is frozen",
-        "the member's responses and timers may be late, and it does not count toward a quorum; if \
-         it is the leader, its followers need not answer either",
+        LATE_MEMBER,
         "when the fault ends";
     /// TCP doubles its retransmission timeout after each attempt (RFC 6298, section 5).
     Partition "partition",
         "a partition blocks a link",
-        "a request need not be answered if it, or its quorum, needs the faulty link",
+        FAULTY_LINK,
         "at TCP's first retransmission after the partition, or when a dropped snapshot has timed \
          out";
     /// TCP delivers in order, so a late segment delays those behind it.
     DegradedLink "degraded-link",
         "a network link has high latency, low bandwidth or packet loss",
-        "a request need not be answered if it, or its quorum, needs the faulty link",
+        FAULTY_LINK,
         "when the data sent during the fault has arrived";
     /// etcd's peer transport does not resend, and a forwarded proposal is not retried.
     ConnectionLoss "connection-loss",
         "connections are reset, or connections between two members are half-open",
-        "a request need not be answered if it, or its quorum, needs the faulty link",
+        FAULTY_LINK,
         "at once after a reset; otherwise when the streams have timed out and are dialed again";
     /// A client that only receives never notices that its peer is gone (RFC 9293, section 3.5.1).
     DeadConnection "dead-connection",

@@ -43,9 +43,12 @@ const ANY_REVISION: Revisions = Revisions { low: i64::MIN, high: i64::MAX };
 impl Item<'_> {
     /// A description for findings.
     pub fn describe(&self) -> String {
-        match self.operation {
-            Some(operation) => operation.to_string(),
-            None => format!("the expiry of a lease ({})", words::call(&self.call)),
+        match (self.operation, &self.call) {
+            (Some(operation), _) => operation.to_string(),
+            (None, Call::Compact { revision, .. }) => {
+                format!("an automatic compaction at revision {revision}")
+            }
+            (None, call) => format!("the expiry of a lease ({})", words::call(call)),
         }
     }
 }
@@ -230,5 +233,17 @@ pub(super) fn resource(call: &Call) -> Option<Resource> {
         Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id } => Some(Resource::Lease(*id)),
         Call::Compact { .. } => Some(Resource::Compaction),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_automatic_compaction_is_not_described_as_an_expiry() {
+        let call = Call::Compact { revision: 5, physical: false };
+        let item = optional(None, call, Moment::default());
+        assert_eq!(item.describe(), "an automatic compaction at revision 5");
     }
 }

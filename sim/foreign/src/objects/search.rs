@@ -232,7 +232,7 @@ impl<'a> Search<'a> {
     /// the remaining required operations.
     fn place_reads(&mut self) -> u64 {
         loop {
-            let until = self.at.calls.next(&mut self.callable);
+            let until = self.at.calls.callable(&mut self.callable);
             let mut progress = false;
             for &item in &self.callable {
                 let read = Candidate::Required(item);
@@ -327,7 +327,7 @@ impl<'a> Search<'a> {
     fn note_missed(&mut self, value: Value) {
         let wants = |step: &Step<Value>| step.meets == Precondition::Is(value);
         self.note(|at| {
-            let mut left = at.calls.left();
+            let mut left = at.calls.remaining();
             let item = left.find(|item| at.steps(Candidate::Required(*item)).iter().any(wants));
             let last = at.path.last().map(|placed| at.operation(placed.what));
             (item.expect("an unplaced operation reads the value"), last)

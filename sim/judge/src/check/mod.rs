@@ -31,14 +31,12 @@ pub use detsim_record::{Checker, Exemption, UnknownChecker};
 use self::health::Health;
 use self::liveness::{recovery, responsiveness};
 use self::report::Report;
-use self::safety::linearizability::{Basis, Timeline};
+use self::safety::linearizability::{Basis, SEARCH_STEPS, Timeline};
 use self::safety::{
     answers, apps, authorization, by_revision, headers, leases, linearizability, monitoring, reads,
     restores, watch,
 };
-use self::selection::{
-    SEARCH_STEPS, is_across_stores, needs_all_writes, needs_only_keys, reads_log,
-};
+use self::selection::{is_across_stores, needs_all_writes, needs_only_keys, reads_log};
 use self::stores::{Forced, Served, Store, Undecoded, View};
 use self::support::floors::Floors;
 use self::support::progress::Progress;
@@ -238,7 +236,7 @@ impl<'a> Subject<'a> {
         let View { history, internals } = self.store.effects();
         let verified = || {
             let timeline =
-                self.linearized().timeline.as_ref().filter(|it| it.basis == Basis::Witness)?;
+                self.linearized().timeline.as_ref().filter(|it| it.basis == Basis::VerifiedLog)?;
             Some(Progress::of(
                 history,
                 internals.as_deref()?,

@@ -2,10 +2,6 @@
 
 use detsim_record::{Checker, Exemption};
 
-/// The most steps of the linearizability search. This decides all but the most ambiguous histories
-/// in a few seconds.
-pub(super) const SEARCH_STEPS: u64 = 20_000_000;
-
 /// Whether the checker works on an external cluster, whose processes, users and faults are unknown.
 pub(super) fn needs_only_keys(checker: Checker) -> bool {
     matches!(checker, Checker::Linearizability | Checker::Watch | Checker::Reads)

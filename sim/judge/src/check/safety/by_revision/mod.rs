@@ -63,7 +63,7 @@ pub(in crate::check) fn check(
         let what = format!("the responses of {name} after the data of its cluster was replaced");
         report.unknown(Unknown::ReplacedUpstream, what);
     }
-    let cluster = cluster.filter(|timeline| timeline.basis != Basis::Log);
+    let cluster = cluster.filter(|timeline| timeline.basis != Basis::ContradictedLog);
     if store.cluster.is_some() && cluster.is_none() {
         let what = format!("whether {name} agrees with the cluster: no linearization is known");
         report.not_checked(what);

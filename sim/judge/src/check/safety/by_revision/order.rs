@@ -35,7 +35,7 @@ pub(super) fn timeline(
         // A transaction may change a key twice, and then the last change remains.
         for Change { kv, is_delete } in cluster.model.changes().iter().rev() {
             if let Some(key) = kv.key.0.strip_prefix(namespace)
-                && !cluster.is_uncertain(kv.mod_revision)
+                && !cluster.is_guessed(kv.mod_revision)
             {
                 add(KeyValue { key: Blob(key.into()), ..kv.clone() }, *is_delete);
             }
@@ -56,7 +56,7 @@ pub(super) fn timeline(
     for Claim { kv, is_delete, .. } in claims {
         // kine reports mod revision 0 for the key in which Kubernetes records its compactions.
         let is_news = match cluster {
-            Some(cluster) => cluster.is_uncertain(kv.mod_revision),
+            Some(cluster) => cluster.is_guessed(kv.mod_revision),
             None => kv.mod_revision > 0,
         };
         if is_news {

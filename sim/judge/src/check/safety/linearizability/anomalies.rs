@@ -18,8 +18,22 @@ use crate::check::support::writes::Writes;
 /// named anomaly of that response replaces it. With a log, a write counts as lost only if the log
 /// lacks it.
 pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) -> Vec<Violation> {
-    let is_vague =
-        |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
+    cite_suspect(history, &mut found);
+    let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
+    let mut all = [exact, anomalies(history, has_log), vague].concat();
+    // Keep only the first, and so the most specific, violation for each response.
+    let mut answers = BTreeSet::new();
+    all.retain(|it| it.evidence.operations.last().is_none_or(|last| answers.insert(*last)));
+    all
+}
+
+/// Whether a violation says only that a response is wrong, and names no anomaly.
+fn is_vague(violation: &Violation) -> bool {
+    matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision)
+}
+
+/// Cites the refused write that may have caused the violations, if the first of them is vague.
+fn cite_suspect(history: &History, found: &mut [Violation]) {
     let first = found.iter().min_by_key(|violation| violation.evidence.at);
     if let Some(refused) = first.filter(|it| is_vague(it)).and_then(|it| suspect(history, it)) {
         let clause = format!(". The wrong responses began after {refused} was refused");
@@ -35,12 +49,6 @@ pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) 
             }
         }
     }
-    let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
-    let mut all = [exact, anomalies(history, has_log), vague].concat();
-    // Keep only the first, and so the most specific, violation for each response.
-    let mut answers = BTreeSet::new();
-    all.retain(|it| it.evidence.operations.last().is_none_or(|last| answers.insert(*last)));
-    all
 }
 
 /// The last write that was refused between a member's last correct response and its first wrong

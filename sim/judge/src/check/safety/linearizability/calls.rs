@@ -6,7 +6,7 @@ const END: usize = 0;
 
 /// A call or a return.
 #[derive(Clone, Copy)]
-struct ListEntry<T> {
+struct Node<T> {
     previous: u32,
     next: u32,
     item: u32,
@@ -16,14 +16,14 @@ struct ListEntry<T> {
 
 /// The calls and returns of the operations that the search has not placed yet.
 pub struct Calls<T = u64> {
-    nodes: Vec<ListEntry<T>>,
+    nodes: Vec<Node<T>>,
     /// The nodes of each operation's call and return.
     ends: Vec<(u32, u32)>,
 }
 
 impl<T: Copy + Ord> Calls<T> {
     /// Builds the list from invocation and return times. At equal times, calls come before returns,
-    /// since intervals are closed. `never` must be later than all these times.
+    /// since intervals are closed. None of these times may be later than `never`.
     pub fn new(intervals: impl Iterator<Item = (T, T)>, never: T) -> Calls<T> {
         // Each event is a time, whether it is a return, and its operation. They sort in that order.
         let mut events = Vec::new();
@@ -34,7 +34,7 @@ impl<T: Copy + Ord> Calls<T> {
         events.sort_unstable();
         let count = events.len() as u32 + 1;
         let mut nodes = Vec::with_capacity(count as usize);
-        nodes.push(ListEntry {
+        nodes.push(Node {
             previous: count - 1,
             next: 1 % count,
             item: u32::MAX,
@@ -45,15 +45,17 @@ impl<T: Copy + Ord> Calls<T> {
         for (index, &(at, is_return, item)) in (0..).zip(&events) {
             // The sentinel is node 0, so this event is node `index + 1`.
             let next = (index + 2) % count;
-            nodes.push(ListEntry { previous: index, next, item, is_return, at });
+            nodes.push(Node { previous: index, next, item, is_return, at });
             let (call, return_) = &mut ends[item as usize];
-            *(if is_return { return_ } else { call }) = index + 1;
+            let end = if is_return { return_ } else { call };
+            *end = index + 1;
         }
         Calls { nodes, ends }
     }
 
-    /// Collects the operations that can come next, and returns the earliest of their return times.
-    pub fn next(&self, into: &mut Vec<u32>) -> T {
+    /// Fills `into` with the operations that can come next, and returns the earliest of their
+    /// return times. Returns `never` if no operation remains.
+    pub fn callable(&self, into: &mut Vec<u32>) -> T {
         into.clear();
         let mut node = &self.nodes[self.nodes[END].next as usize];
         while !node.is_return {
@@ -64,7 +66,7 @@ impl<T: Copy + Ord> Calls<T> {
     }
 
     /// The remaining operations, in invocation order.
-    pub fn left(&self) -> impl Iterator<Item = u32> {
+    pub fn remaining(&self) -> impl Iterator<Item = u32> {
         let first = self.nodes[END].next as usize;
         let next = |at: &usize| Some(self.nodes[*at].next as usize);
         let nodes = std::iter::successors(Some(first), next).take_while(|at| *at != END);
@@ -75,17 +77,17 @@ impl<T: Copy + Ord> Calls<T> {
     pub fn lift(&mut self, item: u32) {
         let (call, return_) = self.ends[item as usize];
         for at in [call, return_] {
-            let ListEntry { previous, next, .. } = self.nodes[at as usize];
+            let Node { previous, next, .. } = self.nodes[at as usize];
             self.nodes[previous as usize].next = next;
             self.nodes[next as usize].previous = previous;
         }
     }
 
-    /// Reinserts the most recently lifted operation.
+    /// Reinserts an operation. Operations must be put back in the reverse order of their lifting.
     pub fn put_back(&mut self, item: u32) {
         let (call, return_) = self.ends[item as usize];
         for at in [return_, call] {
-            let ListEntry { previous, next, .. } = self.nodes[at as usize];
+            let Node { previous, next, .. } = self.nodes[at as usize];
             self.nodes[previous as usize].next = at;
             self.nodes[next as usize].previous = at;
         }
@@ -99,7 +101,7 @@ pub fn mix(a: u64, b: u64) -> u128 {
     const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
     let mut x = (u128::from(a) << 64 | u128::from(b)).wrapping_add(SPREAD);
     for _ in 0..2 {
-        x = (x ^ (x >> 61)).wrapping_mul(SPREAD | 1);
+        x = (x ^ (x >> 61)).wrapping_mul(SPREAD);
         x ^= x >> 67;
     }
     x

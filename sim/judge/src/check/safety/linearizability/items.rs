@@ -68,6 +68,19 @@ impl<'a> Items<'a> {
     pub fn get(&self, number: usize) -> &Item<'a> {
         self.required.get(number).unwrap_or_else(|| &self.optional[number - self.required.len()])
     }
+
+    /// Adds a granted lease's expiry, which may happen at any time but is expected at its deadline.
+    fn add_expiry(&mut self, operation: &Operation, kept: &BTreeMap<i64, Time>) {
+        if let Some(Call::LeaseGrant { id, ttl_s }) = resolved(operation)
+            && ttl_s != ENDLESS_TTL_S
+        {
+            let since =
+                kept.get(&id).map_or(operation.invoked, |kept| operation.invoked.max(*kept));
+            let due = since.after(Duration::from_secs(ttl_s.max(0) as u64));
+            let call = Call::LeaseRevoke { id };
+            self.optional.push(Item { due, ..optional(None, call, operation.invocation()) });
+        }
+    }
 }
 
 /// Classifies the history's operations.
@@ -76,7 +89,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
     let empty = Model::new(&history.settings);
     let kept = kept_alive(history);
     for operation in &history.operations {
-        if !operation.call.is_mutation() && !operation.call.is_linearizable_read() {
+        if !operation.call.is_linearizable() {
             continue;
         }
         // A request that is invalid in every state needs no place in the order.
@@ -134,21 +147,6 @@ fn shown_compactions(history: &History) -> BTreeSet<i64> {
     }
     // Responses without a compaction have added revisions below 1.
     shown.split_off(&1)
-}
-
-impl Items<'_> {
-    /// Adds a granted lease's expiry, which may happen at any time but is expected at its deadline.
-    fn add_expiry(&mut self, operation: &Operation, kept: &BTreeMap<i64, Time>) {
-        if let Some(Call::LeaseGrant { id, ttl_s }) = resolved(operation)
-            && ttl_s != ENDLESS_TTL_S
-        {
-            let since =
-                kept.get(&id).map_or(operation.invoked, |kept| operation.invoked.max(*kept));
-            let due = since.after(Duration::from_secs(ttl_s.max(0) as u64));
-            let call = Call::LeaseRevoke { id };
-            self.optional.push(Item { due, ..optional(None, call, operation.invocation()) });
-        }
-    }
 }
 
 /// The invocation time of each lease's last answered keep-alive.
@@ -220,7 +218,7 @@ pub(super) enum Resource {
 
 /// Whether the call's outcome depends on the resource or changes it.
 pub(super) fn touches(call: &Call, resource: Resource) -> bool {
-    self::resource(call) == Some(resource)
+    changed_resource(call) == Some(resource)
         || match resource {
             Resource::Lease(id) => puts(call).any(|put| put.lease == id),
             Resource::Compaction => ranges(call).any(|range| range.revision != 0),
@@ -228,7 +226,7 @@ pub(super) fn touches(call: &Call, resource: Resource) -> bool {
 }
 
 /// The resource that a call changes when it takes no revision.
-pub(super) fn resource(call: &Call) -> Option<Resource> {
+pub(super) fn changed_resource(call: &Call) -> Option<Resource> {
     match call {
         Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id } => Some(Resource::Lease(*id)),
         Call::Compact { .. } => Some(Resource::Compaction),

@@ -40,6 +40,9 @@ const ORDER: &[Rule] = &[
     Rule::UnwrittenValue,
     Rule::LostUpdate,
 ];
+/// The most steps of the search for a linearization. This decides all but the most ambiguous
+/// histories in a few seconds.
+pub(in crate::check) const SEARCH_STEPS: u64 = 20_000_000;
 /// How many steps the search for the longest order may take for each operation. That order
 /// only illustrates a violation, so this is a chosen limit that keeps reports quick.
 const STEPS_PER_OPERATION: u64 = 200;
@@ -62,7 +65,7 @@ pub(in crate::check) fn check(
     steps: u64,
 ) -> Outcome {
     let mut report = Report::new(Checker::Linearizability);
-    uncovered(history, &mut report);
+    note_lower_limits(history, &mut report);
     let internals = internals.ok_or("this world records no internal state".to_owned());
     let logged = internals.and_then(|internals| witness::verify(history, internals));
     let without_log = logged.as_ref().err().cloned();
@@ -104,7 +107,8 @@ pub(in crate::check) fn check(
 }
 
 /// The longest legal order of a history that is not linearizable, without the expiries of leases.
-/// `None` if all operations have a place.
+/// `None` if all operations have a place, or if the search finds no blocked operation within its
+/// steps.
 pub fn longest_order(history: &History) -> Option<LongestOrder> {
     let items = items(history);
     let steps = (history.operations.len() as u64 * STEPS_PER_OPERATION).max(STEPS_MIN);
@@ -116,7 +120,7 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
 }
 
 /// Notes as not checked that some member has a lower `--max-txn-ops` than the model.
-fn uncovered(history: &History, report: &mut Report) {
+fn note_lower_limits(history: &History, report: &mut Report) {
     if history.processes.iter().any(|it| it.settings.max_txn_ops < history.settings.max_txn_ops) {
         report.not_checked("each member's own --max-txn-ops: only the largest limit was checked");
     }
@@ -134,7 +138,8 @@ pub(in crate::check) enum Decision {
     Undecided,
 }
 
-/// Decides by search, unless `violations` already show that there is no order.
+/// Decides by search, unless `violations` already show that there is no order. Adds the violations
+/// that the search finds to them.
 fn by_search(
     history: &History,
     steps: u64,
@@ -156,12 +161,12 @@ fn by_search(
     match decision {
         Decision::Linearizable(timeline) => {
             report.checked(ORDER, count, "operations linearizable by search");
-            let open = format!(
+            let what = format!(
                 "which of several possible linearizations the watches and serializable reads saw: \
                  {steps} search steps were not enough to decide"
             );
             if timeline.is_none() {
-                report.unknown(Unknown::SearchLimit, open);
+                report.unknown(Unknown::SearchLimit, what);
             }
             timeline.map(|timeline| *timeline)
         }
@@ -171,11 +176,11 @@ fn by_search(
             None
         }
         Decision::Undecided => {
-            let open = format!(
+            let what = format!(
                 "whether {count} operations are linearizable: {steps} search steps were not enough \
                  to decide"
             );
-            report.unknown(Unknown::SearchLimit, open);
+            report.unknown(Unknown::SearchLimit, what);
             None
         }
     }
@@ -237,11 +242,11 @@ fn timeline(
         if matches!(item.claim, Completion::Answered(_)) && low == high {
             certain = certain.max(item.invoked.at);
         }
-        timeline.note(certain, item.invoked.at);
+        timeline.note_step(certain, item.invoked.at);
         let revision = timeline.model.revision();
         let is_optional = index >= items.required.len();
         if is_optional && revision > before && !observed.shows(revision) {
-            timeline.mark_uncertain(revision);
+            timeline.mark_guessed(revision);
         }
     }
     for item in &items.optional {

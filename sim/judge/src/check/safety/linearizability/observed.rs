@@ -76,19 +76,7 @@ impl Observed {
                 observed.note_requested(put);
             }
             if let Some(reply) = operation.reply() {
-                observed.newest = observed.newest.max(reply.header.revision);
                 observed.note_reply(&operation.call, reply);
-                if operation.call.is_serializable_read() {
-                    let reads = observed.local_reads.entry(reply.header.revision).or_default();
-                    reads.push((operation.call.clone(), reply.clone()));
-                }
-                if let (Call::Range(range), Body::Range(body)) = (&operation.call, &reply.body) {
-                    let at =
-                        if range.revision > 0 { range.revision } else { reply.header.revision };
-                    for kv in &body.kvs {
-                        observed.note_unchanged(kv, at);
-                    }
-                }
             }
             if let Call::Watch(watch) = &operation.call
                 && !watch.no_put
@@ -100,12 +88,12 @@ impl Observed {
         for watched in &history.watched {
             for event in &watched.message.events {
                 if event.is_delete {
-                    observed.note(event.kv.mod_revision, &event.kv.key, None);
+                    observed.note_change(event.kv.mod_revision, &event.kv.key, None);
                 } else {
-                    observed.note_key_value(&event.kv, false);
+                    observed.note_key_value(&event.kv);
                 }
                 if let Some(previous) = &event.prev_kv {
-                    observed.note_key_value(previous, false);
+                    observed.note_key_value(previous);
                     observed.note_unchanged(previous, event.kv.mod_revision - 1);
                 }
             }
@@ -227,15 +215,27 @@ impl Observed {
     }
 
     fn note_reply(&mut self, call: &Call, reply: &Reply) {
+        self.newest = self.newest.max(reply.header.revision);
+        if call.is_serializable_read() {
+            let reads = self.local_reads.entry(reply.header.revision).or_default();
+            reads.push((call.clone(), reply.clone()));
+        }
+        if let (Call::Range(range), Body::Range(body)) = (call, &reply.body) {
+            let at = if range.revision > 0 { range.revision } else { reply.header.revision };
+            for kv in &body.kvs {
+                self.note_unchanged(kv, at);
+            }
+        }
         for step in taken(call, reply).steps {
             for kv in step.kvs() {
-                self.note_key_value(kv, step.omits_values());
+                let seen = Seen { kv: kv.clone(), is_stripped: step.omits_values() };
+                self.note_change(kv.mod_revision, &kv.key, Some(seen));
             }
         }
         match &reply.body {
             Body::Observed(all) => {
                 for observation in all {
-                    self.note_key_value(&observation.kv, false);
+                    self.note_key_value(&observation.kv);
                 }
             }
             &Body::Snapshot { revision, index: 2.., .. } => self.newest = self.newest.max(revision),
@@ -243,13 +243,18 @@ impl Observed {
         }
     }
 
-    /// Records a pair, whose value `keys_only` may have stripped.
-    fn note_key_value(&mut self, kv: &KeyValue, is_stripped: bool) {
-        self.note(kv.mod_revision, &kv.key, Some(Seen { kv: kv.clone(), is_stripped }));
+    /// Records a pair that a response has shown with its value.
+    fn note_key_value(&mut self, kv: &KeyValue) {
+        self.note_change(
+            kv.mod_revision,
+            &kv.key,
+            Some(Seen { kv: kv.clone(), is_stripped: false }),
+        );
     }
 
-    /// Records a change. The first observation wins; later ones add what it omits.
-    fn note(&mut self, revision: i64, key: &Blob, seen: Option<Seen>) {
+    /// Records a put, or a delete if `seen` is `None`. The first observation wins; later ones add
+    /// what it omits.
+    fn note_change(&mut self, revision: i64, key: &Blob, seen: Option<Seen>) {
         self.newest = self.newest.max(revision);
         if let Some(Seen { kv, is_stripped: false }) = &seen {
             let values = self.values.entry(key.clone()).or_default();
@@ -283,22 +288,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn adjacent_or_overlapping_stretches_are_merged() {
-        let mut stretches = RevisionRanges::default();
+    fn adjacent_or_overlapping_ranges_are_merged() {
+        let mut ranges = RevisionRanges::default();
         for (first, last) in [(10, 12), (20, 25), (5, 4), (13, 13), (18, 22), (1, 3)] {
-            stretches.add(first, last);
+            ranges.add(first, last);
         }
-        let all: Vec<(i64, i64)> = stretches.0.clone().into_iter().collect();
+        let all: Vec<(i64, i64)> = ranges.0.clone().into_iter().collect();
         assert_eq!(all, [(1, 3), (10, 13), (18, 25)]);
-        stretches.add(2, 30);
-        assert_eq!(stretches.0.into_iter().collect::<Vec<_>>(), [(1, 30)]);
+        ranges.add(2, 30);
+        assert_eq!(ranges.0.into_iter().collect::<Vec<_>>(), [(1, 30)]);
     }
 
     #[test]
-    fn a_stretch_holds_its_first_and_last_revision() {
-        let mut stretches = RevisionRanges::default();
-        stretches.add(5, 7);
-        let held: Vec<i64> = (4..9).filter(|at| stretches.holds(*at)).collect();
+    fn a_range_holds_its_first_and_last_revision() {
+        let mut ranges = RevisionRanges::default();
+        ranges.add(5, 7);
+        let held: Vec<i64> = (4..9).filter(|at| ranges.holds(*at)).collect();
         assert_eq!(held, [5, 6, 7]);
     }
 }

@@ -16,8 +16,8 @@ use crate::check::support::real_time::HighestRevisions;
 pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violation> {
     let answered = history.operations.iter().filter_map(|it| Some((it, it.reply()?)));
     let shown = answered.clone().filter(|(earlier, reply)| {
-        let since = timeline.and_then(|timeline| timeline.earliest_time(reply.header.revision));
-        is_ordered(earlier) || since.is_some_and(|since| since <= earlier.completed)
+        earlier.call.is_linearizable()
+            || timeline.is_some_and(|it| it.may_exist_by(reply.header.revision, earlier.completed))
     });
     let highest = HighestRevisions::of(shown.map(|(it, reply)| (reply.header.revision, it)));
     let violation = |(later, reply): (&Operation, &Reply)| {
@@ -40,10 +40,5 @@ pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violat
         );
         Some(Violation { rule, evidence: Evidence::of(&[earlier, later]), explanation })
     };
-    answered.filter(|(it, _)| is_ordered(it)).filter_map(violation).collect()
-}
-
-/// Whether an operation has a place in the linear order.
-fn is_ordered(operation: &Operation) -> bool {
-    operation.call.is_mutation() || operation.call.is_linearizable_read()
+    answered.filter(|(it, _)| it.call.is_linearizable()).filter_map(violation).collect()
 }

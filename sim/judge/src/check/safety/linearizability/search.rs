@@ -25,7 +25,7 @@ use detsim_spec::outcomes::Completion;
 use detsim_spec::requests::{puts, ranges};
 
 use super::calls::{Calls, mix};
-use super::items::{Item, Items, Revisions, resource, touches};
+use super::items::{Item, Items, Revisions, changed_resource, touches};
 use super::observed::Observed;
 
 /// How a search ended.
@@ -100,9 +100,9 @@ struct Step {
 /// A state with several continuations.
 struct Choice {
     /// The length of the path to this state.
-    steps: usize,
-    /// The value of `Search::due` in this state.
-    due: usize,
+    depth: usize,
+    /// The value of `Search::next_due` in this state.
+    next_due: usize,
     /// A stack of untried continuations.
     untried: Vec<usize>,
 }
@@ -115,13 +115,13 @@ struct Search<'a> {
     calls: Calls<Moment>,
     /// Required items, sorted by the highest revision at which they can run.
     by_due: Vec<usize>,
-    /// The index into `by_due` before which all items are placed.
-    due: usize,
+    /// The index into `by_due` before which all items are placed or passed over.
+    next_due: usize,
     is_placed: Vec<bool>,
     /// For each key, the optional items that may put it.
     putters: BTreeMap<&'a Blob, Vec<usize>>,
     /// The number of required items that are not placed yet.
-    left: usize,
+    unplaced: usize,
     path: Vec<Step>,
     choices: Vec<Choice>,
     /// Hash sums of the placed operations and of the keys.
@@ -157,10 +157,10 @@ impl<'a> Search<'a> {
             model,
             calls: Calls::new(intervals, Moment::NEVER),
             by_due,
-            due: 0,
+            next_due: 0,
             is_placed: vec![false; count + items.optional.len()],
             putters,
-            left: count,
+            unplaced: count,
             path: Vec::with_capacity(count),
             choices: Vec::new(),
             sums: Sums::default(),
@@ -195,20 +195,18 @@ impl<'a> Search<'a> {
                 Some(item) => {
                     if !next.is_empty() {
                         self.choices.push(Choice {
-                            steps: self.path.len(),
-                            due: self.due,
+                            depth: self.path.len(),
+                            next_due: self.next_due,
                             untried: next,
                         });
                     }
                     self.place(item);
                 }
-                None => {
-                    if !self.go_back() {
-                        let obstacle =
-                            self.obstacle.clone().expect("the first state has an obstacle");
-                        return Found::Nothing(obstacle);
-                    }
+                None if self.choices.is_empty() => {
+                    let obstacle = self.obstacle.clone().expect("the first state has an obstacle");
+                    return Found::Nothing(obstacle);
                 }
+                None => self.go_back(),
             }
         }
     }
@@ -216,14 +214,12 @@ impl<'a> Search<'a> {
     /// Returns false, and records the obstacle, if the state has passed a revision that an unplaced
     /// operation needs.
     fn check_due_revision(&mut self) -> bool {
-        let alive = self.due_revision() >= self.model.revision();
-        if !alive {
-            let item = self.by_due[self.due];
-            if self.obstacle.as_ref().is_none_or(|known| known.placed < self.path.len()) {
-                self.note_obstacle(Some(item), self.passed_over(item));
-            }
+        let has_passed = self.due_revision() < self.model.revision();
+        if has_passed && self.is_deepest() {
+            let item = self.by_due[self.next_due];
+            self.note_obstacle(Some(item), self.passed_over(item));
         }
-        alive
+        !has_passed
     }
 
     /// Why a required item has no place, now that the state has passed its revision.
@@ -254,24 +250,24 @@ impl<'a> Search<'a> {
         let is_settled = |item: &usize| {
             self.is_placed[*item] || self.items.required[*item].revisions_before.high < passed
         };
-        while self.by_due.get(self.due).is_some_and(is_settled) {
-            self.due += 1;
+        while self.by_due.get(self.next_due).is_some_and(is_settled) {
+            self.next_due += 1;
         }
         self.by_due
-            .get(self.due)
+            .get(self.next_due)
             .map_or(i64::MAX, |&item| self.items.required[item].revisions_before.high)
     }
 
     /// Whether all required items are placed, and the order reaches every observed revision.
     fn is_done(&self) -> bool {
         let expected = self.observed.map_or(i64::MIN, |observed| observed.newest);
-        self.left == 0 && self.model.revision() >= expected
+        self.unplaced == 0 && self.model.revision() >= expected
     }
 
     /// The required items that real time allows next, and the earliest of their return times.
     fn callable(&self) -> (Vec<usize>, Moment) {
         let mut items = Vec::new();
-        let until = self.calls.next(&mut items);
+        let until = self.calls.callable(&mut items);
         (items.into_iter().map(|item| item as usize).collect(), until)
     }
 
@@ -287,11 +283,11 @@ impl<'a> Search<'a> {
                 *steps = steps.saturating_sub(1);
                 let mark = self.model.mark();
                 let fits = self.try_apply(item).is_none();
-                let is_idle = self.model.mark() == mark;
-                if !is_idle {
+                let is_unchanged = self.model.mark() == mark;
+                if !is_unchanged {
                     self.model.undo(mark);
                 } else if fits {
-                    self.lift(item, mark);
+                    self.note_placed(item, mark);
                     progress = true;
                 }
             }
@@ -378,8 +374,8 @@ impl<'a> Search<'a> {
         effect
     }
 
-    /// Optional items that can fill a missing revision or unblock one of the mismatching items in
-    /// `mismatching`. The likeliest is last.
+    /// Optional items that can fill a missing revision or unblock one of the `mismatching` required
+    /// items. The likeliest is last.
     fn optional_continuations(
         &mut self,
         mismatching: &[usize],
@@ -387,23 +383,23 @@ impl<'a> Search<'a> {
         steps: &mut u64,
     ) -> Vec<usize> {
         let next_revision = self.model.revision() + 1;
-        let limit = match self.left {
+        let limit = match self.unplaced {
             0 => self.observed.map_or(i64::MIN, |observed| observed.newest),
             _ => self.due_revision(),
         };
         let is_missing = next_revision <= limit;
-        let mut wanting = mismatching.to_vec();
+        let mut blocked = mismatching.to_vec();
         let mut with_revision = Vec::new();
         if is_missing {
             for item in self.may_take_revision(next_revision) {
                 match self.optional_effect(item, until, steps) {
-                    Effect::Contradicts => wanting.push(item),
+                    Effect::Contradicts => blocked.push(item),
                     Effect::Nothing | Effect::WithoutRevision => {}
                     Effect::Revision => with_revision.push(item),
                 }
             }
         }
-        let mut next = self.helpers_without_revision(&wanting, until, steps);
+        let mut next = self.helpers_without_revision(&blocked, until, steps);
         with_revision.sort_by_key(|&item| self.likelihood(item, until));
         next.append(&mut with_revision);
         next
@@ -419,23 +415,22 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Optional items that take no revision and change a resource that a `wanting` item uses.
+    /// Optional items that take no revision and change a resource that a `blocked` item uses.
     fn helpers_without_revision(
         &mut self,
-        wanting: &[usize],
+        blocked: &[usize],
         until: Moment,
         steps: &mut u64,
     ) -> Vec<usize> {
-        if wanting.is_empty() {
+        if blocked.is_empty() {
             return Vec::new();
         }
         let count = self.items.required.len();
         let mut without_revision = Vec::new();
         for item in count..count + self.items.optional.len() {
-            let Some(resource) = resource(&self.item(item).call) else { continue };
-            let is_selected =
-                wanting.iter().any(|&other| touches(&self.item(other).call, resource));
-            if is_selected && self.optional_effect(item, until, steps) == Effect::WithoutRevision {
+            let Some(resource) = changed_resource(&self.item(item).call) else { continue };
+            let is_needed = blocked.iter().any(|&other| touches(&self.item(other).call, resource));
+            if is_needed && self.optional_effect(item, until, steps) == Effect::WithoutRevision {
                 without_revision.push(item);
             }
         }
@@ -471,11 +466,11 @@ impl<'a> Search<'a> {
         let mark = self.model.mark();
         let mismatch = self.try_apply(item);
         assert!(mismatch.is_none(), "only what fits is placed");
-        self.lift(item, mark);
+        self.note_placed(item, mark);
     }
 
     /// Records that an item, which the model has applied since `mark`, is placed.
-    fn lift(&mut self, item: usize, mark: Checkpoint) {
+    fn note_placed(&mut self, item: usize, mark: Checkpoint) {
         self.path.push(Step { item, mark, sums: self.sums });
         self.is_placed[item] = true;
         self.sums.placed = self.sums.placed.wrapping_add(mix(item as u64, 0));
@@ -483,7 +478,7 @@ impl<'a> Search<'a> {
             self.sums.keys = self.sums.keys.wrapping_add(self.hash_of_changes());
         }
         if item < self.items.required.len() {
-            self.left -= 1;
+            self.unplaced -= 1;
             self.calls.lift(item as u32);
         }
     }
@@ -509,24 +504,23 @@ impl<'a> Search<'a> {
         self.is_placed[step.item] = false;
         self.sums = step.sums;
         if step.item < self.items.required.len() {
-            self.left += 1;
+            self.unplaced += 1;
             self.calls.put_back(step.item as u32);
         }
     }
 
-    /// Backtracks to the last choice and places its next continuation. False if none is left.
-    fn go_back(&mut self) -> bool {
-        let Some(mut choice) = self.choices.pop() else { return false };
-        while self.path.len() > choice.steps {
+    /// Backtracks to the last choice and places its next continuation.
+    fn go_back(&mut self) {
+        let mut choice = self.choices.pop().expect("there is a choice to go back to");
+        while self.path.len() > choice.depth {
             self.undo_step();
         }
-        self.due = choice.due;
+        self.next_due = choice.next_due;
         let item = choice.untried.pop().expect("a choice is kept while it has continuations");
         if !choice.untried.is_empty() {
             self.choices.push(choice);
         }
         self.place(item);
-        true
     }
 
     /// Records an obstacle when no required item can go next. It blames the item that returns
@@ -563,11 +557,15 @@ impl<'a> Search<'a> {
         self.note_obstacle(Some(item), mismatch);
     }
 
+    /// Whether the path is longer than the path to any earlier obstacle.
+    fn is_deepest(&self) -> bool {
+        self.obstacle.as_ref().is_none_or(|known| known.placed < self.path.len())
+    }
+
     fn note_obstacle(&mut self, item: Option<usize>, mismatch: Disagreement) {
-        let placed = self.path.len();
-        if self.obstacle.as_ref().is_none_or(|known| known.placed < placed) {
+        if self.is_deepest() {
             let last = self.path.last().map(|step| step.item);
-            self.obstacle = Some(Obstacle { placed, item, mismatch, last });
+            self.obstacle = Some(Obstacle { placed: self.path.len(), item, mismatch, last });
             if let Some(longest) = &mut self.longest {
                 longest.clear();
                 longest.extend(self.path.iter().map(|step| step.item));
@@ -579,11 +577,11 @@ impl<'a> Search<'a> {
 /// How likely an optional item is to come next, in ascending order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Likelihood {
-    /// The expiry of a lease before its deadline. An earlier deadline is likelier.
+    /// An expiry or an automatic compaction that is not due yet. An earlier one is likelier.
     NotDue(Reverse<Time>),
     /// A client's operation. A later invocation is likelier.
     Requested(Time),
-    /// The expiry of a lease after its deadline. An earlier deadline is likelier.
+    /// An expiry or an automatic compaction that is due. An earlier one is likelier.
     Overdue(Reverse<Time>),
 }
 

@@ -12,11 +12,11 @@ use crate::check::support::progress::Effect;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::check) enum Basis {
     /// The raft log, verified against every reply.
-    Witness,
+    VerifiedLog,
     /// An order that a search found, consistent with every reply.
     Search,
     /// The raft log, although replies contradict it.
-    Log,
+    ContradictedLog,
     /// The revisions in the responses. The order of the changes within one revision is unknown.
     Revisions,
 }
@@ -25,9 +25,9 @@ impl Basis {
     /// A description for reports.
     pub fn name(self) -> &'static str {
         match self {
-            Basis::Witness => "the verified raft log",
+            Basis::VerifiedLog => "the verified raft log",
             Basis::Search => "a linearization found by search",
-            Basis::Log => "the raft log, although some responses contradict that log",
+            Basis::ContradictedLog => "the raft log, although some responses contradict that log",
             Basis::Revisions => "the revisions in the responses",
         }
     }
@@ -47,11 +47,11 @@ pub(in crate::check) struct Timeline {
     earliest_time: Vec<(i64, Time)>,
     /// Actual and possible compactions: the revision and the earliest time.
     compactions: Vec<(i64, Time)>,
-    /// The compact revision at the last call of `note`; -1 for none.
+    /// The compact revision at the last call of `note_step`; -1 for none.
     compacted_to: i64,
     /// The revisions that no client saw, and that the search filled with an operation of unknown
     /// outcome.
-    doubtful: BTreeSet<i64>,
+    guessed: BTreeSet<i64>,
 }
 
 impl Timeline {
@@ -64,15 +64,15 @@ impl Timeline {
             earliest_time: vec![(1, Time::ZERO)],
             compactions: Vec::new(),
             compacted_to: -1,
-            doubtful: BTreeSet::new(),
+            guessed: BTreeSet::new(),
         };
-        timeline.note(Time::ZERO, Time::ZERO);
+        timeline.note_step(Time::ZERO, Time::ZERO);
         timeline
     }
 
     /// Records a step of the model. A new revision cannot have existed before `earliest`, nor a new
     /// compaction before `invoked`.
-    pub fn note(&mut self, earliest: Time, invoked: Time) {
+    pub fn note_step(&mut self, earliest: Time, invoked: Time) {
         let revision = self.model.revision();
         if self.earliest_time.last().is_none_or(|(last, _)| revision > *last) {
             self.earliest_time.push((revision, earliest));
@@ -84,24 +84,24 @@ impl Timeline {
     }
 
     /// Marks a revision as a guess: no client saw it, and the search placed an optional item there.
-    pub fn mark_uncertain(&mut self, revision: i64) {
-        self.doubtful.insert(revision);
+    pub fn mark_guessed(&mut self, revision: i64) {
+        self.guessed.insert(revision);
     }
 
     /// Treats every guessed revision as certain.
     pub fn forget_guesses(&mut self) {
-        self.doubtful.clear();
+        self.guessed.clear();
     }
 
     /// Whether the change at the revision is a guess, so that another change may have happened
     /// instead.
-    pub fn is_uncertain(&self, revision: i64) -> bool {
-        self.doubtful.contains(&revision)
+    pub fn is_guessed(&self, revision: i64) -> bool {
+        self.guessed.contains(&revision)
     }
 
     /// Whether no change up to the revision is a guess.
     pub fn is_certain_at(&self, revision: i64) -> bool {
-        self.doubtful.first().is_none_or(|first| *first > revision)
+        self.guessed.first().is_none_or(|first| *first > revision)
     }
 
     /// The earliest time at which the revision can have existed; `None` if it never did.
@@ -113,7 +113,13 @@ impl Timeline {
         self.earliest_time.get(at).map(|(_, earliest)| *earliest)
     }
 
-    /// The earliest time of a compaction to this revision; `None` if there was none.
+    /// Whether the revision can have existed by the time `at`.
+    pub fn may_exist_by(&self, revision: i64, at: Time) -> bool {
+        self.earliest_time(revision).is_some_and(|earliest| earliest <= at)
+    }
+
+    /// The earliest time of the order's own compaction to this revision, or else of the first
+    /// possible one that was noted. `None` if there is neither.
     pub fn compacted(&self, revision: i64) -> Option<Time> {
         let found = self.compactions.iter().find(|&&(compacted, _)| compacted == revision);
         found.map(|&(_, earliest)| earliest)

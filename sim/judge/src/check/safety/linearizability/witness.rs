@@ -35,21 +35,22 @@ pub(super) struct WitnessResult {
     pub entries: usize,
 }
 
-/// Verifies the log's order. `Err` explains why the log is unusable as a witness.
+/// Verifies the log's order. `Err` explains why the log is unusable as a witness. That includes a
+/// log that contradicts the history, if its entries may have been matched to the wrong operations.
 pub(super) fn verify(history: &History, internals: &Internals) -> Result<WitnessResult, String> {
     let entries = usable(history, internals)?;
     let mut pass = Pass::new(history, entries, Replay::new(history, internals));
-    pass.link();
+    pass.match_entries();
     pass.sort_unlogged();
-    pass.settle(0);
+    pass.fill_gap(0);
     for (position, entry) in entries.iter().enumerate() {
         pass.apply(position, entry);
-        pass.settle(position + 1);
+        pass.fill_gap(position + 1);
     }
-    pass.flush();
+    pass.report_unplaced();
     pass.check_real_time();
     if pass.violations.is_empty() {
-        pass.timeline.basis = Basis::Witness;
+        pass.timeline.basis = Basis::VerifiedLog;
     } else if let Some(doubt) = doubt(history, internals) {
         return Err(format!("{}, but {doubt}", pass.violations[0].explanation));
     }
@@ -108,10 +109,11 @@ struct Pass<'a> {
     replay: Replay<'a>,
     timeline: Timeline,
     violations: Vec<Violation>,
-    /// For each gap, the earliest return time among the operations of later entries.
-    latest: Vec<Moment>,
-    /// The latest invocation time among the operations of applied entries.
-    earliest: Moment,
+    /// The time by which each gap ends: the earliest return among the operations of later entries.
+    gap_ends: Vec<Moment>,
+    /// The time before which the current gap cannot begin: the latest invocation among the
+    /// operations of applied entries.
+    gap_start: Moment,
     /// The reads that are not yet open, sorted by the revision in their replies. The next read is
     /// at the end.
     reads: Vec<&'a Operation>,
@@ -134,19 +136,19 @@ struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     fn new(history: &'a History, entries: &'a [Committed], replay: Replay<'a>) -> Pass<'a> {
-        let mut latest = vec![Moment::NEVER; entries.len() + 1];
+        let mut gap_ends = vec![Moment::NEVER; entries.len() + 1];
         for (position, entry) in entries.iter().enumerate().rev() {
             let returned = entry.op.map_or(Moment::NEVER, |op| returned(history.operation(op)));
-            latest[position] = latest[position + 1].min(returned);
+            gap_ends[position] = gap_ends[position + 1].min(returned);
         }
         Pass {
             history,
             entries,
             replay,
-            timeline: Timeline::new(Model::of(history), Basis::Log),
+            timeline: Timeline::new(Model::of(history), Basis::ContradictedLog),
             violations: Vec::new(),
-            latest,
-            earliest: Moment::default(),
+            gap_ends,
+            gap_start: Moment::default(),
             reads: Vec::new(),
             refused: Vec::new(),
             open: Vec::new(),
@@ -163,7 +165,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Matches writes to log entries, and reports duplicate, premature and missing entries.
-    fn link(&mut self) {
+    fn match_entries(&mut self) {
         for (position, entry) in self.entries.iter().enumerate() {
             let Some(op) = entry.op else { continue };
             let operation = self.history.operation(op);
@@ -227,9 +229,10 @@ impl<'a> Pass<'a> {
                 _ => {}
             }
         }
-        let by = |unlogged: &&Operation| Reverse((revision_of(unlogged), unlogged.invocation()));
-        self.reads.sort_by_key(by);
-        self.refused.sort_by_key(by);
+        let next_last =
+            |unlogged: &&Operation| Reverse((revision_of(unlogged), unlogged.invocation()));
+        self.reads.sort_by_key(next_last);
+        self.refused.sort_by_key(next_last);
         self.by_return.sort_by_cached_key(|operation| operation.completion());
     }
 
@@ -257,7 +260,7 @@ impl<'a> Pass<'a> {
         }
         if let Some(op) = entry.op {
             let operation = self.history.operation(op);
-            self.earliest = self.earliest.max(operation.invocation());
+            self.gap_start = self.gap_start.max(operation.invocation());
             self.push(operation, position, Slot::Entry);
             self.check_outcome(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
@@ -270,7 +273,7 @@ impl<'a> Pass<'a> {
             let evidence = Evidence::internal(Vec::new(), entry.at);
             self.violations.push(Violation { rule: Rule::UnowedWrite, evidence, explanation });
         }
-        self.timeline.note(self.earliest.at, self.earliest.at);
+        self.timeline.note_step(self.gap_start.at, self.gap_start.at);
     }
 
     /// Compares an operation with its log entry and with the model's `result`, which is `None` if
@@ -308,14 +311,15 @@ impl<'a> Pass<'a> {
     }
 
     /// Places the unlogged operations that fit into the gap before entry `gap`.
-    fn settle(&mut self, gap: usize) {
+    fn fill_gap(&mut self, gap: usize) {
         let revision = self.timeline.model.revision();
-        let latest = self.latest[gap];
+        let gap_end = self.gap_ends[gap];
         let before = self.open.len();
         while let Some(unlogged) = self.reads.pop_if(|unlogged| revision_of(unlogged) <= revision) {
             self.open.push((unlogged, None));
         }
-        while let Some(unlogged) = self.refused.pop_if(|unlogged| unlogged.invocation() <= latest) {
+        while let Some(unlogged) = self.refused.pop_if(|unlogged| unlogged.invocation() <= gap_end)
+        {
             self.open.push((unlogged, None));
         }
         if self.open.len() > before {
@@ -324,7 +328,7 @@ impl<'a> Pass<'a> {
         // An operation may go into this gap only if everything that returned before its invocation
         // is already placed.
         for (operation, mut mismatch) in std::mem::take(&mut self.open) {
-            if operation.invocation() <= latest.min(self.first_return()) {
+            if operation.invocation() <= gap_end.min(self.first_return()) {
                 mismatch = self.mismatch(operation);
                 if mismatch.is_none() {
                     self.place_in_gap(operation, gap);
@@ -332,7 +336,7 @@ impl<'a> Pass<'a> {
                 }
             }
             match completion(operation) {
-                Completion::Refused(_) if operation.completion() < self.earliest => {
+                Completion::Refused(_) if operation.completion() < self.gap_start => {
                     self.give_up(operation, needless(operation));
                 }
                 _ => self.open.push((operation, mismatch)),
@@ -398,7 +402,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Reports the unlogged operations still unplaced at the end of the log.
-    fn flush(&mut self) {
+    fn report_unplaced(&mut self) {
         // A wrong reply blocks the operations after it, which may be correct. So remove the wrong
         // replies and try again.
         loop {
@@ -413,7 +417,7 @@ impl<'a> Pass<'a> {
                     mismatch.expect("only operations with a mismatch were extracted"),
                 );
             }
-            self.settle(self.entries.len());
+            self.fill_gap(self.entries.len());
         }
         for (unlogged, _) in std::mem::take(&mut self.open) {
             let found = Disagreement {
@@ -518,6 +522,7 @@ fn is_registration(history: &History, call: &Call) -> bool {
     let Call::Put(put) = call else { return false };
     history.processes.iter().any(|process| {
         let Some(token) = process.flag("discovery-token") else { return false };
+        // Without `--name`, etcd calls its member `default`.
         let name = process.flag("name").unwrap_or("default");
         put.key.0.starts_with(format!("/_etcd/registry/{token}/members/").as_bytes())
             && put.value.0.starts_with(format!("{name}=").as_bytes())

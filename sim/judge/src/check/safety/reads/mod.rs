@@ -32,7 +32,7 @@ pub(in crate::check) fn check(
     match timeline {
         Some(timeline) => {
             for operation in &reads {
-                local_read(operation, timeline, floors.before(operation), &mut report);
+                check_read(operation, timeline, floors.before(operation), &mut report);
             }
             let what = format!("serializable reads checked against {}", timeline.basis.name());
             report.checked(&[Rule::WrongLocalRead], reads.len(), &what);
@@ -47,7 +47,7 @@ pub(in crate::check) fn check(
 }
 
 /// Checks that a reply shows the state at its revision, and that this revision was committed.
-fn local_read(operation: &Operation, timeline: &Timeline, floor: Floor, report: &mut Report) {
+fn check_read(operation: &Operation, timeline: &Timeline, floor: Floor, report: &mut Report) {
     let wrong = match completion(operation) {
         Completion::Answered(reply) => wrong_reply(operation, reply, timeline, floor),
         Completion::Refused(refusal) => wrong_refusal(operation, refusal, timeline, floor),
@@ -68,7 +68,7 @@ fn wrong_reply(
 ) -> Option<String> {
     let call = &operation.call;
     let revision = reply.header.revision;
-    if timeline.earliest_time(revision).is_none_or(|since| operation.completed < since) {
+    if !timeline.may_exist_by(revision, operation.completed) {
         return Some(format!("it returned revision {revision}, which did not exist then"));
     }
     for step in taken(call, reply).steps {
@@ -100,7 +100,7 @@ fn wrong_refusal(
     floor: Floor,
 ) -> Option<String> {
     let requested = Vec::from_iter(ranges(&operation.call).map(|range| range.revision));
-    let newest = floor.revision.max(1);
+    let reached = floor.revision.max(1);
     let (fits, why) = match refusal {
         Refusal::Compacted => {
             let compacted = timeline.compact_revision_by(operation.completed);
@@ -114,10 +114,10 @@ fn wrong_refusal(
             (fits, why)
         }
         Refusal::FutureRevision => (
-            requested.iter().any(|&at| at > newest),
+            requested.iter().any(|&at| at > reached),
             format!(
                 "the error that its revision is a future revision, but the member had reached \
-                 revision {newest}"
+                 revision {reached}"
             ),
         ),
         refusal => (

@@ -153,7 +153,7 @@ fn check_stale_file(
 fn check_content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
     let is_comparable = |content: &&Imported| {
         content.revision > history.imported
-            && source.basis != Basis::Log
+            && source.basis != Basis::ContradictedLog
             && source.is_certain_at(content.revision)
     };
     let Some(&Imported { revision, .. }) = restored.content.as_ref().filter(is_comparable) else {

@@ -74,7 +74,7 @@ fn differs_by_guess(timeline: &Timeline, event: &Event, change: &Change) -> bool
     let mut earlier = timeline.model.changes_between(1, kv.mod_revision - 1).iter();
     *is_delete == event.is_delete
         && *kv == KeyValue { create_revision, version, ..event.kv.clone() }
-        && earlier.any(|it| it.kv.key == kv.key && timeline.is_uncertain(it.kv.mod_revision))
+        && earlier.any(|it| it.kv.key == kv.key && timeline.is_guessed(it.kv.mod_revision))
 }
 
 /// Whether the watches were imported from another tool. The importer marks their first message with
@@ -296,16 +296,12 @@ impl<'a> WatchState<'a> {
         } else if !message.created {
             self.header = self.header.max(message.revision);
         }
-        if let Some(timeline) = self.timeline {
-            let earliest_time = timeline.earliest_time(message.revision);
-            if earliest_time.is_none_or(|earliest_time| earliest_time > self.now) {
-                let text = format!(
-                    "the header of a response has revision {}, which cannot have existed at that \
-                     time",
-                    message.revision
-                );
-                self.violate(Rule::WatchHeader, text);
-            }
+        if self.timeline.is_some_and(|it| !it.may_exist_by(message.revision, self.now)) {
+            let text = format!(
+                "the header of a response has revision {}, which cannot have existed at that time",
+                message.revision
+            );
+            self.violate(Rule::WatchHeader, text);
         }
     }
 
@@ -453,9 +449,7 @@ impl<'a> WatchState<'a> {
                 format!("the watch received {} {relation} {instead}", describe_event(event)),
             );
         }
-        if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > self.now)
-            && !self.has_diverged
-        {
+        if !timeline.may_exist_by(revision, self.now) && !self.has_diverged {
             let text =
                 format!("the watch received {} before that write happened", describe_event(event));
             self.violate(Rule::WrongEvent, text);
@@ -470,7 +464,7 @@ impl<'a> WatchState<'a> {
         let watch = self.watch;
         let pending = |from: i64, to: i64| {
             timeline.model.changes_in(Span::new(&watch.key, &watch.range_end), from, to).filter(
-                |change| concerns(watch, change) && !timeline.is_uncertain(change.kv.mod_revision),
+                |change| concerns(watch, change) && !timeline.is_guessed(change.kv.mod_revision),
             )
         };
         if revision <= self.next {

@@ -53,7 +53,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
             "only releases before 3.{since} return that error"
         );
     } else if text == "election: no leader" {
-        return waits::has_no_leader(known, operation, operation.completed);
+        return waits::check_no_leader(known, operation, operation.completed);
     } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
         return members::endangers_quorum(known, operation);
     } else if text == NOT_LEADER {

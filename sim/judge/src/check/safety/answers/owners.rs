@@ -18,9 +18,15 @@ use crate::check::Report;
 use crate::check::support::concurrency::{Entrants, requested};
 use crate::check::support::real_time::HighestRevisions;
 
-/// For each name of a lock or election and each token: the last revision at which a response showed
-/// the contender's key, and the operation with that response.
-type Contenders<'a> = BTreeMap<(&'a [u8], i64), (i64, &'a Operation)>;
+/// The last sighting of each contender, by the name of its lock or election and by its token.
+type Contenders<'a> = BTreeMap<(&'a [u8], i64), Sighting<'a>>;
+
+/// A response that shows that a contender's key existed at a revision.
+#[derive(Clone, Copy)]
+struct Sighting<'a> {
+    revision: i64,
+    by: &'a Operation,
+}
 
 /// Checks each answered call of the two services against the contenders that other calls saw.
 pub(super) fn check(history: &History, report: &mut Report) {
@@ -38,11 +44,12 @@ pub(super) fn check(history: &History, report: &mut Report) {
         let mut require_gone = |tokens: RangeInclusive<i64>, revision: i64| {
             report.count(&[Rule::WrongOwner], 1);
             let name = &call.name().0[..];
-            let own = contenders.range((name, *tokens.start())..);
-            let mut own =
-                own.take_while(|(contender, _)| **contender <= (name, revision.min(*tokens.end())));
-            if let Some(((_, token), (shown, by))) = own.find(|(_, (shown, _))| revision <= *shown)
-            {
+            // A key that was created after `revision` contradicts nothing.
+            let last = (name, revision.min(*tokens.end()));
+            let from_first = contenders.range((name, *tokens.start())..);
+            let mut candidates = from_first.take_while(|(contender, _)| **contender <= last);
+            let survivor = candidates.find(|(_, sighting)| revision <= sighting.revision);
+            if let Some(((_, token), Sighting { revision: shown, by })) = survivor {
                 let text = format!(
                     "the response to {operation} implies that the contender whose key was \
                      created at revision {token} was gone by revision {revision}, but {by} shows \
@@ -64,7 +71,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             }
             // A campaign's header has the revision from when the campaign began. So use the
             // revision of the next linearizable response, by which all older contenders must be
-            // gone.
+            // gone. Without such a response, no sighting can contradict the campaign.
             (_, Body::Acquired { create_revision: Some(own), .. }) => {
                 let mut later = history.operations[operation.id.0 as usize..].iter();
                 let later = later.find(|next| {
@@ -89,10 +96,10 @@ fn contenders<'a>(history: &'a History) -> Contenders<'a> {
     let mut all = Contenders::new();
     let mut note = |key: &'a Blob, token: i64, revision: i64, by: &'a Operation| {
         if let Some(slash) = key.0.iter().rposition(|byte| *byte == b'/') {
-            let (last, shown_by) = all.entry((&key.0[..slash], token)).or_insert((revision, by));
-            if *last < revision {
-                *last = revision;
-                *shown_by = by;
+            let sighting = Sighting { revision, by };
+            let last = all.entry((&key.0[..slash], token)).or_insert(sighting);
+            if last.revision < revision {
+                *last = sighting;
             }
         }
     };

@@ -43,17 +43,18 @@ impl<'a> Waits<'a> {
             return None;
         }
         match call {
-            ConcurrencyCall::Observe { .. } => Some(has_no_leader(self.known, operation, due)),
+            ConcurrencyCall::Observe { .. } => Some(check_no_leader(self.known, operation, due)),
             ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. } => {
-                Some(self.is_queued(operation, contender, due))
+                Some(self.check_queued(operation, contender, due))
             }
             _ => None,
         }
     }
 
     /// Checks that the contender's key was created, and that this key was not yet the oldest at the
-    /// time `due`.
-    fn is_queued(&mut self, operation: &Operation, contender: &Contender, due: Time) -> Fit {
+    /// time `due`. Without a timeline nothing is checked, and the creation is checked only with a
+    /// log.
+    fn check_queued(&mut self, operation: &Operation, contender: &Contender, due: Time) -> Fit {
         let Some(timeline) = self.known.timeline else { return Ok(()) };
         let model = &timeline.model;
         let key = contender.key();
@@ -69,6 +70,7 @@ impl<'a> Waits<'a> {
         let name = &contender.name;
         let turns = self.turns.entry(name.clone()).or_insert_with(|| turns(model, name));
         for (&(_, created), &turn) in turns.range((&key, first)..(&key, i64::MAX)) {
+            // Calls with the same lease share a key, so the key may be that of an earlier call.
             let is_own = timeline.earliest_time(created) >= Some(operation.invoked)
                 || entrants.is_first(operation, &key);
             require!(
@@ -104,7 +106,7 @@ fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
 
 /// Checks the claim that an election has no leader. The claim is false if one key led the election
 /// from the operation's invocation until `until`, and the member already knew that key.
-pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation, until: Time) -> Fit {
+pub(super) fn check_no_leader(known: &Known<'_>, operation: &Operation, until: Time) -> Fit {
     let timeline = known.timeline_up_to(i64::MAX);
     let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
     let current = known.log.map_or(0, |log| log.effect(log.committed(operation.invoked)).revision);

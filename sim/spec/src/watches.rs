@@ -4,7 +4,13 @@ use std::collections::BTreeMap;
 
 use detsim_record::{App, Call, History, OpId, Operation, Time, Watch, WatchMessage, Watched};
 
-use crate::model::Span;
+use crate::model::{Change, Span};
+
+/// Whether the change matches the watch's range and filters.
+pub fn concerns(watch: &Watch, change: &Change) -> bool {
+    Span::new(&watch.key, &watch.range_end).holds(&change.kv.key)
+        && !(if change.is_delete { watch.no_delete } else { watch.no_put })
+}
 
 /// The revision up to which a message shows all events delivered, if any. The last revision of a
 /// fragment may be incomplete.

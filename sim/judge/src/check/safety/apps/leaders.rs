@@ -14,14 +14,14 @@ use crate::check::report::Report;
 /// Checks the writes that reached the Kubernetes API server, if the run has one and its controller
 /// elects a leader.
 pub(super) fn check(history: &History, report: &mut Report) {
-    let (Some(server), Some(lease)) = (history.api_server(), history.election_lease()) else {
-        return;
-    };
+    let Some(server) = history.api_server() else { return };
+    let Some(lease_duration) = history.election_lease() else { return };
     // For each Lease, the replica that updated it last. Only the holder or its successor updates a
     // Lease.
     let mut holders = BTreeMap::new();
     // For each replica that holds no Lease any more: since when, and which replica took over.
     let mut deposed: BTreeMap<&str, (Time, &str)> = BTreeMap::new();
+    // Only the first write that breaks each rule is reported.
     let mut reported = BTreeSet::new();
     for (at, request) in server.api_requests().filter(|(_, it)| it.code.is_some()) {
         let user = request.user.as_str();
@@ -39,31 +39,30 @@ pub(super) fn check(history: &History, report: &mut Report) {
             let Some(app) = history.apps.iter().find(|it| history.app_name(it) == user) else {
                 continue;
             };
-            // A replica can notice its loss only once the faults at the takeover have ended.
-            let ends = history
-                .facts()
-                .faults
-                .lasting
-                .iter()
-                .filter(|it| it.from <= since && since <= it.to);
-            let is_late = ends.map(|it| it.to).fold(since, Time::max).after(lease) < at;
-            let rule = if is_late { Rule::DeposedLeader } else { Rule::PausedHolder };
+            let (rule, text) = if faults_ended(history, since).after(lease_duration) < at {
+                let age = words::duration(at.since(since).as_nanos() as u64);
+                let text = format!(
+                    "{user} sent `{} {}` {age} after {successor} had taken over its Lease",
+                    request.verb, request.object
+                );
+                (Rule::DeposedLeader, text)
+            } else {
+                // Runs are grouped by the text of a warning, so it must not have names or times.
+                let text = "a replica of the controller wrote before it noticed that it had lost \
+                            its Lease";
+                (Rule::PausedHolder, text.to_owned())
+            };
             if reported.insert(rule) {
-                let text = if is_late {
-                    let age = words::duration(at.since(since).as_nanos() as u64);
-                    format!(
-                        "{user} sent `{} {}` {age} after {successor} had taken over its Lease",
-                        request.verb, request.object
-                    )
-                } else {
-                    // Runs are grouped by the text of a warning, so the text must not have names or
-                    // times.
-                    "a replica of the controller wrote before it noticed that it had lost its Lease"
-                        .to_owned()
-                };
                 report.find(rule, evidence(&[app], at), text);
             }
         }
     }
     report.summarize(Rule::DeposedLeader, "writes of controllers with a Lease");
+}
+
+/// When the faults that were active at a `takeover` have all ended. The deposed replica may be
+/// unable to notice its loss before then.
+fn faults_ended(history: &History, takeover: Time) -> Time {
+    let begun = history.facts().faults.lasting.iter().filter(|it| it.from <= takeover);
+    begun.map(|it| it.to).fold(takeover, Time::max)
 }

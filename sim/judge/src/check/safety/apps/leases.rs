@@ -3,9 +3,8 @@
 //! failed.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use detsim_record::{Body, Call, Command, History, Internals, Tenure, Time};
+use detsim_record::{Call, Command, History, Internals, Tenure, Time};
 use detsim_spec::requests::leases_of;
 
 use crate::check::support::concurrency::requested;
@@ -18,7 +17,8 @@ pub(super) struct HeldLease {
 }
 
 /// The holder's lease, and its state at `at`. If the application was using several leases when it
-/// acquired the resource, a lease that has ended is preferred.
+/// acquired the resource, a lease that has ended is preferred. `None` if it was using no live
+/// lease at that time.
 pub(super) fn of_holder(
     history: &History,
     internals: Option<&Internals>,
@@ -42,8 +42,9 @@ pub(super) fn of_holder(
         .min_by_key(|lease| lease.is_alive)
 }
 
-/// Whether a lease exists at `at` according to the raft log. Without a log, whether its last
-/// acknowledged TTL reaches beyond `at`.
+/// Whether a lease exists at `at` according to the raft log. If no entry is about the lease by
+/// then, whether its last acknowledged TTL reaches beyond `at`. In that case a later request to
+/// revoke the lease counts as its end, whatever the outcome.
 fn is_alive(history: &History, internals: Option<&Internals>, lease: i64, at: Time) -> bool {
     let log = internals.iter().flat_map(|it| &it.committed).filter(|it| it.at <= at);
     let logged = log.rev().find_map(|entry| match entry.command {
@@ -53,17 +54,18 @@ fn is_alive(history: &History, internals: Option<&Internals>, lease: i64, at: Ti
         }
         _ => None,
     });
-    let mut earlier = history.operations.iter().rev().filter(|it| it.invoked <= at);
-    let promised = || {
-        earlier.find_map(|it| match (&it.call, it.body()) {
-            (&Call::LeaseRevoke { id }, _) if id == lease => Some(false),
-            (_, Some(&(Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s })))
-                if id == lease =>
-            {
-                Some(at < it.invoked.after(Duration::from_secs(ttl_s.unsigned_abs())))
-            }
-            _ => None,
-        })
-    };
-    logged.or_else(promised).unwrap_or(false)
+    if let Some(exists) = logged {
+        return exists;
+    }
+    for operation in history.operations.iter().rev().filter(|it| it.invoked <= at) {
+        if operation.call == (Call::LeaseRevoke { id: lease }) {
+            return false;
+        }
+        if let Some((id, ttl)) = operation.renewal()
+            && id == lease
+        {
+            return at < operation.invoked.after(ttl);
+        }
+    }
+    false
 }

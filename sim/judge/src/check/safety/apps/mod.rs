@@ -31,9 +31,9 @@ pub(in crate::check) fn check(
     timelines: &[Option<&Timeline>],
 ) -> CheckReport {
     let mut report = Report::new(Checker::App);
-    not_checked(history, &mut report);
-    assertions(history, &mut report);
-    holders(history, internals, &mut report);
+    note_unchecked(history, &mut report);
+    check_assertions(history, &mut report);
+    check_holders(history, internals, &mut report);
     let model = if let [Some(only)] = timelines { Some(&only.model) } else { None };
     // Only a Kubernetes API server has API requests. Its watches are not checked here.
     for app in history.apps.iter().filter(|app| app.api_requests().next().is_none()) {
@@ -41,13 +41,13 @@ pub(in crate::check) fn check(
     }
     leaders::check(history, &mut report);
     report.summarize(Rule::WatchGap, "resumed watches of applications");
-    exits(history, &mut report);
+    check_exits(history, &mut report);
     report.finish()
 }
 
 /// Reports each unexpected exit with a code other than 0, and remarks on other exits that may
 /// surprise.
-fn exits(history: &History, report: &mut Report) {
+fn check_exits(history: &History, report: &mut Report) {
     let mut remarks = BTreeSet::new();
     for exit in history.own_exits() {
         let Some(app) = history.app_on(exit.member) else { continue };
@@ -78,7 +78,7 @@ fn evidence(apps: &[&App], at: Time) -> Evidence {
 }
 
 /// Notes the calls that were not decoded, and what the sandbox has refused to do.
-fn not_checked(history: &History, report: &mut Report) {
+fn note_unchecked(history: &History, report: &mut Report) {
     let calls = history.between_apps.iter().flat_map(|it| &it.operations);
     let decoded: BTreeSet<_> = calls.map(|it| (it.client.0 as usize, it.member)).collect();
     for (index, app) in history.apps.iter().enumerate() {
@@ -97,7 +97,7 @@ fn not_checked(history: &History, report: &mut Report) {
 }
 
 /// Reports the first violation of each assertion that applications have printed.
-fn assertions(history: &History, report: &mut Report) {
+fn check_assertions(history: &History, report: &mut Report) {
     let all = history.apps.iter().flat_map(|app| app.assertions().map(move |it| (it, app)));
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|((at, _), _)| *at);
@@ -125,13 +125,14 @@ fn assertions(history: &History, report: &mut Report) {
 }
 
 /// Reports each acquisition of a resource that another holder has not released yet.
-fn holders(history: &History, internals: Option<&Internals>, report: &mut Report) {
+fn check_holders(history: &History, internals: Option<&Internals>, report: &mut Report) {
     let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
     report.checked(
         &[Rule::AppTwoHolders, Rule::AppTwoLiveHolders, Rule::PausedHolder],
         all.len(),
         "acquisitions of exclusive resources",
     );
+    // With inexact times, a short tenure may have no moment at which it certainly lasted.
     all.retain(|it| it.from <= it.until);
     all.sort_by_key(|it| it.from);
     let who = |Tenure { app, holding, .. }: &Tenure<'_>| match &*holding.holder {
@@ -153,10 +154,9 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
         );
         let lease = leases::of_holder(history, internals, earlier, next.from);
         let is_paused = |tenure: &Tenure<'_>| is_paused_throughout(history, tenure.app, &overlap);
+        let is_alive = lease.is_some_and(|lease| lease.is_alive);
         let (rule, text) = match lease {
-            _ if is_paused(next)
-                || is_paused(earlier) && lease.is_none_or(|lease| !lease.is_alive) =>
-            {
+            _ if is_paused(next) || (is_paused(earlier) && !is_alive) => {
                 let name = &next.holding.name;
                 (
                     Rule::PausedHolder,

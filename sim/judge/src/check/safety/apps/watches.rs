@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use detsim_record::{App, Call, History, Operation, Rule, Time, Watch, words};
+use detsim_record::{App, Call, History, Operation, Rule, Time, words};
 use detsim_spec::model::{Change, Model, Span};
 use detsim_spec::requests::{Step, taken};
-use detsim_spec::watches::{AppWatch, watches_of};
+use detsim_spec::watches::{AppWatch, concerns, watches_of};
 
 use crate::check::report::Report;
 
@@ -14,7 +14,7 @@ use crate::check::report::Report;
 /// longer one leaves more resumed watches unchecked.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// When the application's process that made this call ended.
+/// When the application's process that made this call ended, or `Time::NEVER` if it did not.
 fn end_of_process(history: &History, app: &App, call: &Operation) -> Time {
     let mut ends = app.host.into_iter().flat_map(|it| history.facts().processes.ends(it));
     ends.find(|at| call.invoked <= *at).unwrap_or(Time::NEVER)
@@ -93,8 +93,12 @@ impl Gap<'_> {
         let Gap { broken, next, calls } = self;
         let missed = model.and_then(|it| self.missed(it));
         let span = broken.span();
-        let overlaps =
-            |(read, _): (Span<'_>, i64)| read.holds(span.start()) || span.holds(read.start());
+        let has_read_again = self.reads().any(|(read, revision)| {
+            revision > broken.position() && (read.holds(span.start()) || span.holds(read.start()))
+        });
+        if missed.is_none() && has_read_again {
+            return None;
+        }
         // If the application took the revision from one of its own responses, it may have meant to
         // start afresh there.
         let is_chosen = calls
@@ -102,13 +106,6 @@ impl Gap<'_> {
             .filter_map(|it| it.reply())
             .any(|it| (0..=1).contains(&(next.first - it.header.revision)));
         let how = match missed {
-            None if self
-                .reads()
-                .filter(|(_, revision)| *revision > broken.position())
-                .any(overlaps) =>
-            {
-                return None;
-            }
             _ if next.request.start_revision <= 0 => "from the current revision",
             _ if broken.is_compacted() => "after the compacted revisions",
             None if is_chosen => return None,
@@ -129,18 +126,15 @@ impl Gap<'_> {
 
     /// The first change in the gap that the watch would have delivered, and that no read has seen.
     fn missed<'m>(&self, model: &'m Model) -> Option<&'m Change> {
-        let Watch { no_put, no_delete, .. } = *self.broken.request;
         let mut changes = model.changes_in(
             self.broken.span(),
             self.broken.position() + 1,
             (self.next.first - 1).min(model.revision()),
         );
-        changes.find(|Change { kv, is_delete }| {
-            !(if *is_delete { no_delete } else { no_put })
-                && !self
-                    .reads()
-                    .any(|(span, revision)| span.holds(&kv.key) && kv.mod_revision <= revision)
-        })
+        let was_read = |Change { kv, .. }: &Change| {
+            self.reads().any(|(span, revision)| span.holds(&kv.key) && kv.mod_revision <= revision)
+        };
+        changes.find(|change| concerns(self.broken.request, change) && !was_read(change))
     }
 
     /// The key ranges that the application has read, each with the revision of the read.

@@ -12,6 +12,7 @@ use detsim_record::{
 use detsim_spec::answers::{Disagreement, has_gaps, is_consistent_with};
 use detsim_spec::describe;
 use detsim_spec::model::{Change, Span};
+use detsim_spec::watches::concerns;
 
 use crate::check::safety::linearizability::{Basis, Timeline};
 
@@ -99,12 +100,6 @@ fn malformation(message: &WatchMessage) -> Option<&'static str> {
 
 fn describe_event(event: &Event) -> String {
     describe::change(&event.kv, event.is_delete)
-}
-
-/// Whether the change matches the watch's range and filters.
-fn concerns(watch: &Watch, change: &Change) -> bool {
-    Span::new(&watch.key, &watch.range_end).holds(&change.kv.key)
-        && !(if change.is_delete { watch.no_delete } else { watch.no_put })
 }
 
 impl<'a> WatchState<'a> {

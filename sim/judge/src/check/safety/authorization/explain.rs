@@ -49,7 +49,7 @@ fn is_allowed(operation: &Operation) -> Option<bool> {
 
 impl<'a> Authorization<'a> {
     /// Finds the last change of users or roles before which the outcome would have been right.
-    /// Returns that change and a clause for the finding.
+    /// Returns that change, if there is one, and a clause for the finding, which may be empty.
     pub(super) fn explain(
         &self,
         case: Case<'_>,
@@ -73,9 +73,8 @@ impl<'a> Authorization<'a> {
     /// The names of the other members that made the opposite decision for the same caller and
     /// permissions, while users and roles stayed the same.
     fn contradicting(&self, case: Case<'_>) -> Vec<String> {
-        let (own, Some(allowed)) = (case.operation, is_allowed(case.operation)) else {
-            return Vec::new();
-        };
+        let own = case.operation;
+        let Some(allowed) = is_allowed(own) else { return Vec::new() };
         let [.., phase] = self.phases_in(case.ended, case.ended) else { return Vec::new() };
         let near = self.history.operations.iter().filter(|other| {
             (phase.from <= other.invoked && other.completed < phase.to)

@@ -32,7 +32,7 @@ use crate::check::health::Health;
 use crate::check::report::Report;
 
 /// The start key of a watch whose key is empty.
-static FIRST: Blob = Blob::short(b"\0");
+static FIRST_KEY: Blob = Blob::short(b"\0");
 
 /// Checks every operation of a run that has a request about users or roles.
 pub(in crate::check) fn check(
@@ -73,8 +73,8 @@ pub(in crate::check) fn check(
     report
         .summarize(Rule::NotAllowed, "served operations checked against their users' permissions");
     report.summarize(Rule::Denied, "denials checked against their users' permissions");
-    if authorization.until() != Time::NEVER {
-        let at = authorization.until().0 / 1_000_000;
+    if authorization.checked_until() != Time::NEVER {
+        let at = authorization.checked_until().since(Time::ZERO).as_millis();
         report.unknown(
             Unknown::Users,
             format!(
@@ -93,21 +93,30 @@ struct LoginRevocation<'a> {
     completed: Time,
 }
 
+/// A lower bound on the changes that a member has applied.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Freshness {
+    /// The time from which the bound holds.
+    since: Time,
+    /// The member has applied everything that was acknowledged before this time. It is `Time::ZERO`
+    /// when a process starts.
+    applied_up_to: Time,
+}
+
 /// Permissions and logins over time.
 struct Authorization<'a> {
     history: &'a History,
     phases: Vec<Phase>,
     /// The waiver for outcomes that only a change of unknown outcome explains. `None` if that
     /// exemption is turned off.
-    doubt: Option<Waiver>,
+    doubt_waiver: Option<Waiver>,
     /// When the first change of unknown outcome was invoked.
     doubtful_since: Time,
     /// Each shared login with its user, in the order of their completion.
     logins: Vec<(&'a Operation, &'a str)>,
     revocations: Vec<LoginRevocation<'a>>,
-    /// For each member, pairs of times `(a, b)`: from `a` on, the member has applied everything
-    /// that was acknowledged before `b`.
-    known: BTreeMap<MemberIndex, Vec<(Time, Time)>>,
+    /// How up to date each member is known to have been, in time order.
+    freshness: BTreeMap<MemberIndex, Vec<Freshness>>,
     /// When each watch received its `created` response.
     created: BTreeMap<OpId, Time>,
 }
@@ -121,26 +130,27 @@ impl<'a> Authorization<'a> {
         let mut authorization = Authorization {
             history,
             phases: phases::of(history, internals),
-            doubt: None,
+            doubt_waiver: None,
             doubtful_since: Time::NEVER,
             logins: Vec::new(),
             revocations: Vec::new(),
-            known: BTreeMap::new(),
+            freshness: BTreeMap::new(),
             created: BTreeMap::new(),
         };
         for process in &history.facts().processes.uptimes {
-            authorization.known.entry(process.host).or_default().push((process.from, Time::ZERO));
+            let start = Freshness { since: process.from, applied_up_to: Time::ZERO };
+            authorization.freshness.entry(process.host).or_default().push(start);
         }
         for operation in &history.operations {
             authorization.note(operation);
         }
-        authorization.doubt =
+        authorization.doubt_waiver =
             health.grant(Exemption::UnknownAuthChange, authorization.doubtful_since);
-        for known in authorization.known.values_mut() {
-            known.sort_unstable();
+        for bounds in authorization.freshness.values_mut() {
+            bounds.sort_unstable();
             let mut newest = Time::ZERO;
-            for (_, applied_up_to) in known {
-                // `Time::ZERO` marks a start. The new process may be behind its predecessor.
+            for Freshness { applied_up_to, .. } in bounds {
+                // A bound only grows, except that a new process may be behind its predecessor.
                 newest = match *applied_up_to {
                     Time::ZERO => Time::ZERO,
                     shown => newest.max(shown),
@@ -170,8 +180,8 @@ impl<'a> Authorization<'a> {
             _ => {}
         }
         if is_answered && is_up_to_date(&operation.call) {
-            let known = self.known.entry(operation.member).or_default();
-            known.push((operation.completed, operation.invoked));
+            let bounds = self.freshness.entry(operation.member).or_default();
+            bounds.push(Freshness { since: operation.completed, applied_up_to: operation.invoked });
         }
     }
 
@@ -190,7 +200,7 @@ impl<'a> Authorization<'a> {
     }
 
     /// Operations that end at or after this time cannot be checked.
-    fn until(&self) -> Time {
+    fn checked_until(&self) -> Time {
         self.phases.last().map_or(Time::ZERO, |last| last.to)
     }
 
@@ -213,13 +223,13 @@ impl<'a> Authorization<'a> {
         let ended = created.copied().unwrap_or(operation.completed);
         // The login of another cluster is not in this one's history.
         let is_foreign = operation.login.is_some() && self.own_login(operation).is_none();
-        if ended >= self.until() || !is_answered && refusal.is_none() || is_foreign {
+        if ended >= self.checked_until() || (!is_answered && refusal.is_none()) || is_foreign {
             return;
         }
         // A lagging member uses stale auth state, which others may then reject as old.
         let mut from = operation.invoked;
         if is_local(&operation.call) || refusal == Some(OLD) {
-            from = from.min(self.known_by(operation));
+            from = from.min(self.applied_up_to(operation));
         }
         if refusal == Some(OLD)
             && let Some(signed) = self.signed_at(operation)
@@ -229,22 +239,21 @@ impl<'a> Authorization<'a> {
         let needs = needs(operation);
         let callers = self.callers(operation, ended);
         let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
-        let may =
-            |users: &Users, caller: Option<&str>| needs.iter().all(|need| users.may(caller, *need));
         let minor = self.history.process_of(operation).and_then(|process| process.minor());
         if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers, minor) {
             self.verify(case, rule, what, &holds, report);
         }
         match refusal {
             None if !needs.is_empty() => {
-                let holds = |users: &Users| callers.iter().any(|caller| may(users, *caller));
+                let holds = |users: &Users| callers.iter().any(|it| may(users, *it, &needs));
                 let what = "was served without permission";
-                if self.verify(case, Rule::NotAllowed, what, &holds, report) {
+                let is_permitted = self.verify(case, Rule::NotAllowed, what, &holds, report);
+                if is_permitted {
                     self.judge_login(case, &needs, report);
                 }
             }
             Some(DENIED) if is_known_in_full(&operation.call) => {
-                let holds = |users: &Users| callers.iter().any(|caller| !may(users, *caller));
+                let holds = |users: &Users| callers.iter().any(|it| !may(users, *it, &needs));
                 let what = "was denied despite having permission";
                 self.verify(case, Rule::Denied, what, &holds, report);
             }
@@ -261,11 +270,11 @@ impl<'a> Authorization<'a> {
                 );
             }
             Some(NO_USER) if !adds_user(&operation.call) => {
-                // A request that arrives before authentication is enabled is proposed without its
-                // user.
+                // Either the request was anonymous and authentication was on, or it arrived while
+                // authentication was still off and was therefore proposed without its user.
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
                 self.verify(
-                    Case { from: self.known_by(operation).min(from), ..case },
+                    Case { from: self.applied_up_to(operation).min(from), ..case },
                     Rule::Denied,
                     "was refused because the request named no user",
                     &holds,
@@ -283,7 +292,8 @@ impl<'a> Authorization<'a> {
         let is_changing =
             |phase: &Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
-        let exemption = self.doubt.filter(|_| self.doubtful_since <= case.ended && !is_certain);
+        let exemption =
+            self.doubt_waiver.filter(|_| self.doubtful_since <= case.ended && !is_certain);
         if report.is_required(Rule::Outdated, exemption) && !is_certain {
             let what = "was refused because the revision of the auth store is old, although no \
                         user or role had changed";
@@ -294,8 +304,9 @@ impl<'a> Authorization<'a> {
     /// Checks that a served request's login was still valid, if it needed one.
     fn judge_login(&self, case: Case<'_>, needs: &[Need<'_>], report: &mut Report) {
         let mut states = self.phases_in(case.from, case.ended).iter().flat_map(|it| &it.states);
-        let is_open = |state: &AuthState| needs.iter().any(|need| state.users.may(None, *need));
-        if needs_valid_login(&case.operation.call) && !states.any(is_open) {
+        let allows_anonymous =
+            |state: &AuthState| needs.iter().any(|need| state.users.may(None, *need));
+        if needs_valid_login(&case.operation.call) && !states.any(allows_anonymous) {
             report.count(&[Rule::LoggedOut], 1);
             if self.is_logged_out(case.operation, case.ended) {
                 let what = "was served with a token from before the user was deleted or got a new \
@@ -318,7 +329,8 @@ impl<'a> Authorization<'a> {
         let states =
             || self.phases_in(case.from, case.ended).iter().flat_map(|phase| &phase.states);
         let is_certain = states().any(|state| !state.is_doubtful && holds(&state.users));
-        let exemption = self.doubt.filter(|_| !is_certain && states().any(|it| holds(&it.users)));
+        let exemption =
+            self.doubt_waiver.filter(|_| !is_certain && states().any(|it| holds(&it.users)));
         let is_wrong = report.is_required(rule, exemption) && !is_certain;
         if is_wrong {
             let (change, why) = self.explain(case, holds);
@@ -331,7 +343,7 @@ impl<'a> Authorization<'a> {
     fn judge_cancellation(&self, operation: &Operation, watched: &Watched, report: &mut Report) {
         let Watched { at, message, .. } = watched;
         let reason = bare(&message.cancel_reason);
-        // Older releases also deny a watch whose token is invalid.
+        // Releases before 3.6 also deny a watch whose token is invalid.
         let is_exact = || {
             self.history
                 .process_at(operation.member, *at)
@@ -342,25 +354,22 @@ impl<'a> Authorization<'a> {
         // missing permission.
         let has_other_reason =
             message.created && !([DENIED, NO_USER].contains(&reason) && is_exact());
-        if has_other_reason || message.cancel_reason.is_empty() || *at >= self.until() {
+        if has_other_reason || message.cancel_reason.is_empty() || *at >= self.checked_until() {
             return;
         }
-        let from = self.known_by(operation).min(operation.invoked);
+        let from = self.applied_up_to(operation).min(operation.invoked);
         let needs = needs(operation);
         let callers = self.callers(operation, *at);
         let states = self.phases_in(from, *at).iter().flat_map(|phase| &phase.states);
-        let may = |state: &AuthState, caller: Option<&str>| {
-            needs.iter().all(|need| state.users.may(caller, *need))
-        };
         // A watch that began while authentication was off may be anonymous, whatever token it was
         // sent with.
         let fits = |state: &&AuthState| {
-            may(state, None) && (!message.created || reason == NO_USER)
-                || !callers.iter().all(|it| may(state, *it))
+            (may(&state.users, None, &needs) && (!message.created || reason == NO_USER))
+                || !callers.iter().all(|it| may(&state.users, *it, &needs))
         };
         let fitting: Vec<&AuthState> = states.filter(fits).collect();
         let is_certain = fitting.iter().any(|state| !state.is_doubtful);
-        let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);
+        let exemption = self.doubt_waiver.filter(|_| !fitting.is_empty() && !is_certain);
         if report.is_required(Rule::Denied, exemption) && !is_certain {
             let text = format!("{operation}: it was canceled despite having permission");
             report.find_timed(Rule::Denied, operation, *at, text);
@@ -429,11 +438,16 @@ impl<'a> Authorization<'a> {
     }
 
     /// The time up to which the operation's member must have applied all acknowledged changes.
-    fn known_by(&self, operation: &Operation) -> Time {
-        let Some(known) = self.known.get(&operation.member) else { return Time::ZERO };
-        let by_then = known.partition_point(|(at, _)| *at <= operation.invoked);
-        known[..by_then].last().map_or(Time::ZERO, |(_, applied_up_to)| *applied_up_to)
+    fn applied_up_to(&self, operation: &Operation) -> Time {
+        let Some(bounds) = self.freshness.get(&operation.member) else { return Time::ZERO };
+        let by_then = bounds.partition_point(|it| it.since <= operation.invoked);
+        bounds[..by_then].last().map_or(Time::ZERO, |it| it.applied_up_to)
     }
+}
+
+/// Whether the caller has all these permissions.
+fn may(users: &Users, caller: Option<&str>, needs: &[Need<'_>]) -> bool {
+    needs.iter().all(|need| users.may(caller, *need))
 }
 
 fn adds_user(call: &Call) -> bool {
@@ -443,7 +457,7 @@ fn adds_user(call: &Call) -> bool {
 /// Whether serving the call proves that a member has applied all previously acknowledged writes.
 fn is_up_to_date(call: &Call) -> bool {
     let is_logged = matches!(call, Call::Authenticate { .. } | Call::Auth(_));
-    is_logged || call.is_mutation() || call.is_linearizable_read()
+    is_logged || call.is_linearizable()
 }
 
 /// Whether every member, even a lagging one, must refuse this call from an invalidated login.
@@ -469,7 +483,7 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
     let mut needs = key_needs(&operation.call);
     match &operation.call {
         Call::Watch(watch) => {
-            let key = if watch.key.is_empty() { &FIRST } else { &watch.key };
+            let key = if watch.key.is_empty() { &FIRST_KEY } else { &watch.key };
             needs.push(Need::Read(key, &watch.range_end));
         }
         Call::LeaseTimeToLive { .. } => {

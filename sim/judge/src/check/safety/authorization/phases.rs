@@ -17,7 +17,7 @@ use crate::check::support::progress::applied_by;
 const STATES_MAX: usize = 512;
 
 /// If more changes than this have unknown outcomes, the raft log is used to find out whether and
-/// when each was applied.
+/// when each was applied. The number is chosen: each such change may double the states.
 const UNKNOWN_MAX: usize = 3;
 
 /// An interval in which no change is invoked or acknowledged.
@@ -84,12 +84,14 @@ fn events<'a>(
     };
     let mut events = Vec::new();
     for (operation, change) in changes {
-        let end = match log.as_ref().map(|log| log.get(&operation.id)) {
-            _ if is_acknowledged(operation) => Some(operation.completed),
-            // The log lacks the change, so it never took effect.
-            Some(None) => continue,
-            Some(Some(&applied)) if applied != Time::NEVER => Some(applied),
-            _ => None,
+        let end = if is_acknowledged(operation) {
+            Some(operation.completed)
+        } else if let Some(log) = &log {
+            // A change that the log lacks never took effect.
+            let Some(&applied) = log.get(&operation.id) else { continue };
+            (applied != Time::NEVER).then_some(applied)
+        } else {
+            None
         };
         events.extend([operation.invoked].into_iter().chain(end).map(|at| (at, operation, change)));
     }
@@ -97,7 +99,8 @@ fn events<'a>(
     events
 }
 
-/// The changes that may be in the log, and by when each was applied; `None` without a log.
+/// The changes that may be in the log, and by when each was applied, which is `Time::NEVER` if that
+/// is not known. `None` if an inferred log is empty or has gaps.
 fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Time>> {
     let log = &internals.committed;
     if !internals.is_inferred {

@@ -14,22 +14,18 @@ pub(super) struct Claim<'a> {
     pub holds: Box<dyn Fn(&Users) -> bool + 'a>,
 }
 
-fn claim<'a>(
-    rule: Rule,
-    what: &'static str,
-    holds: impl Fn(&Users) -> bool + 'a,
-) -> Option<Claim<'a>> {
-    Some(Claim { rule, what, holds: Box::new(holds) })
+fn claim<'a>(rule: Rule, what: &'static str, holds: impl Fn(&Users) -> bool + 'a) -> Claim<'a> {
+    Claim { rule, what, holds: Box::new(holds) }
 }
 
-/// What an operation's outcome claims beyond its caller's permissions, if anything. `minor` is
-/// the minor version of its member.
+/// What an operation's outcome claims beyond its caller's permissions, if anything. `callers` are
+/// the users as whom it may have been sent, and `minor` is the minor version of its member.
 pub(super) fn of<'a>(
     operation: &'a Operation,
     callers: &'a [Option<&str>],
     minor: Option<u32>,
 ) -> Option<Claim<'a>> {
-    match (&operation.call, operation.outcome.as_ref()?) {
+    let implied = match (&operation.call, operation.outcome.as_ref()?) {
         (Call::Authenticate { user, password }, Outcome::Ok(_)) => {
             claim(Rule::NotAllowed, "logged in with a wrong password", |users| {
                 users.accepts(user, password)
@@ -74,6 +70,7 @@ pub(super) fn of<'a>(
                 holds,
             )
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    Some(implied)
 }

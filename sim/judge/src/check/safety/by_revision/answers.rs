@@ -28,14 +28,15 @@ pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wr
     // The model only moves forward, so check the responses in the order of their revisions.
     answers.sort_by_key(|(view, ..)| view.before);
     let mut model = Model::new(&server.history.settings);
-    let checked = answers.into_iter().map(|(view, call, reply)| {
+    let mut checked = Vec::new();
+    for (view, call, reply) in answers {
         let mut result = against_changes(&view, call, reply);
         if result.is_ok() && server.is_complete(view.after) {
             result = against_model(&mut model, &view, &call.call, reply);
         }
-        (call, result.err())
-    });
-    checked.collect()
+        checked.push((call, result.err()));
+    }
+    checked
 }
 
 /// Compares every field with the model's answer. The revision of `model` must be at most
@@ -101,7 +102,8 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
     for step in taken.steps {
         if let Step::Range { range, reply } = step {
             let past = View { server, before: range.revision, after: range.revision };
-            if range.revision > 0 { &past } else { view }.range(range, reply)?;
+            let read_from = if range.revision > 0 { &past } else { view };
+            read_from.check_range(range, reply)?;
             continue;
         }
         for kv in step.kvs() {
@@ -134,7 +136,8 @@ impl<'a> View<'a> {
         View { server, before: after - i64::from(has_written), after }
     }
 
-    /// Checks that the timeline has a change that a response claims to have made or seen.
+    /// Checks that the timeline has a change that a response claims to have made or seen. Without
+    /// the timeline of a cluster, only a different change at that revision is an error.
     fn confirm(&self, rule: Rule, claim: Claim) -> Result<(), Wrong> {
         let Claim { mut kv, is_delete, lacks_value } = claim;
         let revision = kv.mod_revision;
@@ -162,7 +165,7 @@ impl<'a> View<'a> {
 
     /// Checks that a range returns only keys that were requested, and that none is stale or
     /// missing.
-    fn range(&self, range: &Range, reply: &RangeReply) -> Result<(), Wrong> {
+    fn check_range(&self, range: &Range, reply: &RangeReply) -> Result<(), Wrong> {
         let span = Span::new(&range.key, &range.range_end);
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
             let text = format!(
@@ -171,8 +174,11 @@ impl<'a> View<'a> {
             );
             return Err(Wrong { rule: Rule::WrongReply, text, revision: 0 });
         }
+        // `check_key` would take a mod revision of 0 for an absent key. kine reports that revision
+        // for one of Kubernetes' keys.
         let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != 0);
         dated.try_for_each(|kv| self.check_key(&kv.key, kv.mod_revision))?;
+        // This view is already at the range's revision, so a read of the past can be whole too.
         if is_whole(&Range { revision: 0, ..range.clone() }, reply) {
             self.check_no_others(span, &reply.kvs)?;
         }
@@ -201,8 +207,8 @@ impl<'a> View<'a> {
         let may_be_gone = || {
             last.is_delete
                 || server.timeline.get_at(key, after).is_none()
-                || !server.is_complete(after)
-                    && server.deletable.as_ref().is_none_or(|it| it.holds(key))
+                || (!server.is_complete(after)
+                    && server.deletable.as_ref().is_none_or(|it| it.holds(key)))
         };
         let shown = match modified {
             0 if !may_be_gone() => "as absent".to_owned(),

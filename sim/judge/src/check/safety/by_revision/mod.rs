@@ -43,9 +43,10 @@ struct Server<'a> {
     timeline: Timeline,
     /// The timeline of the cluster behind a proxy, if it is known.
     cluster: Option<&'a Timeline>,
-    /// The revisions that clients have got from the program, and from the cluster behind it if it
-    /// is a proxy.
-    acknowledged: [HighestRevisions<'a>; 2],
+    /// The revisions that clients have got from the program.
+    acknowledged: HighestRevisions<'a>,
+    /// The revisions that clients have got from the cluster behind a proxy.
+    acknowledged_by_cluster: HighestRevisions<'a>,
     /// The keys that may have been deleted without a known change. `None` if that applies to every
     /// key.
     deletable: Option<DeletableKeys<'a>>,
@@ -69,6 +70,7 @@ pub(in crate::check) fn check(
         report.not_checked(what);
     }
     let is_unread = history.apps.iter().any(|app| app.unread_callees.contains(&store.host));
+    // The revisions from before a restore say nothing about the restored cluster.
     let of_cluster = history.operations.iter().filter(|operation| {
         store.cluster.is_some_and(|cluster| cluster == 0 || store.began <= operation.invoked)
     });
@@ -77,7 +79,8 @@ pub(in crate::check) fn check(
         store,
         timeline: order::timeline(history, store, cluster),
         cluster,
-        acknowledged: [highest(store.operations()), highest(of_cluster)],
+        acknowledged: highest(store.operations()),
+        acknowledged_by_cluster: highest(of_cluster),
         deletable: (store.cluster.is_none() && !is_unread).then(|| DeletableKeys::of(&store.calls)),
     };
     let mut answers = 0;
@@ -121,7 +124,8 @@ fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisi
     HighestRevisions::of(linearizable.filter_map(|it| Some((it.revision()?, it))))
 }
 
-/// A key-value pair without the fields that depend on the earlier changes of its key.
+/// A key-value pair without the fields that depend on the earlier changes of its key. The
+/// pair of a delete also loses its value.
 fn masked(kv: &KeyValue, is_delete: bool) -> KeyValue {
     KeyValue {
         value: if is_delete { Blob::default() } else { kv.value.clone() },
@@ -138,17 +142,19 @@ impl Server<'_> {
         self.cluster.is_some_and(|cluster| cluster.is_certain_at(revision))
     }
 
-    /// The fields of a pair that the model can predict.
+    /// The fields of a pair that the model can predict. `is_delete` says whether the pair is that
+    /// of a delete event.
     fn comparable(&self, kv: &KeyValue, is_delete: bool) -> KeyValue {
         if self.is_complete(kv.mod_revision) { kv.clone() } else { masked(kv, is_delete) }
     }
 
-    /// The highest revision that was acknowledged before a call began.
+    /// The highest revision that was acknowledged before a call began; 0 if there was none.
     fn floor(&self, call: &Operation) -> i64 {
         // The cluster's history has its own sequence numbers, so compare with it by time only.
         let by_time = Operation { sequence: Sequence::default(), ..call.clone() };
-        let before = self.acknowledged.iter().zip([call, &by_time]);
-        before.filter_map(|(all, call)| Some(all.before(call)?.0)).max().unwrap_or(0)
+        let before =
+            [self.acknowledged.before(call), self.acknowledged_by_cluster.before(&by_time)];
+        before.into_iter().flatten().map(|(revision, _)| revision).max().unwrap_or(0)
     }
 
     /// Reports a wrong response, and cites the write that it contradicts.
@@ -177,6 +183,7 @@ impl Server<'_> {
                 .as_ref()
                 .is_some_and(|cause| starts.any(|it| (cause.completed..at).contains(&it)));
         let call = numbered(call);
+        // In a call between applications, the client's number is the index of the caller.
         let caller = self.history.apps.get(call.client.0 as usize);
         let caller = caller.map_or("a client", |app| self.history.app_name(app));
         let mut power_losses = self.history.facts().processes.lost_power(call.member);

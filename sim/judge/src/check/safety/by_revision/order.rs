@@ -54,12 +54,12 @@ pub(super) fn timeline(
     // The first claim wins, so put those that have a value first.
     claims.sort_by_key(|claim| claim.lacks_value);
     for Claim { kv, is_delete, .. } in claims {
-        // kine reports mod revision 0 for the key in which Kubernetes records its compactions.
-        let is_news = match cluster {
+        let fills_gap = match cluster {
             Some(cluster) => cluster.is_guessed(kv.mod_revision),
+            // kine reports mod revision 0 for the key in which Kubernetes records its compactions.
             None => kv.mod_revision > 0,
         };
-        if is_news {
+        if fills_gap {
             add(masked(&kv, is_delete), is_delete);
         }
     }
@@ -137,7 +137,8 @@ fn namespace<'a>(history: &'a History, store: &Served<'_>) -> &'a [u8] {
     votes.into_iter().rev().max_by_key(|(_, count)| *count).map_or(&[], |(prefix, _)| prefix)
 }
 
-/// The first key of a request.
+/// The key by which a request is recognized after a proxy has forwarded it. For a transaction, that
+/// is the key of its first comparison, or else of its first put.
 fn key(operation: &Operation) -> Option<&[u8]> {
     let key = match &operation.call {
         Call::Range(it) => &it.key,

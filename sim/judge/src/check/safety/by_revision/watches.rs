@@ -7,6 +7,7 @@ use crate::check::report::Report;
 use crate::check::safety::watch::WatchState;
 
 /// Checks one watch, which has at least one response. Returns its first violation, with the time.
+/// A watch is not checked if neither its request nor any response shows where it starts.
 pub(super) fn check(
     server: &Server<'_>,
     call: &Operation,
@@ -31,9 +32,8 @@ pub(super) fn check(
         let message = &response.message;
         // An early progress notification may be meant for the older watches of the stream. After a
         // cancellation, only events can mislead a client.
-        if message.progress && message.revision <= created
-            || is_cancelled && message.events.is_empty()
-        {
+        let is_early_progress = message.progress && message.revision <= created;
+        if is_early_progress || (is_cancelled && message.events.is_empty()) {
             continue;
         }
         is_cancelled |= message.canceled;
@@ -73,7 +73,8 @@ pub(super) fn check(
 
 /// Since when there has been no fault, and every process that the server may depend on has been
 /// running. These are all members, because a proxy may know only one, and the applications that the
-/// server calls. Unlike in `Health`, the server's clients may start and stop.
+/// server calls. Unlike in `Health`, the server's clients may start and stop. `None` after a power
+/// loss or an instant fault.
 fn undisturbed_since(history: &History, server: MemberIndex, until: Time) -> Option<Time> {
     let callees = &history.app_on(server)?.callees;
     let facts = history.facts();

@@ -44,14 +44,14 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
             &format!("headers of {}", describe::member(history, member)),
         );
     }
-    identities(history, &answered, &mut report);
-    status_codes(history, &mut report);
+    check_identities(history, &answered, &mut report);
+    check_status_codes(history, &mut report);
     report.finish()
 }
 
 /// Checks the status codes of refusals, by which clients decide whether to retry. A history records
 /// a code only if the code is unexpected.
-fn status_codes(history: &History, report: &mut Report) {
+fn check_status_codes(history: &History, report: &mut Report) {
     let not_primary = with_code("Unknown", NOT_PRIMARY);
     let mut refusals = 0;
     for operation in &history.operations {
@@ -69,8 +69,8 @@ fn status_codes(history: &History, report: &mut Report) {
             Refusal::from_miscoded(text).map(|(refusal, code)| (refusal.code(), code))
         };
         refusals += usize::from(miscoded.is_some() || Refusal::from_text(text).is_some());
-        if let Some((due, code)) = miscoded {
-            let fact = format!("is refused with the status code {code} instead of {due}");
+        if let Some((expected, code)) = miscoded {
+            let fact = format!("is refused with the status code {code} instead of {expected}");
             report.blame(Rule::StatusCode, operation, fact);
         }
     }
@@ -95,8 +95,8 @@ fn by_process<'a>(history: &History, answered: Vec<Answered<'a>>) -> Vec<Vec<Ans
     by_process.into_values().collect()
 }
 
-/// Checks that a member's ids are unique and stay the same as long as it keeps its data.
-fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report) {
+/// Checks that a member's IDs are unique and stay the same as long as it keeps its data.
+fn check_identities(history: &History, answered: &[Answered<'_>], report: &mut Report) {
     let processes = &history.facts().processes;
     let data_changes: Vec<Vec<Time>> =
         history.members.indices().map(|member| processes.data_changed(member).collect()).collect();
@@ -146,7 +146,7 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
 }
 
 /// Checks that a reply's revision and term are at least those of every reply received before its
-/// request was invoked.
+/// request was invoked. Replies without the member's own revision are left out of both checks.
 fn check_monotonic(history: &History, replies: &[Answered<'_>], report: &mut Report) {
     let own = replies.iter().filter(|(operation, _)| has_member_revision(&operation.call));
     let mut check = |rule, field: &str, value: fn(&Header) -> i64| {
@@ -168,8 +168,9 @@ fn check_monotonic(history: &History, replies: &[Answered<'_>], report: &mut Rep
     check(Rule::TermWentBack, "term", |header| header.raft_term.cast_signed());
 }
 
-/// Whether the header's revision is the member's own: lease requests are forwarded to the leader,
-/// and membership replies carry no revision.
+/// Whether the header's revision is the member's own at the time of the reply. Two lease requests
+/// are forwarded to the leader, a watch has many headers, and the other calls in this list carry no
+/// revision.
 fn has_member_revision(call: &Call) -> bool {
     !call.is_membership_change()
         && !matches!(

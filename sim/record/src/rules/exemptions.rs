@@ -58,10 +58,10 @@ macro_rules! exemptions {
 // The scopes that several exemptions share.
 const SLOW_CLUSTER: &str =
     "requests may time out or be refused, and events and expiries may be late";
-const LATE_MEMBER: &str = "the member's responses and timers may be late, and it does not count toward a quorum; if \
-     it is the leader, its followers need not answer either";
-const SILENT_MEMBER: &str = "the member need not answer and does not count toward a quorum; if it is the leader, its \
-     followers need not answer either";
+const LATE_MEMBER: &str = "the member's responses and timers may be late, and it does not count \
+    toward a quorum; if it is the leader, its followers need not answer either";
+const SILENT_MEMBER: &str = "the member need not answer and does not count toward a quorum; if it \
+    is the leader, its followers need not answer either";
 const FAULTY_LINK: &str =
     "a request need not be answered if it, or its quorum, needs the faulty link";
 

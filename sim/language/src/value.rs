@@ -91,14 +91,13 @@ impl ValueType {
                 None => rate(text).map(Value::Rate),
             },
             ValueType::Duration => duration(text).map(Value::Duration),
-            ValueType::Span => match text.split_once("..") {
-                Some((low, high)) => {
-                    let low = duration(low)?;
-                    let high = duration(high)?;
-                    (low <= high).then_some(Value::Span(low, high))
-                }
-                None => duration(text).map(|both| Value::Span(both, both)),
-            },
+            ValueType::Span => {
+                // A single duration is both bounds.
+                let (low, high) = text.split_once("..").unwrap_or((text, text));
+                let low = duration(low)?;
+                let high = duration(high)?;
+                (low <= high).then_some(Value::Span(low, high))
+            }
             ValueType::Percent => percent(text).map(Value::Percent),
             ValueType::Size => size(text).map(Value::Size),
             ValueType::Text => Some(Value::Text(text.to_owned())),

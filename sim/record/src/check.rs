@@ -135,11 +135,9 @@ impl Obligations {
 
     /// The exemptions with their counts, the most used first: `31 no-leader, 2 partition`.
     pub fn exemptions(&self) -> String {
-        let mut used: Vec<(&String, &u64)> = self.exempted.iter().collect();
+        let mut used = Vec::from_iter(&self.exempted);
         used.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-        let used: Vec<String> =
-            used.iter().map(|(name, count)| format!("{count} {name}")).collect();
-        used.join(", ")
+        Vec::from_iter(used.iter().map(|(name, count)| format!("{count} {name}"))).join(", ")
     }
 }
 
@@ -203,8 +201,8 @@ impl CheckReport {
     pub fn add(&mut self, finding: Finding) {
         /// One bug can violate a rule thousands of times, and a few examples explain it.
         const KEPT_MAX: usize = 5;
-        let alike = self.findings.iter_mut().filter(|kept| kept.rule == finding.rule);
-        let alike: Vec<&mut Finding> = alike.collect();
+        let alike =
+            Vec::from_iter(self.findings.iter_mut().filter(|kept| kept.rule == finding.rule));
         if alike.len() < KEPT_MAX || finding.is_assertion() {
             self.findings.push(finding);
             return;

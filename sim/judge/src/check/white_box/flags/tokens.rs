@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_record::{AuthCall, Call, Operation, Outcome, Rule, Time};
-
-use super::FlagChecker;
-use crate::check::report::Report;
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
 use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
 
-/// Whether the operation's outcome shows that the member accepted its token.
+use super::FlagChecker;
+use crate::check::report::Report;
+
+/// Whether the operation's outcome shows that the member accepted its token. A member checks the
+/// token before it denies permission.
 fn is_served(operation: &Operation) -> bool {
     match &operation.outcome {
         _ if matches!(operation.call, Call::Watch(_)) => false,
@@ -22,21 +23,16 @@ fn is_served(operation: &Operation) -> bool {
 }
 
 impl FlagChecker<'_> {
-    /// Compares each use of a token with its previous use on the same member. Checks nothing in a
-    /// run that may have disabled authentication.
+    /// Compares each use of a token with its previous use on the same member. If the run may have
+    /// disabled authentication, the tokens are only reported as not checked.
     pub(super) fn token_ttl(&self, report: &mut Report) {
         let operations = &self.history.operations;
         let may_have_effect =
             |operation: &&Operation| !matches!(operation.outcome, Some(Outcome::Fail(_)));
         let changes = operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
         let changes: Vec<&Operation> = changes.filter(may_have_effect).collect();
-        // Without authentication, tokens are ignored.
-        if changes
-            .iter()
-            .any(|it| matches!(&it.call, Call::Auth(call) if **call == AuthCall::Disable))
-        {
-            return;
-        }
+        let disable = Call::Auth(Box::new(AuthCall::Disable));
+        let may_be_disabled = changes.iter().any(|it| it.call == disable);
         let mut last_uses = BTreeMap::new();
         for operation in operations {
             let Some(login) = operation.login.filter(|login| *login != operation.id) else {
@@ -47,6 +43,12 @@ impl FlagChecker<'_> {
             let Some(ttl) = flags.and_then(|it| it.token_ttl_ms).map(Duration::from_millis) else {
                 continue;
             };
+            if may_be_disabled {
+                return report.not_checked(
+                    "the expiry of tokens: authentication may have been disabled, and members \
+                     then ignore tokens",
+                );
+            }
             let login = &operations[login.0 as usize];
             if is_served(operation) {
                 self.check_not_expired(operation, login, last, ttl, report);
@@ -119,4 +121,33 @@ fn may_be_revoked(login: &Operation, by: Time, changes: &[&Operation]) -> bool {
         changes.iter().filter(|it| it.invoked <= by && revokes_token(&it.call, &login.call));
     !matches!(login.call, Call::Authenticate { .. })
         || revoking.any(|it| it.reply().is_none() || it.completed >= login.invoked)
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::ProcessFlags;
+
+    use super::*;
+    use crate::check::health::Health;
+    use crate::check::tests::script::{Script, get};
+    use crate::check::white_box::flags::check;
+
+    #[test]
+    fn tokens_are_listed_as_not_checked_if_authentication_may_have_been_disabled() {
+        for (change, is_listed) in [(AuthCall::Enable, false), (AuthCall::Disable, true)] {
+            let mut script = Script::new();
+            let flags = ProcessFlags { token_ttl_ms: Some(1_000), ..ProcessFlags::default() };
+            script.internals.flags.push(flags);
+            let login = Call::Authenticate { user: "u".to_owned(), password: "p".to_owned() };
+            let login = script.invoke(1, login);
+            let read = script.invoke(2, get("k"));
+            script.history.operations[read.0 as usize].login = Some(login);
+            script.invoke(3, Call::Auth(Box::new(change)));
+
+            let Script { history, internals, .. } = &script;
+            let report = check(history, Some(internals), None, &Health::of(history, None, &[]));
+            let has_line = report.not_checked.iter().any(|it| it.contains("expiry of tokens"));
+            assert_eq!(has_line, is_listed, "{report:?}");
+        }
+    }
 }

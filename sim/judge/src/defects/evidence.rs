@@ -295,7 +295,7 @@ impl<'a> Case<'a> {
     /// Whether a member may have been removed by the time of the finding.
     pub fn follows_a_removal(&self) -> bool {
         self.earlier().any(|it| matches!(it.call, Call::MemberRemove { .. }))
-            || self.facts().processes.forced().next().is_some()
+            || self.facts().processes.forced().any(|it| it.from <= self.finding.at)
     }
 
     /// Whether a cited `Lock` call kept its place in the queue although its key was created anew.

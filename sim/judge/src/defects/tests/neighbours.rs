@@ -583,6 +583,13 @@ fn an_exit_needs_its_message_and_its_cause() {
         ("3.7.5", "process"),
         [after(lost, removal()), after(lost, Call::Status), after("index out of range", removal())],
     );
+    let forced_at = |at| {
+        let mut script = after(lost, Call::Status);
+        let peer = MemberIndex(1);
+        script.nemesis_event(at, peer.0, &[FaultEvent::Started(peer), FaultEvent::Forced(peer)]);
+        script
+    };
+    only_first("removed", ("3.7.5", "process"), [forced_at(2), forced_at(9)]);
     let asserts = |own, role| {
         exit(
             &format!("consistent_index({own}) isn't equal to snapshot index (5)"),

@@ -9,6 +9,7 @@ mod signs;
 #[cfg(test)]
 mod tests;
 mod waiters;
+mod watches;
 
 use std::collections::BTreeSet;
 

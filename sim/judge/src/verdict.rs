@@ -12,7 +12,7 @@ use detsim_record::{
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
-use crate::defects::{self, Data};
+use crate::defects::{self, Cache};
 use crate::refusals::{self, Excuse};
 
 /// How many accepted findings of one known bug a record keeps.
@@ -32,14 +32,14 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
 
     // Set aside what does not count: the findings that an accepted bug of etcd explains, and the
     // failures that a refusal of the sandbox may have caused.
-    let data = Data::default();
+    let cache = Cache::default();
     let excuse = Excuse::of(&run);
     let counts =
         |deviation: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(deviation));
     let observed = run.execution.deviations.iter().filter(counts).map(Deviation::finding);
     let mut observed = Vec::from_iter(observed);
     let lists = checks.iter_mut().map(|report| &mut report.findings).chain([&mut observed]);
-    run.labels = take_accepted(&run, &data, lists);
+    run.labels = take_accepted(&run, &cache, lists);
     for report in &mut checks {
         report.findings.retain(|it| !excuse.as_ref().is_some_and(|excuse| excuse.covers_exit(it)));
     }
@@ -60,7 +60,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     diagnosis::rank(&mut run);
 
     // Label the remaining findings. They fail the run, so none of these labels counts as accepted.
-    let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &data, it));
+    let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &cache, it));
     let labels: Vec<Label> = labels.map(|it| Label { is_accepted: false, ..it }).collect();
     run.labels.splice(..0, labels);
 
@@ -175,7 +175,7 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
 /// labels. Each finding is decided separately, so the lists must not have been abridged.
 fn take_accepted<'a>(
     run: &RunRecord,
-    data: &Data,
+    cache: &Cache,
     lists: impl Iterator<Item = &'a mut Vec<Finding>>,
 ) -> Vec<Label> {
     let mut kept: Vec<Label> = Vec::new();
@@ -184,7 +184,7 @@ fn take_accepted<'a>(
     }
     for findings in lists {
         findings.retain(|finding| {
-            let labels = defects::labels(run, data, finding);
+            let labels = defects::labels(run, cache, finding);
             // One bug can look like another, so all matching bugs must be accepted.
             let is_accepted = !labels.is_empty()
                 && labels.iter().all(|it| it.is_accepted)

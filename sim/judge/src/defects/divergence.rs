@@ -5,9 +5,7 @@
 //! that falls behind, and the number of revisions. None of these bugs explains damage to a key that
 //! was last written earlier.
 
-use std::cell::OnceCell;
-
-use detsim_record::{Call, Finding, History, Leadership, MemberIndex, Operation, Time};
+use detsim_record::{Call, History, MemberIndex, Operation, Time};
 use detsim_spec::model::{Refusal, Span};
 use detsim_spec::outcomes::{Completion, completion, had_no_effect};
 use detsim_spec::requests::{deletions, puts, ranges, revision_before};
@@ -18,7 +16,7 @@ use crate::check::support::writes::Writes;
 
 /// A linearizable request that was served at an older revision than a request that had already
 /// completed.
-struct Regression {
+pub(super) struct Regression {
     /// The member that served the earlier request.
     ahead: MemberIndex,
     /// The member that served the later request, and when.
@@ -26,19 +24,6 @@ struct Regression {
     at: Time,
     /// The number of revisions by which the later request is behind.
     by: usize,
-}
-
-/// Results about the whole history. Each is computed when a finding first needs it, and then shared
-/// by all findings of the run.
-#[derive(Default)]
-pub(crate) struct Data {
-    /// The regressions, in the order of invocation.
-    regressions: OnceCell<Vec<Regression>>,
-    /// The findings about keys that remain if `keys_only` ranges need not have leases.
-    pub(super) despite_leases: OnceCell<Vec<Finding>>,
-    pub(super) leaderships: OnceCell<Vec<Leadership>>,
-    /// The IDs of the voters, from each time on.
-    pub(super) voters: OnceCell<Vec<(Time, Vec<u64>)>>,
 }
 
 /// All regressions of a history, in the order of invocation.
@@ -79,7 +64,7 @@ fn shares_a_key(call: &Call, write: &Call) -> bool {
 impl<'a> Case<'a> {
     /// The first regression that completed after the time `at`.
     fn regression_after(&self, at: Time) -> Option<&Regression> {
-        let all = self.data.regressions.get_or_init(|| regressions(self.history));
+        let all = self.cache.regressions.get_or_init(|| regressions(self.history));
         all.iter().find(|it| it.at > at)
     }
 

@@ -4,6 +4,7 @@
 //! A label can make a failing run pass. So a predicate should tie its evidence as closely to the
 //! finding's own members, operations and time as the record allows.
 
+use std::cell::OnceCell;
 use std::time::Duration;
 
 use detsim_record::{
@@ -15,7 +16,7 @@ use detsim_spec::outcomes::{had_no_effect, is_one_cluster};
 use detsim_spec::requests::puts;
 
 use super::Defect;
-use super::divergence::Data;
+use super::divergence::Regression;
 use crate::check::support::lock_queue::won_with_a_newer_key;
 use crate::check::support::replay::compactions;
 use crate::check::voters;
@@ -27,6 +28,19 @@ pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
 /// The number of keys in the first chunk of a streamed range.
 const FIRST_CHUNK_KEYS: usize = 10;
 
+/// Results about the whole history. Each is computed when a finding first needs it, and then shared
+/// by all findings of the run.
+#[derive(Default)]
+pub(crate) struct Cache {
+    /// The regressions, in the order of invocation.
+    pub(super) regressions: OnceCell<Vec<Regression>>,
+    /// The findings about keys that remain if `keys_only` ranges need not have leases.
+    pub(super) despite_leases: OnceCell<Vec<Finding>>,
+    leaderships: OnceCell<Vec<Leadership>>,
+    /// The IDs of the voters, from each time on.
+    voters: OnceCell<Vec<(Time, Vec<u64>)>>,
+}
+
 /// A finding that is being compared with one known bug.
 pub(super) struct Case<'a> {
     pub run: &'a RunRecord,
@@ -35,7 +49,7 @@ pub(super) struct Case<'a> {
     pub internals: &'a Internals,
     pub finding: &'a Finding,
     pub defect: &'a Defect,
-    pub data: &'a Data,
+    pub cache: &'a Cache,
 }
 
 /// Whether a member may have been working on a request at a time.
@@ -59,7 +73,7 @@ impl<'a> Case<'a> {
     }
 
     pub fn leaderships(&self) -> &'a [Leadership] {
-        self.data.leaderships.get_or_init(|| self.facts().leaderships(&self.internals.raft))
+        self.cache.leaderships.get_or_init(|| self.facts().leaderships(&self.internals.raft))
     }
 
     /// Whether a member ran a release with the bug just before the time `at`.
@@ -236,7 +250,7 @@ impl<'a> Case<'a> {
     /// Whether a cited read began before or just after its member, by then the only voter, took
     /// over from another leader.
     pub fn last_voter_took_over_at_the_read(&self) -> bool {
-        let voters = self.data.voters.get_or_init(|| voters(self.history, self.internals));
+        let voters = self.cache.voters.get_or_init(|| voters(self.history, self.internals));
         let mut reads = self.cited().filter(|it| matches!(it.call, Call::Range(_) | Call::Txn(_)));
         reads.any(|read| {
             let begun = self.leaderships().partition_point(|led| led.from <= read.completed);

@@ -16,13 +16,13 @@ use std::collections::BTreeSet;
 use detsim_record::{Environment, Finding, Label, Policy, Release, Rule, RunRecord};
 pub use detsim_spec::defects::*;
 
-pub(crate) use self::divergence::Data;
+pub(crate) use self::evidence::Cache;
 use self::evidence::Case;
 use self::signs::{SIGNS, Symptoms};
 
-/// Returns a label for each known bug whose evidence the finding has. `data` is a cache, and must
-/// be used for one run only.
-pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Label> {
+/// Returns a label for each known bug whose evidence the finding has. `cache` must be used for one
+/// run only.
+pub(crate) fn labels(run: &RunRecord, cache: &Cache, finding: &Finding) -> Vec<Label> {
     let RunRecord { history, internals, .. } = run;
     let started = history.processes.iter().filter(|it| it.started <= finding.at);
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
@@ -34,7 +34,7 @@ pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Lab
             Symptoms::Checkers(all) => all.iter().any(|checker| checker.name() == finding.checker),
             Symptoms::Anything => true,
         };
-        if !is_symptom || !has_evidence(&Case { run, history, internals, finding, defect, data }) {
+        if !is_symptom || !has_evidence(&Case { run, history, internals, finding, defect, cache }) {
             return None;
         }
         // A patched build may crash or hang in the same place because of its patch, so accepting

@@ -59,7 +59,7 @@ impl Case<'_> {
                 || other.operations.iter().any(|op| self.finding.operations.contains(op))
         };
         self.cited().any(is_spoiled)
-            && !self.data.despite_leases.get_or_init(remaining).iter().any(stands_for)
+            && !self.cache.despite_leases.get_or_init(remaining).iter().any(stands_for)
     }
 
     /// Whether a member list is correct except for peer URLs whose update was refused before the

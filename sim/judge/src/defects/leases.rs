@@ -79,10 +79,8 @@ impl<'a> Case<'a> {
     /// Whether a fault delayed a leader until it was replaced and the lease had expired on its own
     /// clock, and the lease ended when that leader resumed.
     pub fn woken_leader_revoked_the_lease(&self) -> bool {
-        let Some((last, (id, ttl_s))) = self.cited().next().and_then(|it| Some((it, promise(it)?)))
-        else {
-            return false;
-        };
+        let Some(last) = self.cited().next() else { return false };
+        let Some((id, ttl_s)) = promise(last) else { return false };
         let log = &self.internals.committed;
         let expiry = log
             .iter()
@@ -93,10 +91,8 @@ impl<'a> Case<'a> {
             None if log.is_empty() => (last.invoked, self.finding.at),
             None => return false,
         };
-        // A finding is no earlier than the operations that it cites, so this list includes `last`
-        // and is not empty.
         let renewals = Vec::from_iter(self.earlier().filter(|it| promised_ttl(it, id).is_some()));
-        let first = renewals[0];
+        let Some(first) = renewals.first() else { return false };
         let has_revoked = |member: MemberIndex, fault: &LastingFault| {
             // The member resumed when the fault was over, or when it stepped down if that was
             // later.
@@ -107,7 +103,7 @@ impl<'a> Case<'a> {
             // The member has missed the renewals since the fault began, so its own deadline for the
             // lease is too early.
             let last_known =
-                renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(&first);
+                renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(first);
             let own_deadline = last_known.invoked.after(seconds(ttl_s));
             // That deadline must have passed at the revocation, and also when the member resumed.
             let had_expired = own_deadline <= revoked_by.min(resumed.after(IN_PROGRESS));
@@ -147,6 +143,7 @@ impl<'a> Case<'a> {
         };
         for renewal in self.earlier().filter(|it| it.completed <= cited.completed) {
             let ttl_s = promised_ttl(renewal, id);
+            // A keep-alive without a response may have renewed the lease too.
             let may_renew = renewal.call == Call::LeaseKeepAlive { id }
                 && (ttl_s.is_some() || renewal.reply().is_none());
             if ttl_s.is_none() && !may_renew {
@@ -342,7 +339,7 @@ impl<'a> Case<'a> {
     }
 
     /// The outcomes of the cited keep-alives that were sent to members with the bug.
-    fn renewals(&self) -> impl Iterator<Item = &'a Outcome> {
+    fn renewal_outcomes(&self) -> impl Iterator<Item = &'a Outcome> {
         let renewals = self.cited().filter(|it| matches!(it.call, Call::LeaseKeepAlive { .. }));
         renewals.filter(|it| self.is_affected(it.member, it.completed)).flat_map(|it| &it.outcome)
     }
@@ -362,12 +359,12 @@ impl<'a> Case<'a> {
             // A missing gRPC series stands for 0, as it does in the checker `monitoring`.
             metrics.sum(UNAVAILABLE_RENEWALS).unwrap_or(0) <= own.count() as i64
         };
-        self.renewals().any(is_client_timeout) && self.cited().any(fits)
+        self.renewal_outcomes().any(is_client_timeout) && self.cited().any(fits)
     }
 
     /// Whether a cited keep-alive failed with the lessor's internal error `NOT_PRIMARY`.
     pub fn lessor_was_not_primary(&self) -> bool {
-        self.renewals().any(|it| match it {
+        self.renewal_outcomes().any(|it| match it {
             Outcome::Fail(text) | Outcome::Unknown(text) => text.ends_with(NOT_PRIMARY),
             Outcome::Ok(_) => false,
         })

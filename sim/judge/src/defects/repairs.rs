@@ -14,7 +14,7 @@ use super::evidence::Case;
 use crate::check::{self, Checker, Selection};
 
 /// The request and the mutable body of an answered operation.
-fn body(operation: &mut Operation) -> Option<(&Call, &mut Body)> {
+fn call_and_body(operation: &mut Operation) -> Option<(&Call, &mut Body)> {
     let Some(Outcome::Ok(reply)) = &mut operation.outcome else { return None };
     Some((&operation.call, &mut reply.body))
 }
@@ -25,6 +25,16 @@ fn forget_leases(range: &Range, reply: &mut RangeReply) {
     for kv in &mut reply.kvs {
         if range.keys_only && kv.lease == 0 {
             kv.lease = UNRECORDED;
+        }
+    }
+}
+
+/// Gives the member `id` the `correct` peer URLs, if the response lists it with the `wrong` ones.
+fn replace_urls(list: &mut Operation, id: u64, wrong: &[String], correct: &[String]) {
+    let Some((_, Body::Members { members, .. })) = call_and_body(list) else { return };
+    for member in members {
+        if member.id == id && member.peer_urls == wrong {
+            member.peer_urls = correct.to_vec();
         }
     }
 }
@@ -47,7 +57,7 @@ impl Case<'_> {
         let remaining = || {
             let mut history = self.history.clone();
             for (call, body) in
-                history.operations.iter_mut().filter(|it| is_spoiled(it)).filter_map(body)
+                history.operations.iter_mut().filter(|it| is_spoiled(it)).filter_map(call_and_body)
             {
                 edit_ranges(call, body, &mut forget_leases);
             }
@@ -79,18 +89,9 @@ impl Case<'_> {
             // The correct URLs are not known here, so try each list that the member has ever had.
             self.urls_of(*id).into_iter().any(|urls| {
                 let mut history = self.history.clone();
-                if let Some((_, Body::Members { members, .. })) =
-                    body(&mut history.operations[list.id.0 as usize])
-                {
-                    for member in members {
-                        if member.id == *id && member.peer_urls == *peer_urls {
-                            member.peer_urls.clone_from(urls);
-                        }
-                    }
-                }
-                self.findings_in(&history, &[Checker::Membership])
-                    .iter()
-                    .all(|it| it.operations != [list.id])
+                replace_urls(&mut history.operations[list.id.0 as usize], *id, peer_urls, urls);
+                let remaining = self.findings_in(&history, &[Checker::Membership]);
+                remaining.iter().all(|it| it.operations != [list.id])
             })
         })
     }

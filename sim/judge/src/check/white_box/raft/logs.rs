@@ -8,20 +8,24 @@ use detsim_record::{MemberIndex, RaftEvent, RaftFact, Rule, Time};
 
 use super::Raft;
 
-/// A leader's log at its election, and the index that it has committed since. `runs` has the first
-/// index and the term of each run of entries with the same term.
+/// A leader's log at its election.
 struct LeaderLog<'a> {
     member: MemberIndex,
     term: u64,
+    /// The first index and the term of each run of entries with the same term.
     runs: &'a [(u64, u64)],
+    /// The index of the last entry.
     last: u64,
+    /// The index that the leader has committed since its election; 0 for none.
     committed: u64,
+    /// When the leader was elected.
     at: Time,
 }
 
 impl LeaderLog<'_> {
     /// The first committed index at which this log differs from the log of a `later` leader.
-    fn difference(&self, later: &LeaderLog<'_>) -> Option<u64> {
+    fn first_difference(&self, later: &LeaderLog<'_>) -> Option<u64> {
+        // Everything that this leader has appended since its election is of its own term.
         let own = [(self.last + 1, self.term)];
         let runs = || self.runs.iter().chain(&own);
         let end = self.committed;
@@ -42,7 +46,7 @@ impl LeaderLog<'_> {
 
 impl Raft<'_> {
     /// Checks that a term begins at the same index, and after the same term, in every log.
-    pub(super) fn runs(&mut self, facts: &[RaftFact]) {
+    pub(super) fn check_term_starts(&mut self, facts: &[RaftFact]) {
         // By cluster and term: the term's first index, the term before it, and the member whose log
         // first showed this.
         let mut known = BTreeMap::new();
@@ -76,7 +80,7 @@ impl Raft<'_> {
     }
 
     /// Checks that committed entries are never replaced, and that leaders only append.
-    pub(super) fn replaced(&mut self, facts: &[RaftFact]) {
+    pub(super) fn check_replacements(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             let RaftEvent::Replaced { first, last, commit, leads } = fact.event else { continue };
             if first <= commit {
@@ -96,7 +100,7 @@ impl Raft<'_> {
 
     /// Checks that a leader's log has every entry committed in earlier terms, including entries
     /// that were committed after its election.
-    pub(super) fn leaders_complete(&mut self, facts: &[RaftFact]) {
+    pub(super) fn check_leaders_complete(&mut self, facts: &[RaftFact]) {
         // The leaders so far, by cluster and term.
         let mut led: BTreeMap<(u64, u64), LeaderLog<'_>> = BTreeMap::new();
         for fact in facts {
@@ -115,9 +119,9 @@ impl Raft<'_> {
                     // committed anything.
                     let mut earlier = led.range((cluster, 0)..(cluster, *term));
                     if let Some((_, earlier)) = earlier.rfind(|(_, led)| led.committed > 0)
-                        && let Some(index) = earlier.difference(&own)
+                        && let Some(index) = earlier.first_difference(&own)
                     {
-                        self.incomplete(&own, earlier, index);
+                        self.report_incomplete(&own, earlier, index);
                     }
                     led.entry((cluster, *term)).or_insert(own);
                 }
@@ -127,8 +131,8 @@ impl Raft<'_> {
                     let own = &led[&(cluster, *term)];
                     // A deposed leader may still commit, so compare with the later leaders too.
                     for (_, later) in led.range((cluster, *term + 1)..=(cluster, u64::MAX)) {
-                        if let Some(index) = own.difference(later) {
-                            self.incomplete(later, own, index);
+                        if let Some(index) = own.first_difference(later) {
+                            self.report_incomplete(later, own, index);
                             break;
                         }
                     }
@@ -139,7 +143,7 @@ impl Raft<'_> {
     }
 
     /// Reports a `leader` whose log differs at `index` from what an `earlier` leader had committed.
-    fn incomplete(&mut self, leader: &LeaderLog<'_>, earlier: &LeaderLog<'_>, index: u64) {
+    fn report_incomplete(&mut self, leader: &LeaderLog<'_>, earlier: &LeaderLog<'_>, index: u64) {
         let text = format!(
             "leads term {}, but its log differs at index {index} from the entries that the leader \
              of term {} had committed up to index {}",

@@ -2,10 +2,11 @@
 //! facts about logs, disks and configurations.
 //!
 //! Checked here: election safety; one vote per term across restarts; monotonic term and commit
-//! index within a process; one entry per index; in-order apply; and that a
-//! promoted learner has a non-empty log. Submodules check durability, logs, quorums and
-//! configurations. Intermediate states within a step are not visible. Logs are compared by the
-//! terms of their entries. A cluster restarted with `--force-new-cluster` counts as the same one.
+//! index within a process; one entry per index; in-order apply; and that a promoted learner has a
+//! non-empty log. Submodules check durability, logs, quorums and configurations.
+//!
+//! Intermediate states within a step are not visible. Logs are compared by the terms of their
+//! entries. A cluster restarted with `--force-new-cluster` counts as the same one.
 
 mod logs;
 mod promises;
@@ -34,11 +35,11 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         return report.finish();
     };
     let mut raft = Raft { history, report };
-    raft.elections(&internals.raft);
-    raft.votes(internals);
-    raft.monotonic_state(&internals.raft);
+    raft.check_one_leader_per_term(&internals.raft);
+    raft.check_one_vote_per_term(internals);
+    raft.check_monotonic_state(&internals.raft);
     if internals.is_inferred {
-        raft.synced(internals);
+        raft.check_wals(internals);
         let mut report = raft.report;
         report.checked(
             &[Rule::ElectionSafety, Rule::TermMonotone],
@@ -54,17 +55,17 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         );
         return report.finish();
     }
-    raft.log(internals);
-    raft.applied_in_order(&internals.applied);
-    raft.promotions(internals);
-    raft.votes_durable(&internals.votes);
-    raft.promises(&internals.facts);
-    raft.logs_durable(&internals.facts);
-    raft.databases(&internals.facts);
-    raft.runs(&internals.facts);
-    raft.replaced(&internals.facts);
-    raft.leaders_complete(&internals.facts);
-    raft.quorums(internals);
+    raft.check_applied_terms(internals);
+    raft.check_applied_in_order(&internals.applied);
+    raft.check_promotions(internals);
+    raft.check_votes_durable(&internals.votes);
+    raft.check_acks_and_read_indexes(&internals.facts);
+    raft.check_logs_durable(&internals.facts);
+    raft.check_databases(&internals.facts);
+    raft.check_term_starts(&internals.facts);
+    raft.check_replacements(&internals.facts);
+    raft.check_leaders_complete(&internals.facts);
+    raft.check_quorums(internals);
     let mut report = raft.report;
     report.checked(
         &[Rule::ElectionSafety, Rule::TermMonotone, Rule::CommitMonotone, Rule::CommitBeyondLog],
@@ -182,6 +183,7 @@ struct Raft<'a> {
 }
 
 impl Raft<'_> {
+    /// Reports a violation that involves these members. `text` is a whole sentence.
     fn violate(&mut self, rule: Rule, members: Vec<MemberIndex>, at: Time, text: String) {
         self.report.find(rule, Evidence::internal(members, at), text);
     }
@@ -196,7 +198,7 @@ impl Raft<'_> {
     }
 
     /// Checks election safety: a term has at most one leader, and all members agree on it.
-    fn elections(&mut self, states: &[RaftState]) {
+    fn check_one_leader_per_term(&mut self, states: &[RaftState]) {
         // By cluster and term: the leader's ID, and the member that first named it.
         let mut leaders = BTreeMap::new();
         for state in states {
@@ -221,7 +223,7 @@ impl Raft<'_> {
     }
 
     /// Checks that a member votes at most once per term, even across restarts.
-    fn votes(&mut self, internals: &Internals) {
+    fn check_one_vote_per_term(&mut self, internals: &Internals) {
         let mut votes = BTreeMap::new();
         for vote in &internals.votes {
             let ballot = (vote.cluster, vote.identity, vote.term);
@@ -239,7 +241,7 @@ impl Raft<'_> {
 
     /// Checks that a process's term and commit index never decrease, that it keeps its vote within
     /// a term, and that it commits nothing beyond its log.
-    fn monotonic_state(&mut self, states: &[RaftState]) {
+    fn check_monotonic_state(&mut self, states: &[RaftState]) {
         let mut last: BTreeMap<(MemberIndex, u32), &RaftState> = BTreeMap::new();
         for state in states {
             if let Some(before) = last.insert((state.member, state.incarnation), state) {
@@ -272,9 +274,9 @@ impl Raft<'_> {
         }
     }
 
-    /// Checks that all members apply the same entry at each index, and that terms never decrease
-    /// along the log.
-    fn log(&mut self, internals: &Internals) {
+    /// Checks that all members apply an entry of the same term at each index, and that terms never
+    /// decrease along the log.
+    fn check_applied_terms(&mut self, internals: &Internals) {
         // The first application of each entry, by cluster and index.
         let mut first: BTreeMap<(u64, u64), &Applied> = BTreeMap::new();
         for applied in &internals.applied {
@@ -319,7 +321,7 @@ impl Raft<'_> {
     }
 
     /// Checks that a process applies each entry once, in order.
-    fn applied_in_order(&mut self, applied: &[Applied]) {
+    fn check_applied_in_order(&mut self, applied: &[Applied]) {
         let mut last = BTreeMap::new();
         for applied in applied {
             let process = (applied.member, applied.incarnation, applied.cluster);
@@ -333,7 +335,7 @@ impl Raft<'_> {
 
     /// Checks that a promoted learner has at least one entry. etcd promotes a learner only when it
     /// is in sync with the leader.
-    fn promotions(&mut self, internals: &Internals) {
+    fn check_promotions(&mut self, internals: &Internals) {
         let mut learners: BTreeSet<(u64, u64)> = BTreeSet::new();
         for entry in &internals.committed {
             let Command::ConfChange { change: Some(change), .. } = &entry.command else { continue };
@@ -342,9 +344,13 @@ impl Raft<'_> {
                     learners.insert((entry.cluster, added.id));
                     continue;
                 }
-                MembershipChange::Promote(id) if learners.remove(&(entry.cluster, *id)) => *id,
+                MembershipChange::Promote(id) => *id,
                 _ => continue,
             };
+            let was_learner = learners.remove(&(entry.cluster, voter));
+            if !was_learner {
+                continue;
+            }
             self.report.count(&[Rule::PromotedUnready], 1);
             let mut held = internals.raft.iter().filter(|state| {
                 state.cluster == entry.cluster && state.at <= entry.at && state.identity == voter

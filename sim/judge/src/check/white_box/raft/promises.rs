@@ -8,7 +8,7 @@ use super::Raft;
 
 impl Raft<'_> {
     /// Checks that term and vote are on the voter's disk before the vote is sent.
-    pub(super) fn votes_durable(&mut self, votes: &[VoteSent]) {
+    pub(super) fn check_votes_durable(&mut self, votes: &[VoteSent]) {
         for vote in votes {
             let Some((term, voted)) = vote.durable else { continue };
             // A higher term on the disk also keeps the member from voting again in this term.
@@ -26,7 +26,7 @@ impl Raft<'_> {
 
     /// Checks that acknowledged entries are on the member's disk, and that a read index covers all
     /// earlier commits.
-    pub(super) fn promises(&mut self, facts: &[RaftFact]) {
+    pub(super) fn check_acks_and_read_indexes(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             match fact.event {
                 RaftEvent::Acknowledged { to, term, index, durable: Some(durable) }
@@ -51,7 +51,7 @@ impl Raft<'_> {
     }
 
     /// Checks that a member starts from a log that has every entry and vote that it had synced.
-    pub(super) fn logs_durable(&mut self, facts: &[RaftFact]) {
+    pub(super) fn check_logs_durable(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             let RaftEvent::Resumed {
                 last,
@@ -88,7 +88,7 @@ impl Raft<'_> {
 
     /// Checks that a member starts from a database that covers its log's snapshot, is not ahead of
     /// the log, and has everything that was synced.
-    pub(super) fn databases(&mut self, facts: &[RaftFact]) {
+    pub(super) fn check_databases(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             let RaftEvent::Found { snapshot, last, consistent, promised, damage } = &fact.event
             else {

@@ -23,7 +23,7 @@ struct Configured<'a> {
 impl<'a> Configured<'a> {
     /// Whether the voters that satisfy `counts` form a majority. If the configuration changed at
     /// `at`, a majority of the previous voters also suffices.
-    fn decides(&self, at: Time, counts: impl Fn(u64) -> bool) -> bool {
+    fn has_majority(&self, at: Time, counts: impl Fn(u64) -> bool) -> bool {
         let decides = |voters: &[u64]| {
             voters.iter().filter(|voter| counts(**voter)).count() >= majority(voters)
         };
@@ -56,6 +56,12 @@ struct Quorums<'a> {
 }
 
 impl<'a> Quorums<'a> {
+    /// The configuration of the fact's process. A process that has reported none has no voters, so
+    /// its elections and commits are findings.
+    fn in_force(&self, fact: &RaftFact) -> Configured<'a> {
+        self.configured.get(&(fact.member, fact.incarnation)).copied().unwrap_or_default()
+    }
+
     /// Switches a process to a new configuration. Returns the previous voters.
     fn enter(&mut self, fact: &RaftFact, voters: &'a [u64], learners: &'a [u64]) -> &'a [u64] {
         let process = self.configured.entry((fact.member, fact.incarnation)).or_default();
@@ -76,22 +82,21 @@ struct Reported<'a> {
 
 impl Raft<'_> {
     /// Checks elections, commits and configuration changes in order.
-    pub(super) fn quorums(&mut self, internals: &Internals) {
+    pub(super) fn check_quorums(&mut self, internals: &Internals) {
         let mut known = Quorums::default();
         for vote in &internals.votes {
             let ballot = (vote.cluster, vote.term, vote.candidate);
             known.votes.entry(ballot).or_default().push((vote.identity, vote.at));
         }
         for fact in &internals.facts {
-            let process = (fact.member, fact.incarnation);
             match &fact.event {
                 RaftEvent::Configured { index, voters, learners } => {
                     let own = Reported { index: *index, voters, learners, member: fact.member };
-                    self.configured(&mut known, fact, own);
+                    self.check_configured(&mut known, fact, own);
                 }
                 RaftEvent::Loaded { index, voters, learners } => {
                     let own = Reported { index: *index, voters, learners, member: fact.member };
-                    self.loaded(&mut known, fact, own);
+                    self.check_loaded(&mut known, fact, own);
                 }
                 RaftEvent::Acknowledged { to, term, index, .. } => {
                     let whose = (fact.cluster, *term, *to, fact.identity);
@@ -107,34 +112,11 @@ impl Raft<'_> {
                     self.blame(Rule::OneChange, fact.member, fact.at, text);
                 }
                 RaftEvent::Elected { term, .. } => {
-                    let configured = known.configured.get(&process).copied().unwrap_or_default();
                     let ballot = (fact.cluster, *term, fact.identity);
                     let votes = known.votes.get(&ballot).map_or(&[][..], |votes| votes);
-                    self.elected(configured, fact, *term, votes);
+                    self.check_elected(known.in_force(fact), fact, *term, votes);
                 }
-                RaftEvent::Committed { term, index, entry_term, durable } => {
-                    let configured = known.configured.get(&process).copied().unwrap_or_default();
-                    let counts = |voter: u64| {
-                        let whose = (fact.cluster, *term, fact.identity, voter);
-                        if voter == fact.identity {
-                            durable >= index
-                        } else {
-                            known.acknowledged.get(&whose).is_some_and(|far| far >= index)
-                        }
-                    };
-                    if !configured.decides(fact.at, counts) {
-                        self.report_commit_without_quorum(
-                            configured, fact, *term, *index, *durable, counts,
-                        );
-                    }
-                    if entry_term != term {
-                        let text = format!(
-                            "commits up to index {index} in term {term} by counting replicas, \
-                             although the entry at that index is of the older term {entry_term}"
-                        );
-                        self.blame(Rule::CommitOldTerm, fact.member, fact.at, text);
-                    }
-                }
+                RaftEvent::Committed { .. } => self.check_commit(&known, fact),
                 _ => {}
             }
         }
@@ -142,7 +124,12 @@ impl Raft<'_> {
 
     /// Checks that a new configuration's quorums overlap those of the previous configuration, and
     /// that all members agree on it.
-    fn configured<'a>(&mut self, known: &mut Quorums<'a>, fact: &RaftFact, own: Reported<'a>) {
+    fn check_configured<'a>(
+        &mut self,
+        known: &mut Quorums<'a>,
+        fact: &RaftFact,
+        own: Reported<'a>,
+    ) {
         let Reported { index, voters, learners, .. } = own;
         let before = known.enter(fact, voters, learners);
         let union = before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
@@ -164,7 +151,7 @@ impl Raft<'_> {
 
     /// Checks that a loaded database has the configuration of the last change up to its index. That
     /// may be several changes ahead of the member's previous configuration.
-    fn loaded<'a>(&mut self, known: &mut Quorums<'a>, fact: &RaftFact, own: Reported<'a>) {
+    fn check_loaded<'a>(&mut self, known: &mut Quorums<'a>, fact: &RaftFact, own: Reported<'a>) {
         known.enter(fact, own.voters, own.learners);
         let before = (fact.cluster, 0)..=(fact.cluster, own.index);
         if let Some((_, agreed)) = known.agreed.range(before).next_back() {
@@ -191,7 +178,7 @@ impl Raft<'_> {
     }
 
     /// Checks that a new leader is a voter, and that a majority of the voters voted for it.
-    fn elected(
+    fn check_elected(
         &mut self,
         configured: Configured<'_>,
         fact: &RaftFact,
@@ -199,7 +186,9 @@ impl Raft<'_> {
         votes: &[(u64, Time)],
     ) {
         let at = fact.at;
-        if !configured.decides(at, |voter| voter == fact.identity || has_voted(votes, voter, at)) {
+        if !configured
+            .has_majority(at, |voter| voter == fact.identity || has_voted(votes, voter, at))
+        {
             let granted: Vec<_> =
                 votes.iter().filter_map(|&(voter, sent)| (sent <= at).then_some(voter)).collect();
             let text = format!(
@@ -221,25 +210,38 @@ impl Raft<'_> {
         }
     }
 
-    fn report_commit_without_quorum(
-        &mut self,
-        configured: Configured<'_>,
-        fact: &RaftFact,
-        term: u64,
-        index: u64,
-        durable: u64,
-        counts: impl Fn(u64) -> bool,
-    ) {
-        let held: Vec<_> =
-            configured.voters.iter().copied().filter(|voter| counts(*voter)).collect();
-        let text = format!(
-            "commits up to index {index} in term {term}, but among the voters {} only {} have \
-             that entry on disk. The leader has synced up to index {durable}; learners are {}",
-            identities(configured.voters),
-            identities(&held),
-            identities(configured.learners)
-        );
-        self.blame(Rule::CommitQuorum, fact.member, fact.at, text);
+    /// If `fact` is a commit, checks that a majority of the voters have the entry on disk, and that
+    /// the entry is of the leader's own term.
+    fn check_commit(&mut self, known: &Quorums<'_>, fact: &RaftFact) {
+        let RaftEvent::Committed { term, index, entry_term, durable } = fact.event else { return };
+        let configured = known.in_force(fact);
+        let has_entry = |voter: u64| {
+            let whose = (fact.cluster, term, fact.identity, voter);
+            if voter == fact.identity {
+                durable >= index
+            } else {
+                known.acknowledged.get(&whose).is_some_and(|furthest| *furthest >= index)
+            }
+        };
+        if !configured.has_majority(fact.at, has_entry) {
+            let held: Vec<_> =
+                configured.voters.iter().copied().filter(|voter| has_entry(*voter)).collect();
+            let text = format!(
+                "commits up to index {index} in term {term}, but among the voters {} only {} have \
+                 that entry on disk. The leader has synced up to index {durable}; learners are {}",
+                identities(configured.voters),
+                identities(&held),
+                identities(configured.learners)
+            );
+            self.blame(Rule::CommitQuorum, fact.member, fact.at, text);
+        }
+        if entry_term != term {
+            let text = format!(
+                "commits up to index {index} in term {term} by counting replicas, although the \
+                 entry at that index is of the older term {entry_term}"
+            );
+            self.blame(Rule::CommitOldTerm, fact.member, fact.at, text);
+        }
     }
 }
 

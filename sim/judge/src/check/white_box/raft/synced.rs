@@ -26,7 +26,8 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     /// Returns `None` if the hosts for which `counts` holds are a quorum for the entry at `index`,
-    /// and otherwise a text such as `only 1 of 3 voters`.
+    /// and otherwise a text such as `only 1 of 3 voters`. It also returns `None` if the log names
+    /// no voters before the entry, or if a configuration that may decide has a single voter.
     ///
     /// A membership change takes effect when it is applied. So the quorum may be of the voters
     /// after the last change before the entry, or of the voters before that change. A quorum of
@@ -55,8 +56,8 @@ impl Cluster<'_> {
 
 impl Raft<'_> {
     /// Checks the WALs of each cluster whose log is complete.
-    pub(super) fn synced(&mut self, internals: &Internals) {
-        self.hard_states(&internals.syncs);
+    pub(super) fn check_wals(&mut self, internals: &Internals) {
+        self.check_hard_states(&internals.syncs);
         let logs = logs(self.history, internals, &mut self.report);
         for log in internals.committed.chunk_by(|one, next| one.cluster == next.cluster) {
             let id = log[0].cluster;
@@ -69,16 +70,18 @@ impl Raft<'_> {
             voters.dedup_by(|(_, next), (_, last)| next == last);
             let cluster = Cluster { log, voters, syncs, hosts };
             for leader in states.filter(|state| state.role == RaftRole::Leader) {
-                self.votes_synced(&cluster, leader);
+                self.check_votes_synced(&cluster, leader);
                 self.check_complete_log(&cluster, leader);
             }
-            self.entries_synced(&cluster);
+            self.check_entries_synced(&cluster);
         }
     }
 
     /// Checks that a member's term never decreases, and that it keeps its vote for the whole term.
-    /// Its commit index need not be durable, so a restart may lower it.
-    fn hard_states(&mut self, syncs: &[WalSync]) {
+    /// Within one process, the commit index must not fall and committed entries must not be
+    /// replaced. A restart may lower the commit index, which need not be durable. No commit index
+    /// may lie beyond the end of every log.
+    fn check_hard_states(&mut self, syncs: &[WalSync]) {
         let Facts { faults, processes, .. } = self.history.facts();
         let mut last = BTreeMap::new();
         // A member may have got its last entries in a snapshot, but some WAL has had each of them.
@@ -130,7 +133,7 @@ impl Raft<'_> {
     }
 
     /// Checks that a quorum had synced its votes for a leader before that leader took over.
-    fn votes_synced(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
+    fn check_votes_synced(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
         let &RaftState { at, member, term, identity, .. } = leader;
         let has_voted = |host| {
             let mut before = cluster.syncs.iter().take_while(|sync| sync.at <= at);
@@ -176,7 +179,7 @@ impl Raft<'_> {
 
     /// Checks that a quorum had synced each entry before a WAL recorded it as committed, and before
     /// its put was acknowledged.
-    fn entries_synced(&mut self, cluster: &Cluster<'_>) {
+    fn check_entries_synced(&mut self, cluster: &Cluster<'_>) {
         let Cluster { log, syncs, .. } = cluster;
         // For each member, the syncs that took its log further than it had ever been.
         let mut advances = BTreeMap::<_, Vec<&WalSync>>::new();

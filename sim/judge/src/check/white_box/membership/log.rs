@@ -24,6 +24,7 @@ struct Attributes {
 pub struct Members {
     members: BTreeMap<u64, Attributes>,
     removed: BTreeSet<u64>,
+    /// See `Context::founder_urls`.
     founder_urls: Vec<String>,
 }
 
@@ -63,8 +64,8 @@ pub struct Log {
     is_inferred: bool,
 }
 
-/// The inputs, besides the list, that decide whether a change takes effect.
-pub struct Rules<'a> {
+/// What a replay needs to know besides the entries.
+pub struct Context<'a> {
     /// `--max-learners`.
     pub max_learners: usize,
     /// Indexes of changes that members report as effective. Trusted where the model cannot decide.
@@ -79,8 +80,8 @@ pub struct Rules<'a> {
 
 impl Log {
     /// Replays a log. `Err` describes a gap or an entry that the model does not understand.
-    pub(crate) fn replay(entries: &[&Committed], rules: &Rules<'_>) -> Result<Log, String> {
-        let is_inferred = rules.is_inferred;
+    pub(crate) fn replay(entries: &[&Committed], context: &Context<'_>) -> Result<Log, String> {
+        let is_inferred = context.is_inferred;
         let first = Configuration {
             index: 0,
             at: Time::ZERO,
@@ -90,7 +91,7 @@ impl Log {
         };
         let mut log = Log { states: vec![first], entries: BTreeMap::new(), last: 0, is_inferred };
         let mut members =
-            Members { founder_urls: rules.founder_urls.to_vec(), ..Members::default() };
+            Members { founder_urls: context.founder_urls.to_vec(), ..Members::default() };
         for (entry, due) in entries.iter().zip(1..) {
             if entry.index != due {
                 return Err("its log is incomplete".to_owned());
@@ -101,7 +102,7 @@ impl Log {
             }
             let change = match &entry.command {
                 Command::ConfChange { change: Some(change), .. } => {
-                    members.configure(entry.index, change, rules)
+                    members.configure(entry.index, change, context)
                 }
                 Command::ConfChange { what, change: None } => {
                     return Err(format!("entry {} cannot be replayed: `{what}`", entry.index));
@@ -114,7 +115,7 @@ impl Log {
             if change.is_some() {
                 let Committed { index, at, .. } = **entry;
                 let applied_by =
-                    if is_inferred { first_confirmation(entry, rules.statuses) } else { at };
+                    if is_inferred { first_confirmation(entry, context.statuses) } else { at };
                 log.states.push(Configuration {
                     index,
                     at,
@@ -138,7 +139,8 @@ impl Log {
         self.entries.get(&op).copied()
     }
 
-    /// The states in effect at any time between `from` and `to`.
+    /// The states that may have been in effect at any time between `from` and `to`. There is at
+    /// least one.
     pub fn between(&self, from: Time, to: Time) -> &[Configuration] {
         let known =
             self.states.partition_point(|state| state.index == 0 || state.applied_by < from);
@@ -167,7 +169,7 @@ impl Members {
         &mut self,
         index: u64,
         change: &MembershipChange,
-        rules: &Rules<'_>,
+        context: &Context<'_>,
     ) -> Option<Change> {
         let id = match change {
             MembershipChange::Add(entry) => entry.id,
@@ -181,10 +183,10 @@ impl Members {
         }
         match change {
             MembershipChange::Add(entry) => {
-                let is_full = entry.is_learner && self.learners().len() >= rules.max_learners;
+                let is_full = entry.is_learner && self.learners().len() >= context.max_learners;
                 if self.members.contains_key(&id)
                     || is_full
-                    || !self.are_free(index, id, &entry.peer_urls, rules)
+                    || !self.are_free(index, id, &entry.peer_urls, context)
                 {
                     return None;
                 }
@@ -212,7 +214,7 @@ impl Members {
                 Some(Change::Remove(id))
             }
             MembershipChange::Update { peer_urls, .. } => {
-                if !self.are_free(index, id, peer_urls, rules) {
+                if !self.are_free(index, id, peer_urls, context) {
                     return None;
                 }
                 self.members.get_mut(&id)?.peer_urls = Some(peer_urls.clone());
@@ -221,13 +223,14 @@ impl Members {
         }
     }
 
-    /// Whether no other member uses one of these URLs. Trusts `rules` if some URLs are unknown.
-    fn are_free(&self, index: u64, id: u64, urls: &[String], rules: &Rules<'_>) -> bool {
+    /// Whether no other member uses one of these URLs. Trusts `context` if some URLs are unknown.
+    fn are_free(&self, index: u64, id: u64, urls: &[String], context: &Context<'_>) -> bool {
         let mut others = self.members.iter().filter(|(other, _)| **other != id);
         let is_known = others.clone().all(|(_, known)| known.peer_urls.is_some());
         let is_taken =
             |known: &Attributes| known.peer_urls.iter().flatten().any(|url| urls.contains(url));
-        !others.any(|(_, known)| is_taken(known)) && (is_known || rules.configured.contains(&index))
+        !others.any(|(_, known)| is_taken(known))
+            && (is_known || context.configured.contains(&index))
     }
 
     /// Whether a member may have one of these peer URLs.
@@ -237,6 +240,7 @@ impl Members {
         })
     }
 
+    /// Records a member's name and client URLs. Returns `None` if it is not a member.
     fn publish(&mut self, member: u64, name: &str, client_urls: &[String]) -> Option<Change> {
         let known = self.members.get_mut(&member)?;
         known.name = Some(name.to_owned());
@@ -246,17 +250,12 @@ impl Members {
 
     /// Voter ids, in ascending order.
     pub fn voters(&self) -> Vec<u64> {
-        self.ids_in_role(false)
+        self.members.iter().filter(|(_, it)| !it.is_learner).map(|(id, _)| *id).collect()
     }
 
     /// Learner ids, in ascending order.
     pub fn learners(&self) -> Vec<u64> {
-        self.ids_in_role(true)
-    }
-
-    fn ids_in_role(&self, is_learner: bool) -> Vec<u64> {
-        let which = self.members.iter().filter(|(_, known)| known.is_learner == is_learner);
-        which.map(|(id, _)| *id).collect()
+        self.members.iter().filter(|(_, it)| it.is_learner).map(|(id, _)| *id).collect()
     }
 
     /// Whether a reply lists exactly these members, as far as they are known.

@@ -26,7 +26,7 @@ use detsim_spec::describe::{self, identities};
 use detsim_spec::errors::error_of;
 
 pub(super) use self::log::Log;
-use self::log::{Change, Configuration, Rules};
+use self::log::{Change, Configuration, Context};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_unattributed;
@@ -60,46 +60,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         check_not_ignored(history, internals, &logs, &mut report);
     }
     let acknowledged = Vec::from_iter(history.operations.iter().filter_map(applied_change));
-    let mut judged = 0;
-    for operation in &history.operations {
-        // An error has no cluster ID, so it can be checked only in a run with one log.
-        if let Some(text) = error_of(operation)
-            && logs.len() == 1
-            && let Some(log) = logs.values().next()
-        {
-            let of =
-                |member| local_states(history, internals, log, &acknowledged, operation, member);
-            // A member forwards a promotion to the leader, which may lag behind that member after a
-            // fault.
-            let states = || match (&operation.call, internals.leader_by(operation.completed)) {
-                (Call::MemberPromote { .. }, Some(leader))
-                    if history.facts().disturbances().any(|at| at <= operation.completed) =>
-                {
-                    max_by_key(of(operation.member), of(leader), |states| states.len())
-                }
-                _ => of(operation.member),
-            };
-            refusals::check(history, internals, operation, text, states, &mut report);
-        }
-        let Some(reply) = operation.reply() else { continue };
-        let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
-        let local =
-            || local_states(history, internals, log, &acknowledged, operation, operation.member);
-        if let Body::Status { is_learner, .. } = reply.body {
-            check_role(operation, reply.header.member_id, is_learner, local(), &mut report);
-        }
-        let Body::Members { added, members } = &reply.body else { continue };
-        judged += 1;
-        let states: Vec<&Configuration> = match operation.call {
-            Call::MemberList { linearizable: true } => {
-                log.between(operation.invoked, operation.completed).iter().collect()
-            }
-            Call::MemberList { linearizable: false } => local().iter().collect(),
-            _ => after_its_change(history, internals, log, operation),
-        };
-        check_list(&states, operation, *added, members, &mut report);
-    }
-    report.checked(&[Rule::WrongList], judged, "member lists checked against the log");
+    Responses { history, internals, acknowledged }.check(&logs, &mut report);
     report.finish()
 }
 
@@ -136,9 +97,9 @@ pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report
         let &Internals { is_inferred, ref statuses, .. } = internals;
         let restored = entries[0].generation.checked_sub(1).and_then(|it| history.restored.get(it));
         let founder_urls = restored.map_or(&[][..], |it| &it.peer_urls);
-        let rules =
-            Rules { max_learners, configured: &configured, is_inferred, statuses, founder_urls };
-        match Log::replay(&entries, &rules) {
+        let context =
+            Context { max_learners, configured: &configured, is_inferred, statuses, founder_urls };
+        match Log::replay(&entries, &context) {
             Ok(log) => {
                 logs.insert(cluster, log);
             }
@@ -206,7 +167,7 @@ fn check_configurations(
 /// Checks that a member that applies an effective change updates its configuration.
 fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut Report) {
     // Each configuration that a process has adopted, by cluster, member, incarnation and index.
-    let carried: BTreeSet<(u64, MemberIndex, u32, u64)> = internals
+    let adopted: BTreeSet<(u64, MemberIndex, u32, u64)> = internals
         .facts
         .iter()
         .filter_map(|fact| match &fact.event {
@@ -223,12 +184,12 @@ fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, repo
         .collect();
     // For some processes only applied entries are recorded, not configurations.
     let reported: BTreeSet<(MemberIndex, u32)> =
-        carried.iter().map(|(_, member, incarnation, _)| (*member, *incarnation)).collect();
+        adopted.iter().map(|(_, member, incarnation, _)| (*member, *incarnation)).collect();
     for applied in &internals.applied {
         let Applied { cluster, member, incarnation, index, at, .. } = *applied;
         if !due.contains(&(cluster, index))
             || !reported.contains(&(member, incarnation))
-            || carried.contains(&(cluster, member, incarnation, index))
+            || adopted.contains(&(cluster, member, incarnation, index))
         {
             continue;
         }
@@ -252,33 +213,113 @@ fn applied_change(operation: &Operation) -> Option<(&Operation, Change)> {
     }
 }
 
-/// The member lists that a member can have had during an operation. This excludes states from
-/// before an index that its process had reported, or from before a change that it had acknowledged.
-fn local_states<'a>(
-    history: &History,
-    internals: &Internals,
-    log: &'a Log,
-    acknowledged: &[(&Operation, Change)],
-    operation: &Operation,
-    member: MemberIndex,
-) -> &'a [Configuration] {
-    let started =
-        history.process_at(member, operation.completed).map_or(Time::ZERO, |it| it.started);
-    let before =
-        &internals.statuses[..internals.statuses.partition_point(|it| it.at <= operation.invoked)];
-    let reported = before.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
-    let applied =
-        &internals.applied[..internals.applied.partition_point(|it| it.at < operation.invoked)];
-    let applied = applied.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
-    let reached = reported.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
-    let own = acknowledged
-        .iter()
-        .filter(|(it, _)| it.member == member && started <= it.invoked && it.precedes(operation));
-    let made =
-        own.filter_map(|(_, change)| log.changes().find(|it| it.change.as_ref() == Some(change)));
-    let reached = made.map(|it| it.index).fold(reached, u64::max);
-    let states = log.between(Time::ZERO, operation.completed);
-    &states[states.partition_point(|it| it.index <= reached) - 1..]
+/// The inputs for checking the responses that say something about the members.
+struct Responses<'a> {
+    history: &'a History,
+    internals: &'a Internals,
+    /// The results of `applied_change` for all operations.
+    acknowledged: Vec<(&'a Operation, Change)>,
+}
+
+impl<'a> Responses<'a> {
+    /// Checks each error, role and member list against the log of its cluster.
+    fn check(&self, logs: &'a Logs, report: &mut Report) {
+        let mut judged = 0;
+        for operation in &self.history.operations {
+            // An error has no cluster ID, so it can be checked only in a run with one log.
+            if let Some(text) = error_of(operation)
+                && logs.len() == 1
+                && let Some(log) = logs.values().next()
+            {
+                let states = || self.refusing_states(log, operation);
+                refusals::check(self.history, self.internals, operation, text, states, report);
+            }
+            let Some(reply) = operation.reply() else { continue };
+            let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
+            let local = || self.local_states(log, operation, operation.member);
+            if let Body::Status { is_learner, .. } = reply.body {
+                check_role(operation, reply.header.member_id, is_learner, local(), report);
+            }
+            let Body::Members { added, members } = &reply.body else { continue };
+            judged += 1;
+            let states: Vec<&Configuration> = match operation.call {
+                Call::MemberList { linearizable: true } => {
+                    log.between(operation.invoked, operation.completed).iter().collect()
+                }
+                Call::MemberList { linearizable: false } => local().iter().collect(),
+                _ => self.after_its_change(log, operation),
+            };
+            check_list(&states, operation, *added, members, report);
+        }
+        report.checked(&[Rule::WrongList], judged, "member lists checked against the log");
+    }
+
+    /// The member lists that may have caused an operation's error. A member forwards a promotion to
+    /// the leader, which may lag behind that member after a fault.
+    fn refusing_states(&self, log: &'a Log, operation: &Operation) -> &'a [Configuration] {
+        let own = self.local_states(log, operation, operation.member);
+        match (&operation.call, self.internals.leader_by(operation.completed)) {
+            (Call::MemberPromote { .. }, Some(leader))
+                if self.history.facts().disturbances().any(|at| at <= operation.completed) =>
+            {
+                // Both lists end with the same state, so the longer one includes the other.
+                max_by_key(own, self.local_states(log, operation, leader), |states| states.len())
+            }
+            _ => own,
+        }
+    }
+
+    /// The member lists that a member can have had during an operation. This excludes states from
+    /// before an index that its process had reported, or from before a change that it had
+    /// acknowledged.
+    fn local_states(
+        &self,
+        log: &'a Log,
+        operation: &Operation,
+        member: MemberIndex,
+    ) -> &'a [Configuration] {
+        let Internals { statuses, applied, .. } = self.internals;
+        let started = self
+            .history
+            .process_at(member, operation.completed)
+            .map_or(Time::ZERO, |it| it.started);
+        let before = &statuses[..statuses.partition_point(|it| it.at <= operation.invoked)];
+        let reported = before.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
+        let applied = &applied[..applied.partition_point(|it| it.at < operation.invoked)];
+        let applied = applied.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
+        let reached = reported.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
+        let own = self.acknowledged.iter().filter(|(it, _)| {
+            it.member == member && started <= it.invoked && it.precedes(operation)
+        });
+        let made = own
+            .filter_map(|(_, change)| log.changes().find(|it| it.change.as_ref() == Some(change)));
+        let reached = made.map(|it| it.index).fold(reached, u64::max);
+        let states = log.between(Time::ZERO, operation.completed);
+        &states[states.partition_point(|it| it.index <= reached) - 1..]
+    }
+
+    /// The states that the reply to a membership change may show. Some changes have no log entry
+    /// linked to their operation, and are matched by their effect. These are promotions that were
+    /// forwarded to the leader, and any change if the log is inferred or the caller is an
+    /// application.
+    fn after_its_change(&self, log: &'a Log, operation: &Operation) -> Vec<&'a Configuration> {
+        if let Some(index) = log.entry(operation.id) {
+            let state = log.after(index);
+            return if state.index == index { vec![state] } else { Vec::new() };
+        }
+        let is_unlinked = is_unattributed(self.history, self.internals, operation);
+        let has_same_effect = |state: &&Configuration| match (&operation.call, &state.change) {
+            (Call::MemberPromote { id }, Some(Change::Promote(promoted))) => promoted == id,
+            (Call::MemberAdd { .. }, Some(Change::Add(_))) => is_unlinked,
+            (Call::MemberRemove { id }, Some(Change::Remove(changed)))
+            | (Call::MemberUpdate { id, .. }, Some(Change::Update(changed))) => {
+                is_unlinked && changed == id
+            }
+            _ => false,
+        };
+        let reached = log.between(operation.invoked, operation.completed).iter();
+        reached.filter(|state| state.at >= operation.invoked).filter(has_same_effect).collect()
+    }
 }
 
 /// Checks that a member knows whether it is a learner.
@@ -330,31 +371,4 @@ fn check_list(
     };
     let fact = format!("returned the members {}; {by_the_log}", log::describe_entries(members));
     report.blame(Rule::WrongList, operation, fact);
-}
-
-/// The states that the reply to a membership change may show. Some changes have no log entry linked
-/// to their operation, and are matched by their effect. These are promotions that were forwarded to
-/// the leader, and any change if the log is inferred or the caller is an application.
-fn after_its_change<'a>(
-    history: &History,
-    internals: &Internals,
-    log: &'a Log,
-    operation: &Operation,
-) -> Vec<&'a Configuration> {
-    if let Some(index) = log.entry(operation.id) {
-        let state = log.after(index);
-        return if state.index == index { vec![state] } else { Vec::new() };
-    }
-    let is_unlinked = is_unattributed(history, internals, operation);
-    let has_same_effect = |state: &&Configuration| match (&operation.call, &state.change) {
-        (Call::MemberPromote { id }, Some(Change::Promote(promoted))) => promoted == id,
-        (Call::MemberAdd { .. }, Some(Change::Add(_))) => is_unlinked,
-        (Call::MemberRemove { id }, Some(Change::Remove(changed)))
-        | (Call::MemberUpdate { id, .. }, Some(Change::Update(changed))) => {
-            is_unlinked && changed == id
-        }
-        _ => false,
-    };
-    let reached = log.between(operation.invoked, operation.completed).iter();
-    reached.filter(|state| state.at >= operation.invoked).filter(has_same_effect).collect()
 }

@@ -17,8 +17,9 @@ pub(super) fn check<'a>(
     states: impl Fn() -> &'a [Configuration],
     report: &mut Report,
 ) {
-    // Any list shows whether the error is about members at all.
-    if holds(history, internals, operation, text, &Members::default()).is_none() {
+    let holds_for = |members: &Members| holds(history, internals, operation, text, members);
+    // Whether `holds` knows an error does not depend on the list, so an empty list can tell.
+    if holds_for(&Members::default()).is_none() {
         return;
     }
     report.count(&[Rule::FalseError], 1);
@@ -32,17 +33,17 @@ pub(super) fn check<'a>(
             && operation.invoked <= configuration.at
             && is_alone()
     };
-    if let Some(states @ [.., last]) = states().split(is_own).next()
-        && states
-            .iter()
-            .all(|it| holds(history, internals, operation, text, &it.members) == Some(false))
-    {
+    let before_own = states().split(is_own).next().unwrap_or_default();
+    let Some(last) = before_own.last() else { return };
+    if before_own.iter().all(|it| holds_for(&it.members) == Some(false)) {
         let fact = format!("failed with {text:?}, but the log implies {}", last.members.describe());
         report.blame(Rule::FalseError, operation, fact);
     }
 }
 
-/// Whether an error is true for this member list; `None` if the error is not about members.
+/// Whether an error is true for this member list; `None` if the error is not about members, or
+/// is about the role of a member whose ID is not recorded. etcd gives several of these errors the
+/// same gRPC code, so only their texts tell them apart.
 fn holds(
     history: &History,
     internals: &Internals,

@@ -26,6 +26,12 @@ pub const CORRUPT: &str = "etcdserver: corrupt cluster";
 pub const LEARNER: &str = "etcdserver: rpc not supported for learner";
 /// The error of a follower that is asked to transfer the leadership.
 pub const NOT_LEADER: &str = "etcdserver: not leader";
+/// The error of the call `Leader` for an election without contenders.
+pub const ELECTION_NO_LEADER: &str = "election: no leader";
+/// The error of the `Election` service if the caller's key is gone.
+pub const ELECTION_NOT_LEADER: &str = "election: not leader";
+/// The error of the `Lock` service if the caller's key is gone.
+pub const SESSION_EXPIRED: &str = "mutex: session is expired";
 /// The error for a request without a token while authentication is enabled.
 pub const NO_USER: &str = "etcdserver: user name is empty";
 /// The error for a login while authentication is not enabled.
@@ -229,11 +235,11 @@ fn refusal_applies(call: &Call, refusal: Refusal) -> bool {
 fn service_error_applies(call: &Call, text: &str) -> bool {
     let Call::Concurrency(call) = call else { return false };
     match **call {
-        ConcurrencyCall::Leader { .. } => text == "election: no leader",
+        ConcurrencyCall::Leader { .. } => text == ELECTION_NO_LEADER,
         ConcurrencyCall::Campaign { .. } | ConcurrencyCall::Proclaim { .. } => {
-            text == "election: not leader"
+            text == ELECTION_NOT_LEADER
         }
-        ConcurrencyCall::Lock(_) => text == "mutex: session is expired",
+        ConcurrencyCall::Lock(_) => text == SESSION_EXPIRED,
         _ => false,
     }
 }

@@ -9,7 +9,8 @@ use detsim_record::{
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::errors::{
-    CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
+    CORRUPT, ELECTION_NO_LEADER, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error,
+    login_of, may_lack_token,
 };
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{INVALID_TOKEN, NO_SPACE};
@@ -52,7 +53,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
             minor.is_some_and(|it| it < since),
             "only releases before 3.{since} return that error"
         );
-    } else if text == "election: no leader" {
+    } else if text == ELECTION_NO_LEADER {
         return waits::check_no_leader(known, operation, operation.completed);
     } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
         return members::endangers_quorum(known, operation);

@@ -10,7 +10,9 @@ use detsim_record::{
     Alarm, Blob, Body, Call, Command, Committed, ConcurrencyCall, DowngradeAction, KeyValue,
     MemberIndex, Operation, Outcome, Release, Reply, Rule,
 };
-use detsim_spec::errors::{CORRUPT, bare};
+use detsim_spec::errors::{
+    CORRUPT, ELECTION_NO_LEADER, ELECTION_NOT_LEADER, SESSION_EXPIRED, bare,
+};
 use detsim_spec::model::{Model, Refusal};
 
 use crate::check::report::Report;
@@ -45,6 +47,7 @@ struct Claim<'a> {
     holds: Box<dyn Fn(&State<'_>) -> bool + 'a>,
 }
 
+/// Makes a claim. It is always `Some`, which is what the match arms of `Claims` must return.
 fn claim<'a>(rule: Rule, from: u64, holds: impl Fn(&State<'_>) -> bool + 'a) -> Option<Claim<'a>> {
     Some(Claim { rule, from, holds: Box::new(holds) })
 }
@@ -156,7 +159,7 @@ impl<'a> Claims<'a> {
         let from = self.log.committed(operation.invoked);
         let Some(contender) = call.contender() else {
             return match text {
-                "election: no leader" => claim(rule, from, |it| it.owner(call.name()).is_none()),
+                ELECTION_NO_LEADER => claim(rule, from, |it| it.owner(call.name()).is_none()),
                 _ => None,
             };
         };
@@ -164,14 +167,14 @@ impl<'a> Claims<'a> {
             _ if text == Refusal::LeaseNotFound.text() => {
                 claim(rule, from, |it| it.model.lease(contender.lease).is_none())
             }
-            &ConcurrencyCall::Proclaim { create_revision, .. }
-                if text == "election: not leader" =>
-            {
-                claim(rule, from, move |it| it.created(contender.key()) != Some(create_revision))
+            &ConcurrencyCall::Proclaim { create_revision, .. } if text == ELECTION_NOT_LEADER => {
+                claim(rule, from, move |it| {
+                    it.create_revision(contender.key()) != Some(create_revision)
+                })
             }
             // The call itself created the contender's key, so only a later deletion of that key
             // explains the error.
-            _ if ["election: not leader", "mutex: session is expired"].contains(&text) => {
+            _ if [ELECTION_NOT_LEADER, SESSION_EXPIRED].contains(&text) => {
                 let since = self.log.effect(from).revision + 1;
                 claim(rule, self.log.written(operation.completed), move |state| {
                     state
@@ -185,6 +188,7 @@ impl<'a> Claims<'a> {
         }
     }
 
+    /// What a successful response says about the state.
     fn of_reply(&self, operation: &'a Operation, reply: &'a Reply) -> Option<Claim<'a>> {
         // A local response shows at least what its member had applied. A linearizable one shows at
         // least what was committed.
@@ -296,7 +300,8 @@ impl State<'_> {
         self.replay.alarms.iter().any(|it| it.alarm == alarm)
     }
 
-    fn created(&self, key: Blob) -> Option<i64> {
+    /// The create revision of a key, if the key exists.
+    fn create_revision(&self, key: Blob) -> Option<i64> {
         Some(self.model.get_at(&key, self.model.revision())?.create_revision)
     }
 
@@ -308,7 +313,8 @@ impl State<'_> {
         }
     }
 
-    /// Whether the keys agree with a response of the `Lock` or the `Election` service.
+    /// Whether the keys agree with a response of the `Lock` or the `Election` service. `is_etcd`
+    /// is false only if the response is known to come from detcd.
     fn agrees_with(&self, call: &ConcurrencyCall, body: &Body, is_etcd: bool) -> bool {
         match (call, body) {
             // In etcd, a campaign does not notice if its own key is deleted while it waits.
@@ -323,9 +329,11 @@ impl State<'_> {
                 })
             }
             (_, Body::Leader(kv)) => self.owner(call.name()).as_ref() == Some(kv),
-            (ConcurrencyCall::Unlock(contender), _) => self.created(contender.key()).is_none(),
+            (ConcurrencyCall::Unlock(contender), _) => {
+                self.create_revision(contender.key()).is_none()
+            }
             (ConcurrencyCall::Resign { contender, create_revision }, _) => {
-                self.created(contender.key()) != Some(*create_revision)
+                self.create_revision(contender.key()) != Some(*create_revision)
             }
             _ => true,
         }

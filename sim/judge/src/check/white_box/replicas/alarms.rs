@@ -15,7 +15,7 @@ pub(super) fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&
 }
 
 /// Reports each CORRUPT alarm that a member raised by itself, unless members `may_differ`.
-pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Report) {
+pub(super) fn check_corrupt(internals: &Internals, may_differ: bool, report: &mut Report) {
     let why = if internals.is_inferred {
         "no fault has damaged a member's files"
     } else {

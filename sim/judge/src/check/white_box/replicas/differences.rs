@@ -34,19 +34,18 @@ pub(super) struct Difference {
 pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> Option<Difference> {
     // A process may raise a TTL to its own minimum, so accept the sample's TTL where that explains
     // it.
-    let as_known = |id: i64, granted_s: i64| match sample
-        .leases
-        .binary_search_by_key(&id, |(id, _)| *id)
-        .map(|at| sample.leases[at])
-    {
-        Ok((_, ttl_s)) if may_have_ttl(history, granted_s, ttl_s) => (id, ttl_s),
-        _ => (id, granted_s),
+    let as_known = |id: i64, granted_s: i64| {
+        let position = sample.leases.binary_search_by_key(&id, |(id, _)| *id);
+        match position.map(|at| sample.leases[at]) {
+            Ok((_, ttl_s)) if may_have_ttl(history, granted_s, ttl_s) => (id, ttl_s),
+            _ => (id, granted_s),
+        }
     };
     let leases: Vec<_> = model.leases().map(|(id, lease)| as_known(id, lease.ttl_s)).collect();
     let number = |name: &str, found: i64, expected: i64| {
         (found != expected).then(|| format!("its {name}: {found} instead of {expected}"))
     };
-    let keys = || first_differing_row(sample.keys.iter(), model.live(), |kv| &kv.key);
+    let keys = first_differing_row(sample.keys.iter(), model.live(), |kv| &kv.key);
     let rest = number("revision", sample.revision, model.revision())
         .or_else(|| number("compact revision", sample.compact_revision, model.compact_revision()))
         .or_else(|| {
@@ -54,7 +53,7 @@ pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> O
             Some(describe_part("leases", row, |(id, ttl_s)| format!("lease {id} of {ttl_s} s")))
         });
     let is_one_bit = rest.is_none() && flipped_bits(sample, model) == Some(1);
-    let what = keys().map(|row| describe_part("keys", row, describe::key_value)).or(rest)?;
+    let what = keys.map(|row| describe_part("keys", row, describe::key_value)).or(rest)?;
     let Sample { at, cluster, member, index, .. } = *sample;
     Some(Difference { cluster, member, index, at, what, is_one_bit })
 }
@@ -74,8 +73,12 @@ fn flipped_bits(sample: &Sample, model: &Model) -> Option<u32> {
     sample.keys.iter().zip(model.live()).map(bits).sum()
 }
 
-/// A differing row, as found and as expected; `None` where a list lacks it.
-type Row<'a, T> = (Option<&'a T>, Option<&'a T>);
+/// A row in which the list that was found differs from the expected list.
+enum Row<'a, T> {
+    Extra(&'a T),
+    Missing(&'a T),
+    Changed { found: &'a T, expected: &'a T },
+}
 
 /// The first differing row of two lists sorted by `key`.
 fn first_differing_row<'a, T: PartialEq, K: Ord + 'a>(
@@ -85,27 +88,24 @@ fn first_differing_row<'a, T: PartialEq, K: Ord + 'a>(
 ) -> Option<Row<'a, T>> {
     loop {
         match (found.next(), expected.next()) {
-            (None, None) => return None,
             (Some(one), Some(other)) => match key(one).cmp(key(other)) {
                 _ if one == other => {}
-                Ordering::Less => return Some((Some(one), None)),
-                Ordering::Equal => return Some((Some(one), Some(other))),
-                Ordering::Greater => return Some((None, Some(other))),
+                Ordering::Less => return Some(Row::Extra(one)),
+                Ordering::Equal => return Some(Row::Changed { found: one, expected: other }),
+                Ordering::Greater => return Some(Row::Missing(other)),
             },
-            row => return Some(row),
+            (one, other) => return one.map(Row::Extra).or(other.map(Row::Missing)),
         }
     }
 }
 
 fn describe_part<T>(part: &str, row: Row<'_, T>, show: impl Fn(&T) -> String) -> String {
     match row {
-        (Some(found), Some(expected)) => {
+        Row::Changed { found, expected } => {
             format!("its {part}: {} instead of {}", show(found), show(expected))
         }
-        (Some(found), None) => format!("its {part}: {} should not be there", show(found)),
-        (None, expected) => {
-            format!("its {part}: {} is missing", expected.map_or(String::new(), show))
-        }
+        Row::Extra(found) => format!("its {part}: {} should not be there", show(found)),
+        Row::Missing(expected) => format!("its {part}: {} is missing", show(expected)),
     }
 }
 
@@ -154,14 +154,14 @@ fn describe_difference(
     applied: &Applied,
 ) -> String {
     let is_later = |cluster: u64, index: u64| cluster == applied.cluster && index >= applied.index;
-    let of = |member: MemberIndex| {
+    let difference_of = |member: MemberIndex| {
         let found = differences.iter().filter(|it| it.member == member);
         found.filter(|it| is_later(it.cluster, it.index)).min_by_key(|it| it.index)
     };
-    if let Some(difference) = of(applied.member) {
+    if let Some(difference) = difference_of(applied.member) {
         return difference.what.clone();
     }
-    if let Some(difference) = of(known.member) {
+    if let Some(difference) = difference_of(known.member) {
         let who = describe::member(history, known.member);
         return format!("a part of the state in which {who} is wrong, namely {}", difference.what);
     }
@@ -175,16 +175,20 @@ fn describe_difference(
     let members = first_differing_row(one.members.iter(), other.members.iter(), |it| &it.id);
     let extra = one.alarms.iter().find(|it| !other.alarms.contains(it));
     let lacking = other.alarms.iter().find(|it| !one.alarms.contains(it));
+    let alarms = match (extra, lacking) {
+        (Some(found), Some(expected)) => Some(Row::Changed { found, expected }),
+        _ => extra.map(Row::Extra).or(lacking.map(Row::Missing)),
+    };
     // The two samples may be from different indexes, so a part is comparable only if no entry
     // between them changes it.
     if let Some(row) = members
         && !has_changed(internals, one, other, is_about_members)
     {
-        describe_part("members", row, member)
+        describe_part("members", row, describe_member)
     } else if has_changed(internals, one, other, is_about_alarms) {
         "members or alarms".to_owned()
-    } else if extra.or(lacking).is_some() {
-        describe_part("alarms", (extra, lacking), alarm)
+    } else if let Some(row) = alarms {
+        describe_part("alarms", row, describe_alarm)
     } else {
         "the history of its keys; the current values are equal".to_owned()
     }
@@ -213,12 +217,12 @@ fn is_about_alarms(command: &Command) -> bool {
     matches!(command, Command::Client(Call::AlarmRaise(_) | Call::AlarmDisarm(_)))
 }
 
-fn member(member: &MemberEntry) -> String {
+fn describe_member(member: &MemberEntry) -> String {
     let MemberEntry { id, name, peer_urls, is_learner, .. } = member;
     let role = if *is_learner { "learner" } else { "voter" };
     format!("{role} {id:x} {name:?} at {}", peer_urls.join(" "))
 }
 
-fn alarm(alarm: &AlarmEntry) -> String {
+fn describe_alarm(alarm: &AlarmEntry) -> String {
     format!("{} of {:x}", alarm.alarm.name(), alarm.member)
 }

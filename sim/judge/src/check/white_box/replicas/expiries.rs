@@ -69,21 +69,26 @@ fn is_in_flight(
         .leaderships
         .iter()
         .find(|led| led.cluster == expiry.cluster && led.term == expiry.term);
-    // Find when the leader applied the entry that enabled authentication.
-    let applied = internals.applied.iter().map(|it| (it.cluster, it.member, it.index, it.at));
-    let reported = internals.statuses.iter().map(|it| (it.cluster, it.member, it.applied, it.at));
-    let applied = applied.chain(reported).find(|&(cluster, member, index, _)| {
-        leader.is_some_and(|it| (it.cluster, it.member) == (cluster, member))
-            && index >= enable.index
-    });
-    let applied = applied.map_or(Time::NEVER, |(.., at)| at);
+    let is_leader =
+        |cluster, member| leader.is_some_and(|it| (it.cluster, it.member) == (cluster, member));
+    // Find when the leader applied the entry that enabled authentication. For a real server, only a
+    // response to `Status` shows that.
+    let applied = internals
+        .applied
+        .iter()
+        .find(|it| is_leader(it.cluster, it.member) && it.index >= enable.index);
+    let reported = internals
+        .statuses
+        .iter()
+        .find(|it| is_leader(it.cluster, it.member) && it.applied >= enable.index);
+    let enabled_at = applied.map(|it| it.at).or(reported.map(|it| it.at)).unwrap_or(Time::NEVER);
     // The expiry was proposed after that if it follows a later request in the log, or if it took
     // longer than a request may without any fault.
     let invoked = |entry: &&Committed| Some(history.operations.get(entry.op?.0 as usize)?.invoked);
-    let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > applied);
+    let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > enabled_at);
     // A member that was never started delays nothing.
     let delays = |window: &Window| window.impairs() && window.from > Time::ZERO;
-    let is_late = expiry.at > applied.after(health.bounds.request_timeout())
-        && !health.during(applied, expiry.at).any(delays);
+    let is_late = expiry.at > enabled_at.after(health.bounds.request_timeout())
+        && !health.during(enabled_at, expiry.at).any(delays);
     !is_overtaken && !is_late
 }

@@ -27,7 +27,10 @@ use crate::check::report::{Evidence, Report, Violation};
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::{Replay, logs_by_cluster};
 
-/// Compares members with each other.
+/// Compares members with each other and with the model, and checks their alarms and expiries.
+///
+/// `internals` is `None` unless the members' own state was recorded. Real servers may still have a
+/// verified `log`, which was inferred from their WALs.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
@@ -41,18 +44,15 @@ pub(in crate::check) fn check(
             let from_model = against_model(history, internals, health, &mut report);
             let have_differed =
                 check_digests(history, internals, &from_model.differences, health, &mut report);
-            alarms::corrupt(internals, have_differed, &mut report);
+            alarms::check_corrupt(internals, have_differed, &mut report);
             from_model.report(history, health, &mut report);
         }
         None => {
             report
                 .not_checked("state at every applied index: this world records no internal state");
             if let Some(log) = log {
-                alarms::corrupt(
-                    log.internals,
-                    history.facts().faults.has_damaged(Time::NEVER),
-                    &mut report,
-                );
+                let is_damaged = history.facts().faults.has_damaged(Time::NEVER);
+                alarms::check_corrupt(log.internals, is_damaged, &mut report);
                 expiries::check_inferred(log, health, &mut report);
             }
         }
@@ -63,7 +63,8 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// Describes since when and how a member differs from the first one to apply the same entry.
+/// Describes since when and how a member differs from the first one to apply the same entry. This
+/// is for other checkers, and replays the whole log on each call.
 pub(in crate::check) fn difference(
     history: &History,
     internals: &Internals,
@@ -159,11 +160,14 @@ fn check_digests(
         let known = *first.entry((applied.cluster, applied.index)).or_insert(applied);
         let same = (known.term, known.revision, known.digest)
             == (applied.term, applied.revision, applied.digest);
-        if same || !diverged.insert((applied.member, applied.incarnation)) {
+        let process = (applied.member, applied.incarnation);
+        // Only a process's first divergence is reported, because the later ones follow from it.
+        if same || diverged.contains(&process) {
             continue;
         }
-        let at = (applied.cluster, applied.index);
-        let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == at);
+        diverged.insert(process);
+        let position = (applied.cluster, applied.index);
+        let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == position);
         let evidence = Evidence {
             operations: entry.and_then(|entry| entry.op).into_iter().collect(),
             members: vec![applied.member, known.member],
@@ -210,6 +214,8 @@ impl FromModel {
 }
 
 /// Compares members' revisions and sampled states with a model that applies the log independently.
+/// The caller reports the differences. The same replay shows which expiries were refused, so this
+/// function checks and reports those too.
 fn against_model(
     history: &History,
     internals: &Internals,
@@ -256,8 +262,8 @@ fn against_model(
     found
 }
 
-/// Checks that the revision after each index equals the model's, and reports the first difference
-/// of each member. Returns the number of comparisons.
+/// Checks that the revision after each index equals the model's, which `after` has by index. Adds
+/// the first difference of each member to `found`, and returns the number of comparisons.
 fn compare_revisions(
     history: &History,
     internals: &Internals,

@@ -24,14 +24,16 @@ const FIXED_BYTES: u64 = 4 * COPIED_BYTES;
 /// etcd's default for `--snapshot-catchup-entries`, which is lower than the default for
 /// `--snapshot-count`.
 const KEPT_ENTRIES: u64 = 5_000;
-/// The most compactions that can be applied after a compaction before its pages are free. `LAG` is
-/// for detcd, which waits if space is short. `REAL_LAG` is for etcd, which removes rows in a
-/// goroutine that competes for a lock with the apply loop.
-const LAG: usize = 1;
-const REAL_LAG: usize = 4;
+/// The most compactions that detcd applies after a compaction before its pages are free. detcd
+/// waits if space is short.
+const DETCD_LAG: usize = 1;
+/// The same for etcd, which removes rows in a goroutine that competes for a lock with the apply
+/// loop. etcd enforces no such limit, so the value is an allowance: a higher one would let more
+/// false alarms pass.
+const ETCD_LAG: usize = 4;
 
 /// The most space that the row of a change takes.
-fn bytes(change: &Change) -> u64 {
+fn change_bytes(change: &Change) -> u64 {
     row_bytes(change.kv.key.0.len() + change.kv.value.0.len())
 }
 
@@ -46,7 +48,7 @@ struct Space<'a> {
     kept: BTreeMap<&'a Blob, u64>,
     /// The bytes that each of the latest compactions has removed, and that may not be free yet.
     freeing: VecDeque<u64>,
-    /// `LAG` or `REAL_LAG`.
+    /// `DETCD_LAG` or `ETCD_LAG`.
     lag: usize,
     /// The bytes of all rows that are not free yet.
     used: u64,
@@ -63,12 +65,13 @@ struct Space<'a> {
 }
 
 impl Space<'_> {
+    /// Adds the rows of the log's next entry, or starts to free those that it compacts.
     fn apply(&mut self, entry: &Committed, log: &Progress<'_>) {
         let effect = log.effect(entry.index);
         let count = self.unwritten.partition_point(|it| it.kv.mod_revision <= effect.revision);
         for change in &self.unwritten[..count] {
-            self.used += bytes(change);
-            self.largest_row = self.largest_row.max(bytes(change));
+            self.used += change_bytes(change);
+            self.largest_row = self.largest_row.max(change_bytes(change));
         }
         self.unwritten = &self.unwritten[count..];
         match entry.command {
@@ -93,9 +96,9 @@ impl Space<'_> {
             // A compaction removes the row that a change supersedes, and the tombstone of a
             // deletion.
             removed += if change.is_delete {
-                bytes(change) + self.kept.remove(&change.kv.key).unwrap_or(0)
+                change_bytes(change) + self.kept.remove(&change.kv.key).unwrap_or(0)
             } else {
-                self.kept.insert(&change.kv.key, bytes(change)).unwrap_or(0)
+                self.kept.insert(&change.kv.key, change_bytes(change)).unwrap_or(0)
             };
         }
         self.most_kept = self.most_kept.max(self.kept.values().sum());
@@ -151,7 +154,8 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let first = raised(log.own(), Alarm::NoSpace).find(|(entry, _)| entry.generation == 0);
     if let Some((alarm, member)) = first {
         let rows: u64 = request_bytes(log.history, alarm.at).sum();
-        // A commit writes the last rows again, and frees their old pages only afterwards.
+        // A commit writes the last rows again, and frees their old pages only afterwards. So
+        // two copies of a row can exist at once, and the third is a margin.
         let most = 3 * rows + alarm.index * COPIED_BYTES;
         let quota = log.history.settings.quota_bytes;
         report.count(&[Rule::FalseAlarm], 1);
@@ -170,9 +174,9 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
 /// Checks each NOSPACE alarm against the size that the database needs if it reuses freed pages.
 fn check_reuse(log: &Progress<'_>, report: &mut Report) {
     let history = log.history;
-    let is_real = log.internals.is_inferred;
+    let is_etcd = log.internals.is_inferred;
     let quota = history.settings.quota_bytes;
-    let lag = if is_real { REAL_LAG } else { LAG };
+    let lag = if is_etcd { ETCD_LAG } else { DETCD_LAG };
     let mut space =
         Space { unwritten: log.changes, uncompacted: log.changes, lag, ..Space::default() };
     let mut entries = log.internals.committed.iter().peekable();
@@ -185,7 +189,7 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
         // While a reader is open, bbolt never reuses the pages by which it has grown the file. And
         // while etcd pauses between two batches of a compaction, it applies any number of entries.
         let has_paused = space.most_visited as u64 >= history.settings.compaction_batch_limit;
-        if most < quota && is_real && (readers > 0 || has_paused) {
+        if most < quota && is_etcd && (readers > 0 || has_paused) {
             return report.not_checked(
                 "NOSPACE alarms: etcd's database may grow without a known bound during a \
                  snapshot or a long compaction",

@@ -1,4 +1,5 @@
-//! Checkers that read the members' internals: raft, membership, replicas and resource use.
+//! Checkers that read the members' internals: raft, the log, membership, replicas, resource use
+//! and the effects of command-line flags.
 
 pub(super) mod flags;
 pub(super) mod log;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use detsim_record::{Call, Command, Committed, Exemption, PerMember, Retention, Rule, Time};
+use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 use super::FlagChecker;
 use crate::check::report::Report;
 use crate::check::support::progress::Progress;
-use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 /// The revision after the entry at `index`, or the revision that the cluster began with if that is
 /// higher.
@@ -17,7 +17,7 @@ fn revision_at(log: &Progress<'_>, index: u64) -> i64 {
 }
 
 /// The revision that an entry compacts, if the entry is a compaction.
-fn compacts(entry: &Committed) -> Option<i64> {
+fn compacted_revision(entry: &Committed) -> Option<i64> {
     match entry.command {
         Command::Client(Call::Compact { revision, .. }) => Some(revision),
         _ => None,
@@ -26,7 +26,7 @@ fn compacts(entry: &Committed) -> Option<i64> {
 
 impl FlagChecker<'_> {
     /// Checks that automatic compactions come neither too early nor too late.
-    pub(super) fn auto_compaction(&self, log: Option<&Progress<'_>>, report: &mut Report) {
+    pub(super) fn check_auto_compaction(&self, log: Option<&Progress<'_>>, report: &mut Report) {
         let Some(retention) = self.internals.flags.first().map(|it| it.retention) else { return };
         if self.internals.flags.iter().any(|it| it.retention != retention) {
             return report.not_checked(
@@ -41,7 +41,7 @@ impl FlagChecker<'_> {
             return;
         };
         for entry in log.own().iter().filter(|entry| entry.op.is_none()) {
-            if let Some(revision) = compacts(entry) {
+            if let Some(revision) = compacted_revision(entry) {
                 self.check_not_early(retention, entry, revision, log, report);
             }
         }
@@ -72,14 +72,14 @@ impl FlagChecker<'_> {
                 "at {} ms the leader compacts revision {revision} automatically; with {}, it may \
                  compact only up to {allowed}",
                 at.0 / 1_000_000,
-                shown(retention)
+                describe_retention(retention)
             );
             report.find_at(Rule::CompactedEarly, at, text);
         }
     }
 
     /// Checks that the leader has compacted everything that was due, at the end of each span in
-    /// which a member had a working leader.
+    /// which a member had a working leader. Reports only the first miss.
     fn check_not_missed(&self, retention: Retention, log: &Progress<'_>, report: &mut Report) {
         let bounds = &self.health.bounds;
         let Some((lag, kept)) = bounds.compaction_lag(retention) else { return };
@@ -95,13 +95,13 @@ impl FlagChecker<'_> {
                 let by_then = log.own().iter().take_while(|entry| entry.at <= end);
                 let by_then =
                     by_then.filter(|it| it.op.is_none() || log.effect(it.index).has_succeeded);
-                let compacted = by_then.filter_map(compacts).max().unwrap_or(0);
+                let compacted = by_then.filter_map(compacted_revision).max().unwrap_or(0);
                 if report.is_required(Rule::CompactionMissed, span.term.err()) && compacted < due {
                     let text = format!(
                         "has had a working leader for {} ms, but history is compacted only up to \
                          revision {compacted}; with {}, it should be compacted up to {due}",
                         end.since(span.since).as_millis(),
-                        shown(retention)
+                        describe_retention(retention)
                     );
                     return report.blame_member(
                         self.history,
@@ -116,7 +116,7 @@ impl FlagChecker<'_> {
     }
 }
 
-fn shown(retention: Retention) -> String {
+fn describe_retention(retention: Retention) -> String {
     match retention {
         Retention::All => "automatic compaction off".to_owned(),
         Retention::Period(ms) => format!("a retention of {ms} ms"),

@@ -51,17 +51,17 @@ pub(in crate::check) fn check(
         report.not_checked("snapshots and the log's length: this world records no internal state");
     }
     for samples in &by_process(internals.measured.iter()) {
-        checker.snapshot_count(samples, &mut report);
-        checker.catchup_entries(samples, &mut report);
+        checker.check_snapshot_count(samples, &mut report);
+        checker.check_catchup_entries(samples, &mut report);
     }
-    checker.auto_compaction(log, &mut report);
-    checker.pre_vote(&mut report);
+    checker.check_auto_compaction(log, &mut report);
+    checker.check_pre_vote(&mut report);
     for operation in history.own_operations() {
-        checker.max_request_bytes(operation, &mut report);
-        checker.strict_reconfig_check(operation, &mut report);
+        checker.check_max_request_bytes(operation, &mut report);
+        checker.check_strict_reconfig(operation, &mut report);
     }
-    checker.progress_interval(&mut report);
-    checker.token_ttl(&mut report);
+    checker.check_progress_interval(&mut report);
+    checker.check_token_ttl(&mut report);
     report.note(internals.flags.len(), "processes checked against their command-line flags");
     report.finish()
 }
@@ -91,7 +91,7 @@ impl FlagChecker<'_> {
 
     /// Checks `--snapshot-count`: a member must take a snapshot soon after it has applied that many
     /// entries since its last snapshot.
-    fn snapshot_count(&self, samples: &[&ResourceSample], report: &mut Report) {
+    fn check_snapshot_count(&self, samples: &[&ResourceSample], report: &mut Report) {
         for now in samples {
             let due =
                 samples.partition_point(|it| it.at.after(self.health.bounds.round()) <= now.at);
@@ -99,7 +99,8 @@ impl FlagChecker<'_> {
             else {
                 continue;
             };
-            let (count, applied) = (flags.snapshot_count, then.log.applied);
+            let count = flags.snapshot_count;
+            let applied = then.log.applied;
             if applied > count
                 && report.is_required(
                     Rule::SnapshotMissed,
@@ -126,15 +127,15 @@ impl FlagChecker<'_> {
 
     /// Checks `--snapshot-catchup-entries`: a member must keep that many entries when it compacts
     /// its log.
-    fn catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
+    fn check_catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
         for [then, now] in samples.array_windows() {
             if now.log.base <= then.log.base.max(1) || self.has_loaded(now.member, then.at, now.at)
             {
                 continue;
             }
             report.count(&[Rule::CatchupCut], 1);
-            let (kept, promised) =
-                (now.log.applied.saturating_sub(now.log.base), now.log.catchup_entries);
+            let kept = now.log.applied.saturating_sub(now.log.base);
+            let promised = now.log.catchup_entries;
             if kept < promised {
                 let text = format!(
                     "has kept only {kept} applied entries in its log; --snapshot-catchup-entries \
@@ -153,7 +154,7 @@ impl FlagChecker<'_> {
 
     /// Checks `--pre-vote`: a candidate that has not won must hold another pre-vote before it
     /// raises its term (Ongaro's thesis, section 9.6).
-    fn pre_vote(&self, report: &mut Report) {
+    fn check_pre_vote(&self, report: &mut Report) {
         let mut last = BTreeMap::new();
         for state in &self.internals.raft {
             let Some(before) = last.insert((state.member, state.incarnation), state) else {
@@ -181,17 +182,13 @@ impl FlagChecker<'_> {
     }
 
     /// Checks `--max-request-bytes`: no larger write may be acknowledged.
-    fn max_request_bytes(&self, operation: &Operation, report: &mut Report) {
-        let (Call::Put(_) | Call::Txn(_), Some(Outcome::Ok(_))) =
-            (&operation.call, &operation.outcome)
-        else {
+    fn check_max_request_bytes(&self, operation: &Operation, report: &mut Report) {
+        let is_write =
+            matches!(operation.call, Call::Put(_) | Call::Txn(_)) && !operation.call.is_read();
+        if !is_write || operation.reply().is_none() {
             return;
-        };
-        let Some(flags) =
-            self.flags(operation.member, operation.completed).filter(|_| !operation.call.is_read())
-        else {
-            return;
-        };
+        }
+        let Some(flags) = self.flags(operation.member, operation.completed) else { return };
         report.count(&[Rule::TooLarge], 1);
         let bytes = payloads(&operation.call).into_iter().sum::<usize>() as u64;
         if bytes > flags.max_request_bytes {
@@ -205,7 +202,7 @@ impl FlagChecker<'_> {
 
     /// Checks `--strict-reconfig-check`: a member must refuse a change after which the running
     /// voters are no quorum. The exception is a cluster of one member that adds its second.
-    fn strict_reconfig_check(&self, operation: &Operation, report: &mut Report) {
+    fn check_strict_reconfig(&self, operation: &Operation, report: &mut Report) {
         let (
             Call::MemberAdd { is_learner: false, .. } | Call::MemberRemove { .. },
             Some(Outcome::Ok(Reply { body: Body::Members { added, members }, .. })),
@@ -245,8 +242,9 @@ impl FlagChecker<'_> {
         self.history.facts().processes.is_down(state.member, from, to)
     }
 
-    /// When the first response after `since` shows that the member has reached the revision.
-    fn reached(&self, member: MemberIndex, revision: i64, since: Time) -> Time {
+    /// When the first response after `since` shows that the member has reached the revision;
+    /// `Time::NEVER` if none does.
+    fn first_seen_at_revision(&self, member: MemberIndex, revision: i64, since: Time) -> Time {
         let operations = self.history.operations.iter();
         operations
             .filter(|it| it.member == member && since <= it.completed)
@@ -256,7 +254,7 @@ impl FlagChecker<'_> {
 
     /// Checks `--watch-progress-notify-interval`: a watch that asked for notifications must get one
     /// at the second tick without an event. etcd adds up to 10% of jitter to the interval.
-    fn progress_interval(&self, report: &mut Report) {
+    fn check_progress_interval(&self, report: &mut Report) {
         for (op, received) in responses(self.history) {
             let operation = self.history.operation(op);
             let Call::Watch(watch @ Watch { progress_notify: true, .. }) = &operation.call else {
@@ -279,7 +277,11 @@ impl FlagChecker<'_> {
                 let mut due = last.at.after(bound);
                 // A member sends no notification before it has reached the start revision.
                 if due < end && last.message.revision < watch.start_revision {
-                    let reached = self.reached(operation.member, watch.start_revision, last.at);
+                    let reached = self.first_seen_at_revision(
+                        operation.member,
+                        watch.start_revision,
+                        last.at,
+                    );
                     due = reached.after(bound);
                 }
                 if end <= due || last.message.canceled {

@@ -25,7 +25,7 @@ fn is_served(operation: &Operation) -> bool {
 impl FlagChecker<'_> {
     /// Compares each use of a token with its previous use on the same member. If the run may have
     /// disabled authentication, the tokens are only reported as not checked.
-    pub(super) fn token_ttl(&self, report: &mut Report) {
+    pub(super) fn check_token_ttl(&self, report: &mut Report) {
         let operations = &self.history.operations;
         let may_have_effect =
             |operation: &&Operation| !matches!(operation.outcome, Some(Outcome::Fail(_)));
@@ -98,7 +98,9 @@ impl FlagChecker<'_> {
     /// Checks that a member accepts a token that it accepted recently, unless it has restarted or
     /// installed a snapshot, which drops its tokens.
     fn check_still_accepted(&self, operation: &Operation, last: &Operation, report: &mut Report) {
-        let (member, from, to) = (operation.member, last.invoked, operation.completed);
+        let member = operation.member;
+        let from = last.invoked;
+        let to = operation.completed;
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == INVALID_TOKEN);
         if report.is_required(Rule::TokenDropped, self.health.impairment(member, from, to))
@@ -115,7 +117,8 @@ impl FlagChecker<'_> {
     }
 }
 
-/// Whether a change of the login's user may have invalidated its token by then.
+/// Whether a change of the login's user may have invalidated its token by then. That is assumed
+/// if `login` is not a call of `Authenticate`, because its user is then unknown.
 fn may_be_revoked(login: &Operation, by: Time, changes: &[&Operation]) -> bool {
     let mut revoking =
         changes.iter().filter(|it| it.invoked <= by && revokes_token(&it.call, &login.call));

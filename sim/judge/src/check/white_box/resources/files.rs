@@ -11,7 +11,7 @@ use crate::check::report::Report;
 
 impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.
-    pub(super) fn files(&self, report: &mut Report) {
+    pub(super) fn check_files(&self, report: &mut Report) {
         // The first sample that showed the current number of requested purges.
         let mut requested: Option<&ResourceSample> = None;
         // For each number of requested purges, the newest snapshot index that the member had before
@@ -19,7 +19,7 @@ impl Process<'_> {
         let mut snapshots: BTreeMap<u64, u64> = BTreeMap::new();
         // The number of finished purges in the previous sample.
         let mut done = None;
-        for sample in self.measurements {
+        for sample in self.samples {
             // A limit of 0 turns purging off.
             if sample.files_max == (0, 0) {
                 return;

@@ -20,16 +20,15 @@ const KINDS: [(&str, Count); 3] = [
 
 impl Process<'_> {
     /// Checks that no resource is held for the whole last raft round of a recovery period. A round
-    /// is skipped if a client requested a snapshot or a defragmentation, or if the member pinned a
-    /// new state.
-    pub(super) fn held(&self, health: &Health<'_>, report: &mut Report) {
+    /// is skipped if it has fewer than two samples or ends before recovery is due, if the member is
+    /// no survivor or pinned a new state, or if a client requested a snapshot or a defragmentation.
+    pub(super) fn check_held(&self, health: &Health<'_>, report: &mut Report) {
         for period in health.recovery_periods() {
             let since = period.until.before(health.bounds.round());
-            let samples =
-                self.measurements.iter().filter(|it| (since..=period.until).contains(&it.at));
+            let samples = self.samples.iter().filter(|it| (since..=period.until).contains(&it.at));
             let samples: Vec<_> = samples.collect();
             let [first, .., last] = samples[..] else { continue };
-            let holds = |operation: &Operation| {
+            let may_hold = |operation: &Operation| {
                 matches!(operation.call, Call::Snapshot { .. } | Call::Defragment)
                     && operation.invoked <= last.at
                     && operation.completed >= since
@@ -37,7 +36,7 @@ impl Process<'_> {
             if self.history.recovery_deadline(period) > last.at
                 || !period.survivors.contains(&last.member)
                 || first.log.holds != last.log.holds
-                || self.history.operations.iter().any(holds)
+                || self.history.operations.iter().any(may_hold)
             {
                 continue;
             }

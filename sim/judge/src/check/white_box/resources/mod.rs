@@ -30,7 +30,7 @@ use crate::check::report::Report;
 const BEHIND_MAX: u64 = 5_000;
 
 /// If a member compacts its log between snapshots, the number of entries that it applies between
-/// attempts.
+/// attempts (`memorySnapshotCount` of etcd's server).
 const CUT_EVERY: u64 = 100;
 
 /// etcd's limit on in-flight appends to one peer (`maxInflightMsgs` of etcd's server).
@@ -58,19 +58,19 @@ pub(in crate::check) fn check(
         report.not_checked("resources: this world records no internal state");
         return report.finish();
     };
-    for measurements in &by_process(&internals.measured) {
-        let process = Process { history, measurements };
-        process.log(&mut report);
+    for samples in &by_process(&internals.measured) {
+        let process = Process { history, samples };
+        process.check_log(&mut report);
         for excess in [excess_of_watches, excess_of_proposals, excess_of_queues] {
             if let Some((sample, (rule, text))) =
-                measurements.iter().find_map(|it| Some((it, excess(it)?)))
+                samples.iter().find_map(|it| Some((it, excess(it)?)))
             {
                 process.find(rule, sample, &text, &mut report);
             }
         }
-        process.files(&mut report);
-        process.quota(&mut report);
-        process.held(health, &mut report);
+        process.check_files(&mut report);
+        process.check_quota(&mut report);
+        process.check_held(health, &mut report);
     }
     report.checked(
         &[Rule::StateKept, Rule::FlowControl],
@@ -83,7 +83,7 @@ pub(in crate::check) fn check(
 /// The samples of one process, in order.
 struct Process<'a> {
     history: &'a History,
-    measurements: &'a [&'a ResourceSample],
+    samples: &'a [&'a ResourceSample],
 }
 
 impl Process<'_> {
@@ -93,9 +93,10 @@ impl Process<'_> {
 
     /// Checks that the in-memory log keeps only the configured catch-up entries below the
     /// database's index.
-    fn log(&self, report: &mut Report) {
+    fn check_log(&self, report: &mut Report) {
+        // The statistics at the last check, or when the log was last found not to be retained.
         let mut since: Option<&LogStats> = None;
-        for sample in self.measurements {
+        for sample in self.samples {
             let log = &sample.log;
             // A log that is retained for a peer need not be compacted, so start anew after that.
             let was_held = since.is_some_and(|since| since.holds != log.holds);
@@ -124,28 +125,29 @@ impl Process<'_> {
         }
     }
 
-    /// Checks that a member whose database is above its quota acknowledges no put.
-    fn quota(&self, report: &mut Report) {
+    /// Checks that a member whose database has reached its quota acknowledges no put. The check
+    /// ends when the database first shrinks or is defragmented.
+    fn check_quota(&self, report: &mut Report) {
         let is_above = |sample: &ResourceSample| {
             sample.quota_bytes.is_some_and(|quota| sample.database_bytes >= quota)
         };
-        let above = self.measurements.iter().find(|it| is_above(it));
-        let (Some(above), Some(last)) = (above, self.measurements.last()) else { return };
+        let above = self.samples.iter().find(|it| is_above(it));
+        let (Some(above), Some(last)) = (above, self.samples.last()) else { return };
         // A database that has shrunk accepts writes again.
         let of_member = || self.history.sent_to(above.member);
         let defragmented = of_member().filter(|it| it.call == Call::Defragment);
-        let smaller = self
-            .measurements
+        let shrinks = self
+            .samples
             .array_windows()
             .filter(|[then, now]| now.database_bytes < then.database_bytes)
             .map(|[then, _]| then.at);
-        let smaller = smaller.chain(defragmented.map(|it| it.invoked)).min();
-        if smaller.is_some_and(|at| at <= above.at) {
+        let first_shrink = shrinks.chain(defragmented.map(|it| it.invoked)).min();
+        if first_shrink.is_some_and(|at| at <= above.at) {
             return report.not_checked(
                 "the quota: the database was defragmented or shrank before it exceeded the quota",
             );
         }
-        let until = smaller.map_or(last.at, |at| at.min(last.at));
+        let until = first_shrink.map_or(last.at, |at| at.min(last.at));
         for operation in of_member().filter(|it| it.invoked > above.at && it.completed <= until) {
             report.count(&[Rule::QuotaExceeded], 1);
             if has_put(operation) {

@@ -33,19 +33,22 @@ impl<'a> Served<'a> {
         hosts.into_iter().map(|host| Served::on(host, history, calls)).collect()
     }
 
+    /// The program on `host`. `calls` has the calls between all applications.
     fn on(host: MemberIndex, history: &'a History, calls: &'a History) -> Served<'a> {
-        let next = |app: &&App| history.app_on(*app.callees.first()?);
-        let chain = std::iter::successors(history.app_on(host), next);
+        let callee = |app: &&App| history.app_on(*app.callees.first()?);
+        let chain = std::iter::successors(history.app_on(host), callee);
         // The limit ends the walk if applications call each other in a cycle.
         let forwarder = chain.take(history.apps.len()).find(|app| !app.clients.is_empty());
+
         let mut own = calls.operations.iter().filter(|call| call.member == host);
         // A proxy either reports the cluster's ID, or reports no ID and calls the members.
-        let given = BTreeSet::from_iter(own.clone().filter_map(identity));
-        let is_proxy = given.is_empty() && forwarder.is_some()
-            || history.operations.iter().filter_map(identity).any(|id| given.contains(&id));
+        let reported_ids = BTreeSet::from_iter(own.clone().filter_map(identity));
+        let is_proxy = (reported_ids.is_empty() && forwarder.is_some())
+            || history.operations.iter().filter_map(identity).any(|id| reported_ids.contains(&id));
         // A program whose start is not recorded counts as running from the beginning.
         let began = history.facts().processes.starts(host).next().unwrap_or_default();
         let cluster = is_proxy.then(|| restores(history).filter(|at| *at <= began).count());
+
         let replaced = if is_proxy { next_replacement(history, began) } else { Time::NEVER };
         let is_late = |op: OpId, at| replaced <= at && calls.operation(op).member == host;
         let has_later_answers = own

@@ -89,7 +89,8 @@ impl<'a> View<'a> {
     }
 }
 
-/// The internals with only those observations whose member and time satisfy `is_kept`.
+/// A copy of the internals whose lists below have only the observations whose member and time
+/// satisfy `is_kept`. All other fields, such as `committed` and `installs`, are copied whole.
 fn observations(all: &Internals, is_kept: impl Fn(MemberIndex, Time) -> bool) -> Internals {
     let mut kept = all.clone();
     kept.applied.retain(|it| is_kept(it.member, it.at));
@@ -116,7 +117,7 @@ pub(super) fn blank(operation: &mut Operation) {
 }
 
 /// A copy of the history in which no call gets a response at or after `end`. Operations keep their
-/// numbers.
+/// numbers, so a call that was invoked after `end` becomes a `Status`, which changes nothing.
 pub(in crate::check) fn end_calls(history: &History, end: Time) -> History {
     let mut history = history.clone();
     for operation in history.operations.iter_mut().filter(|it| end <= it.completed) {

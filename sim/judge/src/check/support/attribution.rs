@@ -4,7 +4,8 @@
 //! Clients never learn their requests' IDs, so entries are matched by content. The candidates are
 //! the equal requests invoked before the entry. Of those whose outcome matches the model, the first
 //! to return is chosen, since the others can still match a later entry. Otherwise one with an
-//! unknown outcome is chosen. This greedy choice finds a consistent matching if one exists.
+//! unknown outcome is chosen. The choice is greedy and is never revised. `doubt` names the runs
+//! in which it may contradict a correct history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +32,8 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
     }
     let mut logs: BTreeMap<(usize, u64), Vec<Committed>> = BTreeMap::new();
     for mut entry in std::mem::take(&mut internals.committed) {
-        // An expiry looks like a client's revocation. `settle` turns back those that no request
-        // matches.
+        // An expiry looks like a client's revocation. `link_leftover` turns back those that no
+        // request matches.
         if let Command::LeaseExpired { id } = entry.command {
             entry.command = Command::Client(Call::LeaseRevoke { id });
         }
@@ -66,7 +67,7 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
             entry.op = matching.apply(entry).or(entry.op);
         }
         for entry in log.iter_mut().filter(|it| it.op.is_none()) {
-            matching.settle(entry);
+            matching.link_leftover(entry);
         }
         taken.extend(log.iter().filter_map(|entry| entry.op));
         internals.committed.extend(log);
@@ -167,7 +168,8 @@ struct Matching<'a> {
 }
 
 impl Matching<'_> {
-    /// Applies the entries of earlier clusters that a restored one begins with.
+    /// Applies the entries of earlier clusters that a restored one begins with. `own` is the
+    /// restored cluster's generation, and `all` has the entries of the earlier generations.
     fn inherit(&mut self, history: &History, owners: &Owners<'_>, all: &[Committed], own: usize) {
         let Some(restored) = own.checked_sub(1).and_then(|at| history.restored.get(at)) else {
             return;
@@ -191,6 +193,7 @@ impl Matching<'_> {
     /// Applies an entry, and matches it with the free operation that explains it best, if any does.
     fn apply(&mut self, entry: &Committed) -> Option<OpId> {
         let mark = self.model.mark();
+        // This must be predicted before the entry changes the users and roles.
         let succeeds = match &entry.command {
             Command::Client(Call::Auth(it)) => {
                 self.replay.access.accepts(it, entry.caller.as_deref())
@@ -207,12 +210,13 @@ impl Matching<'_> {
             .iter()
             .enumerate()
             .filter(|(_, it)| is_same_request(call, &it.call));
-        let rank = |(at, it): (usize, &&Operation)| {
+        // The operation with the lowest rank gets the entry.
+        let rank = |(at, operation): (usize, &&Operation)| {
             // Prefer a grant that names this ID, because a grant that lets the server choose can
             // still match an entry with any ID.
-            let is_open = it.call != *call && !matches!(call, Call::Auth(_));
-            let fit = self.rank(it, entry, call, result.as_ref(), succeeds)?;
-            Some((fit, is_open, it.completed, at))
+            let is_server_chosen = operation.call != *call && !matches!(call, Call::Auth(_));
+            let fit = self.fit(operation, entry, call, result.as_ref(), succeeds)?;
+            Some((fit, is_server_chosen, operation.completed, at))
         };
         let (.., at) = equal.filter_map(rank).min()?;
         let free = self.free.get_mut(&bucket)?;
@@ -229,7 +233,7 @@ impl Matching<'_> {
 
     /// How well an operation's outcome matches its entry. `None` means no match. `result` is the
     /// model's, if the model has executed the entry. Otherwise `succeeds` predicts the outcome.
-    fn rank(
+    fn fit(
         &self,
         operation: &Operation,
         entry: &Committed,
@@ -253,7 +257,7 @@ impl Matching<'_> {
     /// Links an entry that matches no outcome to any equal request, so that the finding can cite
     /// that request. Servers revoke leases, compact and raise alarms by themselves, so such entries
     /// may have no request.
-    fn settle(&mut self, entry: &mut Committed) {
+    fn link_leftover(&mut self, entry: &mut Committed) {
         let Command::Client(call) = &entry.command else { return };
         let is_of_clients = matches!(
             call,

@@ -37,7 +37,7 @@ pub(in crate::check) fn expand(
 
 /// Links each added write to its log entry. When a client stops waiting, its member withdraws the
 /// contender's key, and that entry has no client. An entry without a match stays unlinked, and
-/// becomes a finding.
+/// becomes a finding. `origins` has the client's operation for each of the `added` requests.
 fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mut Internals>) {
     let mut by_key: BTreeMap<Blob, Vec<(&mut Operation, &OpId)>> = BTreeMap::new();
     for (operation, origin) in added.iter_mut().zip(origins) {
@@ -54,7 +54,7 @@ fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mu
         let Some(free) = contended(logged).and_then(|key| by_key.get_mut(key)) else {
             continue;
         };
-        let last = |fits: fn(&Call, &Call) -> bool| {
+        let last_match = |fits: fn(&Call, &Call) -> bool| {
             free.iter().rposition(|(operation, origin)| {
                 entry.op.map_or(operation.invoked <= entry.at, |op| op == **origin)
                     && fits(logged, &operation.call)
@@ -62,7 +62,7 @@ fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mu
         };
         // Prefer an exact match, because a request for any create revision can still match a later
         // entry.
-        if let Some(found) = last(Call::eq).or_else(|| last(is_instance)) {
+        if let Some(found) = last_match(Call::eq).or_else(|| last_match(is_instance)) {
             let (operation, _) = free.remove(found);
             operation.call = logged.clone();
             entry.op = Some(operation.id);
@@ -157,7 +157,7 @@ fn requests(
     let value = requested.value().cloned().unwrap_or_default();
     let put = TxnOp::Put(Put { key: key.clone(), value, lease: contender.lease, ..Put::default() });
     let delete = DeleteRange { key: key.clone(), ..DeleteRange::default() };
-    let own = TxnOp::Range(get(&key));
+    let read_own = TxnOp::Range(get(&key));
     let guarded = |guard, success, failure| txn(&key, guard, success, failure);
     let leave = |guard| guarded(guard, vec![TxnOp::DeleteRange(delete.clone())], Vec::new());
     let mut requests = match *requested {
@@ -170,14 +170,15 @@ fn requests(
         ConcurrencyCall::Unlock(_) => return vec![(Call::DeleteRange(delete), None)],
         ConcurrencyCall::Lock(_) => {
             let owner = TxnOp::Range(oldest(&contender.name));
-            vec![(guarded(Some(0), vec![put, owner.clone()], vec![own, owner]), None)]
+            vec![(guarded(Some(0), vec![put, owner.clone()], vec![read_own, owner]), None)]
         }
+        // Only `Campaign` remains. A key that cannot exist yet is simply created.
         _ if entrants.is_first(origin, &key) => {
-            vec![(guarded(Some(0), vec![put], vec![own]), put_reply())]
+            vec![(guarded(Some(0), vec![put], vec![read_own]), put_reply())]
         }
         // A key that exists already is given the campaign's value.
         _ => vec![
-            (guarded(Some(0), vec![put.clone()], vec![own]), None),
+            (guarded(Some(0), vec![put.clone()], vec![read_own]), None),
             (guarded(None, vec![put], Vec::new()), None),
         ],
     };
@@ -267,8 +268,8 @@ mod tests {
     fn rules(write: impl FnOnce(&mut Script)) -> Vec<String> {
         let mut script = Script::new();
         for id in [1, 2] {
-            let (call, body) =
-                (Call::LeaseGrant { id, ttl_s: 60 }, Body::LeaseGrant { id, ttl_s: 60 });
+            let call = Call::LeaseGrant { id, ttl_s: 60 };
+            let body = Body::LeaseGrant { id, ttl_s: 60 };
             script.ok(id as u64 * 2, id as u64 * 2 + 1, call, 1, body);
         }
         write(&mut script);

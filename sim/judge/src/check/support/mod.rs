@@ -1,5 +1,5 @@
-//! What checkers share to read a history: splitting, classifying and replaying operations, and
-//! comparing and describing replies. Nothing here is a checker.
+//! What checkers share to read a history: they match operations to log entries, replay the log, and
+//! bound the state that a member can have had at a time. Nothing here is a checker.
 
 pub(super) mod attribution;
 pub(crate) mod concurrency;

@@ -49,7 +49,8 @@ impl Probe {
         Some(Probe { heeded: heeded.map(|check| check.alarm).collect(), blamed })
     }
 
-    /// Whether the response agrees with the active alarms.
+    /// Whether the response agrees with the active alarms. A response that blames an excluded alarm
+    /// may agree with them; the checker `monitoring` reports that.
     pub fn fits(&self, is_active: impl Fn(Alarm) -> bool) -> bool {
         match self.blamed {
             Some(alarm) => is_active(alarm),

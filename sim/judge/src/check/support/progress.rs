@@ -36,7 +36,7 @@ pub(in crate::check) struct Progress<'a> {
     applied_by: Vec<Time>,
     /// For each member and start time of its process: pairs of a time and an index that the process
     /// had applied by then.
-    reached: BTreeMap<(MemberIndex, Time), Vec<(Time, u64)>>,
+    marks: BTreeMap<(MemberIndex, Time), Vec<(Time, u64)>>,
     /// Whether every process syncs an entry before it applies the entry. See `SYNCS_FIRST`.
     syncs_first: bool,
 }
@@ -52,14 +52,15 @@ impl<'a> Progress<'a> {
         let syncs_first =
             history.processes.iter().filter_map(|it| it.release).all(|it| it >= SYNCS_FIRST);
         let applied_by = applied_by(history, internals);
-        let reached = BTreeMap::new();
+        let marks = BTreeMap::new();
         let mut progress =
-            Progress { history, internals, changes, effects, applied_by, reached, syncs_first };
+            Progress { history, internals, changes, effects, applied_by, marks, syncs_first };
         for status in &internals.statuses {
             // The process may have ended at the very instant of its response.
             let sent = Time(status.at.0.saturating_sub(1));
             progress.note(status.member, sent, status.at, status.applied);
         }
+        // A member that answers a linearizable request has applied all that was committed before.
         for operation in
             history.operations.iter().filter(|it| it.reply().is_some() && it.call.is_linearizable())
         {
@@ -70,7 +71,8 @@ impl<'a> Progress<'a> {
                 progress.committed(operation.invoked),
             );
         }
-        for marks in progress.reached.values_mut() {
+        // An applied index never falls, so each mark includes all earlier ones.
+        for marks in progress.marks.values_mut() {
             marks.sort_unstable();
             let mut highest = 0;
             for (_, index) in marks {
@@ -84,10 +86,10 @@ impl<'a> Progress<'a> {
     /// Records that the process which the member ran at the time `running` had applied `index` by
     /// the time `by`.
     fn note(&mut self, member: MemberIndex, running: Time, by: Time, index: u64) {
-        self.reached.entry(self.process(member, running)).or_default().push((by, index));
+        self.marks.entry(self.process(member, running)).or_default().push((by, index));
     }
 
-    /// The key of a process in `reached`: its member, and when it started.
+    /// The key of a process in `marks`: its member, and when it started.
     fn process(&self, member: MemberIndex, at: Time) -> (MemberIndex, Time) {
         (member, self.history.process_at(member, at).map_or(Time::ZERO, |it| it.started))
     }
@@ -116,7 +118,8 @@ impl<'a> Progress<'a> {
         (own(self.reached(operation.member, operation)), own(self.written(operation.completed)))
     }
 
-    /// What the entry at an index has done. Index 0 stands for the empty store.
+    /// What the entry at an index has done. Index 0 stands for the empty store. Panics if the index
+    /// is beyond the log.
     pub fn effect(&self, index: u64) -> Effect {
         let empty = Effect { revision: 1, has_succeeded: false };
         self.effects[..index as usize].last().copied().unwrap_or(empty)
@@ -136,7 +139,7 @@ impl<'a> Progress<'a> {
     /// An index that a member had already applied when the operation began.
     pub fn reached(&self, member: MemberIndex, operation: &Operation) -> u64 {
         let (_, started) = self.process(member, operation.completed);
-        let marks = self.reached.get(&(member, started));
+        let marks = self.marks.get(&(member, started));
         let marks = marks.map_or(&[][..], Vec::as_slice);
         let reported = marks[..marks.partition_point(|(at, _)| *at <= operation.invoked)]
             .last()

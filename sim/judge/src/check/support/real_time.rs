@@ -11,6 +11,7 @@ impl<'a> HighestRevisions<'a> {
     pub fn of(returned: impl Iterator<Item = (i64, &'a Operation)>) -> Self {
         let mut returned = Vec::from_iter(returned);
         returned.sort_by_key(|(_, operation)| operation.completion());
+        // `dedup_by` compares each item with the last one that it has kept, which is the highest.
         returned.dedup_by(|(next, _), (highest, _)| next <= highest);
         HighestRevisions(returned)
     }

@@ -34,7 +34,8 @@ pub(in crate::check) struct Replay<'a> {
     pub access: Access,
     /// The leases that have expired since authentication was last enabled, if it ever was.
     expired_since_auth: Option<BTreeSet<i64>>,
-    /// The indexes of the expiries that were refused.
+    /// The indexes of the refused entries that no client proposed. The refused expiries are among
+    /// them, except those that an alarm forbids.
     pub refused_expiries: Vec<u64>,
 }
 
@@ -53,8 +54,9 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Applies an entry. `None` when it concerns neither keys nor leases, or had no effect for a
-    /// reason that the model does not know.
+    /// Applies the log's next entry, and returns the model's answer or refusal. Returns `None` if
+    /// the entry concerns neither keys nor leases, or had no effect for a reason that the model
+    /// does not know.
     pub fn apply(
         &mut self,
         model: &mut Model,
@@ -65,9 +67,7 @@ impl<'a> Replay<'a> {
             return None;
         }
         if self.internals.is_inferred && !self.access.permits(entry, model) {
-            if entry.op.is_none() {
-                self.refused_expiries.push(entry.index);
-            }
+            self.note_refusal(entry);
             return None;
         }
         let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
@@ -79,23 +79,33 @@ impl<'a> Replay<'a> {
         let mark = model.mark();
         let result = model.apply_command(&entry.command)?;
         let may_be_refused = match (&entry.command, &mut self.expired_since_auth) {
-            // Only a lease's first expiry can lack a user, because the leader retries as root.
-            (Command::LeaseExpired { id }, Some(expired)) => expired.insert(*id),
+            (Command::LeaseExpired { id }, Some(expired)) => {
+                // Only a lease's first expiry can lack a user, because the leader retries as root.
+                let is_first = !expired.contains(id);
+                expired.insert(*id);
+                is_first
+            }
             _ => has_failed || completion == Some(Completion::Unknown),
         };
-        let is_unchanged_in_members = || self.recorded_revision(entry) == Some(mark.revision);
         // An entry that makes no revision in the model counts as refused only if its operation
         // failed.
         let is_suspect =
             if model.revision() == mark.revision { has_failed } else { may_be_refused };
-        if is_suspect && is_unchanged_in_members() || self.internals.is_inferred && has_failed {
+        let was_refused = (is_suspect && self.recorded_revision(entry) == Some(mark.revision))
+            || (self.internals.is_inferred && has_failed);
+        if was_refused {
             model.undo(mark);
-            if operation.is_none() {
-                self.refused_expiries.push(entry.index);
-            }
+            self.note_refusal(entry);
             return None;
         }
         Some(result)
+    }
+
+    /// Remembers a refused entry if no client proposed it.
+    fn note_refusal(&mut self, entry: &Committed) {
+        if entry.op.is_none() {
+            self.refused_expiries.push(entry.index);
+        }
     }
 
     /// Follows the state that the model lacks: alarms, users and roles.
@@ -143,6 +153,7 @@ pub(in crate::check) fn enables_auth(history: &History, entry: &Committed) -> bo
 
 /// The revision after each entry, as reported by the first member to apply it.
 fn revisions(internals: &Internals) -> BTreeMap<(u64, u64), i64> {
+    // A later item replaces an earlier one in the map, so the order is reversed.
     internals.applied.iter().rev().map(|it| ((it.cluster, it.index), it.revision)).collect()
 }
 

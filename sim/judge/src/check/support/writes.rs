@@ -39,7 +39,8 @@ impl<'a> Writes<'a> {
     }
 
     /// The puts that were acknowledged before a read began, and that it lacks although no request
-    /// can have deleted or replaced them. A put with a lease may have expired.
+    /// can have deleted or replaced them. The result includes puts with a lease, so the caller must
+    /// allow for their expiry.
     pub fn missed_by(&self, read: &Operation) -> Vec<Write<'a>> {
         let Some(reply) = read.reply().filter(|_| read.call.is_linearizable()) else {
             return Vec::new();
@@ -54,13 +55,8 @@ impl<'a> Writes<'a> {
             for (key, puts) in bounds.into_iter().flat_map(|it| self.puts.range::<Blob, _>(it)) {
                 let Some((write, put)) = last_before(puts, read) else { continue };
                 let is_missed = match shown.get(key) {
-                    // Compare values and not revisions, because members that have diverged may also
-                    // number their revisions differently.
                     Some(kv) if kv.value != put.value && !range.keys_only && !put.ignore_value => {
-                        let mut sources =
-                            puts.iter().rev().filter(|(_, other)| other.value == kv.value);
-                        sources
-                            .all(|(source, _)| source.reply().is_some() && source.precedes(write))
+                        is_older_value(&kv.value, write, puts)
                     }
                     Some(_) => false,
                     None => is_whole(range, reply) && !self.may_be_deleted((write, put), read),
@@ -83,6 +79,14 @@ impl<'a> Writes<'a> {
             || self.deletions.iter().rev().any(|(it, span)| is_between(it) && span.holds(&put.key))
             || self.of_key(&put.key).iter().any(|(it, other)| is_leased(other) && is_between(it))
     }
+}
+
+/// Whether all of a key's `puts` of this value were acknowledged before `write` began. That is also
+/// true if there is no such put. Values are compared instead of revisions, because members that
+/// have diverged may also number their revisions differently.
+fn is_older_value(value: &Blob, write: &Operation, puts: &[Write<'_>]) -> bool {
+    let mut sources = puts.iter().rev().filter(|(_, put)| put.value == *value);
+    sources.all(|(source, _)| source.reply().is_some() && source.precedes(write))
 }
 
 /// The last of a key's puts that was carried out and acknowledged before a read.

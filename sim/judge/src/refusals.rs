@@ -68,7 +68,7 @@ fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item 
 /// Whether a process coped with a refusal. It did if it later called etcd, or printed an assertion
 /// or an acquisition, before it failed. It also did if it only missed a file that describes the
 /// machine, which libraries probe for. Neither counts if its last output has an error that the
-/// sandbox returns.
+/// sandbox returns, or names the missing file.
 fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
     // Lower-case parts of the messages for the errors with which the sandbox refuses a call.
     const ERRORS: [&str; 6] = [
@@ -79,6 +79,7 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
         "not available",
         "invalid argument",
     ];
+    // The record has a refusal only as text. For a missing file, that is `provide <path>`.
     let file = refusal.what.strip_prefix("provide ").filter(|it| it.starts_with('/'));
     let words = refusal.last_words.as_deref().unwrap_or_default().to_lowercase();
     let is_later = |at: Time| refusal.at < at && at <= failed;
@@ -88,10 +89,12 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
             .claims
             .iter()
             .any(|it| is_later(it.earliest) && !matches!(it.claim, Claim::Release(_)));
-    (has_worked || file.is_some()) && !ERRORS.into_iter().chain(file).any(|it| words.contains(it))
+    let has_complained = ERRORS.into_iter().chain(file).any(|it| words.contains(it));
+    (has_worked || file.is_some()) && !has_complained
 }
 
-/// A remark on the first failure of an application that had coped with some refusals.
+/// A remark on one failure of an application that had coped with some refusals. Exits come before
+/// failed expectations. `None` if the run has no findings.
 pub(crate) fn remark(run: &RunRecord) -> Option<String> {
     if run.findings.is_empty() {
         return None;
@@ -118,7 +121,8 @@ fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Opti
     let refusals = Vec::from_iter(
         refused(history, app, at).filter(|it| !has_coped_with(history, app, it, at)),
     );
-    let (name, line) = (history.app_name(app), app.line);
+    let name = history.app_name(app);
+    let line = app.line;
     let last_words = match refusals.last()?.last_words.as_deref() {
         None | Some("") => String::new(),
         Some(words) => format!(". The last output of {name}: {words}"),
@@ -154,8 +158,8 @@ mod tests {
 
     #[test]
     fn a_failure_after_a_refusal_is_undecided_even_if_it_is_expected() {
-        let reason = "for a (line 2), the sandbox cannot fly. Then a exited with code 1. The last output \
-             of a: no wings";
+        let reason = "for a (line 2), the sandbox cannot fly. Then a exited with code 1. The last \
+             output of a: no wings";
         for run in [judged(1, |_| {}), judged(1, |it| it.history.exits[0].expected = true)] {
             assert_eq!((run.verdict, &*run.reason), (Verdict::Undecided, reason));
         }

@@ -113,10 +113,11 @@ fn take_consequences(run: &mut RunRecord) {
         let follows = cause_rule <= rule || history.has_lost_quorum_data(since, finding.at);
         let spoils_data = matches!(cause_checker, Linearizability | Raft | Replicas | Headers)
             || cause_rule == Rule::SharedCluster;
-        let is_there = cluster(cause).zip(cluster(finding)).is_none_or(|(one, other)| one == other);
+        let is_same_cluster =
+            cluster(cause).zip(cluster(finding)).is_none_or(|(one, other)| one == other);
         is_of_cluster
             && since <= finding.at
-            && is_there
+            && is_same_cluster
             && follows
             && (spoils_data || cause_checker == checker)
     };
@@ -209,7 +210,8 @@ fn is_expected_or_allowed(policy: &Policy, finding: &Finding) -> bool {
 }
 
 /// The findings for an error of the harness, and for each `expect finding` or `expect checked` that
-/// failed in a completed scenario. No scenario can allow these findings.
+/// failed in a completed scenario. No scenario can allow these findings. If a failure
+/// `is_excused` by the sandbox, the expectations are not checked, and the run cannot pass.
 fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
     let at = run.history.ended;
     let mut findings = Vec::new();
@@ -268,6 +270,7 @@ fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict,
 /// a remark on each accepted cause.
 fn accept_unknown(policy: &Policy, reports: &mut [CheckReport]) -> Vec<String> {
     let mut accepted = BTreeMap::new();
+    // The order is reversed so that the first report's description of a cause stays.
     for report in reports.iter_mut().rev().filter(|report| !report.unknown.is_empty()) {
         report.undecided = report.unknown.keys().any(|cause| !policy.accepted.contains(cause));
         accepted.extend(report.unknown.iter().filter(|(cause, _)| policy.accepted.contains(cause)));
@@ -288,7 +291,8 @@ fn why_undecided(policy: &Policy, report: &CheckReport) -> String {
 
 /// What was checked and what was not, in words.
 fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
-    let (mut checked, mut not_checked) = (run.execution.met.clone(), run.execution.limits.clone());
+    let mut checked = run.execution.met.clone();
+    let mut not_checked = run.execution.limits.clone();
     if let Ending::CutShort(why) = &run.execution.ending {
         not_checked.push(format!("the rest of the scenario: {why}"));
     }
@@ -314,20 +318,19 @@ fn vacuity(run: &RunRecord) -> Option<String> {
     let is_idle = |name: &&String| {
         ![Policy::ALL, Checker::Process.name()].contains(&name.as_str()) && !has_checked(name)
     };
-    let why = match (execution.has_expectations || has_checked(Policy::ALL), &*policy.checkers) {
-        (false, []) => {
-            "nothing was tested: end the scenario with `check all`, or add an `expect` statement"
-        }
-        (false, _) => "the scenario's checkers had nothing to check",
-        _ if execution.has_workloads
-            && !execution.has_expectations
-            && history.operations.iter().all(|it| it.reply().is_none()) =>
-        {
-            "no request succeeded"
-        }
-        (true, names) => {
-            return names.iter().find(is_idle).map(|it| format!("`check {it}` checked nothing"));
-        }
+    let has_tested = execution.has_expectations || has_checked(Policy::ALL);
+    let why = if !has_tested && policy.checkers.is_empty() {
+        "nothing was tested: end the scenario with `check all`, or add an `expect` statement"
+    } else if !has_tested {
+        "the scenario's checkers had nothing to check"
+    } else if execution.has_workloads
+        && !execution.has_expectations
+        && history.operations.iter().all(|it| it.reply().is_none())
+    {
+        "no request succeeded"
+    } else {
+        let idle = policy.checkers.iter().find(is_idle)?;
+        return Some(format!("`check {idle}` checked nothing"));
     };
     Some(why.to_owned())
 }

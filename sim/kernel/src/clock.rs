@@ -1,8 +1,8 @@
 //! A host's monotonic and wall clocks. Both may freeze, or drift from virtual time, from each other
 //! and from other hosts' clocks. The wall clock may also jump.
 //!
-//! Rates are exact: a reading is a function of virtual time and the faults before it, so no error
-//! adds up.
+//! A reading is a function of virtual time and the faults before it. It is rounded down to a
+//! nanosecond, and that error carries over only when a rate changes.
 
 use std::ops::Add;
 use std::time::Duration;
@@ -73,7 +73,7 @@ pub enum ClockFault {
         /// Milliseconds; negative for a jump back.
         by_ms: i64,
     },
-    /// Both clocks run this much faster, in parts per million.
+    /// Both clocks run this much faster, in parts per million, but at most by half.
     Drift {
         /// Negative: slower.
         ppm: i32,
@@ -100,7 +100,7 @@ const DRIFT_PPM_MAX: i32 = 500_000;
 /// The drift of a frozen clock.
 const STILL_PPM: i32 = -1_000_000;
 
-/// A host's clocks.
+/// A host's clocks. No method may be given a virtual time before the last change of rate.
 #[derive(Clone, Debug)]
 pub(crate) struct Clocks {
     /// Virtual time of the last change of rate.
@@ -170,7 +170,8 @@ impl Clocks {
         self.wall(time).saturating_sub(EPOCH_NS + time as i64)
     }
 
-    /// Applies a fault at a virtual time. Rates are kept between 0.5 and 1.5 times real time.
+    /// Applies a fault at a virtual time. A drift is clamped, so that a clock that is not frozen
+    /// runs at 0.5 to 1.5 times the rate of virtual time.
     pub fn apply(&mut self, time: u64, fault: ClockFault) {
         let clamp = |ppm: i32| ppm.clamp(-DRIFT_PPM_MAX, DRIFT_PPM_MAX);
         match fault {

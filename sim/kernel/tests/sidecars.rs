@@ -92,8 +92,8 @@ fn a_sidecar_is_behind_the_links_of_its_machine() {
 fn an_unsynced_write_is_safe_only_once_it_is_written_back() {
     let survives = |seed, seconds| {
         let mut kernel = kernel(seed);
-        kernel.disk(SERVER).keep_journal();
-        kernel.disk(SERVER).write_back();
+        kernel.disk(SERVER).enable_journal();
+        kernel.disk(SERVER).enable_write_back();
         write(&mut kernel, SIDECAR, "a");
         events(&mut kernel, seconds);
         kernel.power_off(SERVER);

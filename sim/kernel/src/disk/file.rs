@@ -6,6 +6,9 @@ use super::names::InodeNumber;
 use super::{Disk, Pages, digest, lock};
 
 /// An open file. It refers to an inode, so renames and unlinks do not affect it.
+///
+/// Besides the errors that they list, all methods that return a `Result` fail once the process that
+/// opened the file has ended.
 #[derive(Debug)]
 pub struct File {
     pub(super) disk: Disk,
@@ -67,7 +70,8 @@ impl File {
         self.node as u64
     }
 
-    /// The length without the zeros at the end. Not a disk operation.
+    /// The length without the zeros at the end. Not a disk operation. It may panic if the process
+    /// has ended, because a file without a name is then freed.
     pub fn used(&self) -> u64 {
         lock(&self.disk.state).file(self.node).used()
     }
@@ -114,6 +118,7 @@ impl File {
 
     /// Maps the file, in the time that it takes to read its first `len` bytes. Returns `None` if a
     /// read would fail. An injected error stays pending, so the caller gets it from its next read.
+    /// The mapping is a copy, and does not show later writes.
     pub fn map(&mut self, len: u64) -> Option<Pages> {
         /// Linux's default `read_ahead_kb`.
         const READAHEAD_BYTES: usize = 128 << 10;

@@ -45,6 +45,7 @@ enum ChangeKind {
 /// Latent corruption: the content that a sector will have after the next power loss.
 #[derive(Clone, Debug)]
 struct Latent {
+    /// When the device completes the operation that causes the corruption.
     end: u64,
     sector: u64,
     content: [u8; SECTOR as usize],
@@ -58,7 +59,8 @@ struct FileSync {
     covered: usize,
 }
 
-/// A file.
+/// A file. All times are nanoseconds of virtual time. `now` is when an operation is issued, and
+/// `end` is when the device completes it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     pages: Pages,
@@ -124,7 +126,8 @@ impl Inode {
         size
     }
 
-    /// Drops journal entries that are durable by `now`.
+    /// Empties the journal if all of it is durable by `now`. Otherwise, only a long journal drops
+    /// its durable prefix.
     fn prune(&mut self, now: u64) {
         let Some(&FileSync { end, covered }) = self.syncs.last() else { return };
         if end <= now && covered == self.journal.len() {
@@ -219,7 +222,8 @@ impl Inode {
         }
     }
 
-    /// Makes the changes that had ended by `at` durable.
+    /// Makes the changes that had ended by `at` durable. This is only for a power loss, after
+    /// `roll_back`: `prune_part` requires that no sync in flight covers less than a finished one.
     pub fn write_back(&mut self, at: u64) {
         let expired = self.journal.iter().take_while(|change| change.end <= at).count();
         if self.syncs.iter().all(|sync| sync.covered < expired) {
@@ -247,6 +251,7 @@ impl Inode {
         self.sync(now, end);
     }
 
+    /// Reverts the entry at position `at` of the journal. All later entries must be undone already.
     fn undo_change(&mut self, at: usize) {
         self.last_write = None;
         let change = &mut self.journal[at];
@@ -262,6 +267,7 @@ impl Inode {
         }
     }
 
+    /// Applies an undone entry again. All earlier entries must be in effect.
     fn redo_change(&mut self, at: usize) {
         match &mut self.journal[at].kind {
             ChangeKind::Write { offset, len, undo } => {

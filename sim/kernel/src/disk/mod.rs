@@ -10,9 +10,9 @@
 //! Invariants: the same calls with the same seed give the same content and `trace_hash`; a
 //! completed sync survives every power loss, unless an injected fault breaks this guarantee.
 
-mod attributes;
 mod file;
 mod inode;
+mod linux;
 mod model;
 mod names;
 mod operation;
@@ -29,9 +29,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use attributes::Attributes;
 pub use file::File;
 pub use inode::SECTOR;
+pub use linux::Attributes;
 pub use model::{DiskModel, DiskUsage, SyncTime, Throttling, WHOLE};
 pub use operation::digest;
 pub use pages::Pages;
@@ -83,6 +83,15 @@ pub struct Metadata {
     pub len: Option<u64>,
 }
 
+/// How far a file and its content reach.
+#[derive(Clone, Copy, Debug)]
+pub struct Extent {
+    /// The length in bytes.
+    pub len: u64,
+    /// The length without the zeros at the end.
+    pub used: u64,
+}
+
 /// A shared, human-readable trace with one line per event.
 #[derive(Clone, Debug, Default)]
 pub struct Lines(Arc<Mutex<Vec<String>>>);
@@ -131,7 +140,7 @@ impl Disk {
     /// durable, as the journals of ext4 and XFS do. POSIX does not promise that, but programs rely
     /// on it (Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014: safe file flush).
     /// Any other change of a name is durable after five seconds, and removals are in order.
-    pub fn keep_journal(&self) {
+    pub fn enable_journal(&self) {
         lock(&self.state).has_journal = true;
     }
 
@@ -150,7 +159,7 @@ impl Disk {
     }
 
     /// From now on, a write is durable after 35 seconds even without a sync, as on Linux.
-    pub fn write_back(&self) {
+    pub fn enable_write_back(&self) {
         lock(&self.state).writes_back = true;
     }
 
@@ -169,6 +178,7 @@ impl Disk {
     }
 
     /// Like `begin`, for one lane. A lane is one thread's I/O queue; all lanes share the device.
+    /// `lane` must be below `LANES`.
     pub fn begin_in(&self, lane: usize, now: Time) {
         lock(&self.state).queue.begin(self.user * LANES + lane, now.0);
     }
@@ -183,7 +193,7 @@ impl Disk {
         self.completion_in(0)
     }
 
-    /// Like `completion`, for one lane. Operations of the other lane may still delay it.
+    /// Like `completion`, for one lane. Operations of other lanes may still delay it.
     pub fn completion_in(&self, lane: usize) -> Time {
         Time(lock(&self.state).queue.last_end(self.user * LANES + lane))
     }
@@ -303,12 +313,13 @@ impl Disk {
         lock(&self.state).users[self.user].seen.map(|(begins, ends)| (Time(begins), Time(ends)))
     }
 
-    /// Copies the content of `other`, including unsynced changes. Invalidates all handles.
+    /// Copies the content of `other`, including unsynced changes. Invalidates all handles. `other`
+    /// must be a different disk, because both are locked at once.
     pub fn take_content(&self, other: &Disk) {
         lock(&self.state).take_content(&lock(&other.state));
     }
 
-    /// Copies the content of `other` and makes it durable. Invalidates all handles.
+    /// Like `take_content`, but also makes the content durable.
     pub fn take_copy(&self, other: &Disk) {
         self.take_content(other);
         self.copy_without("", &[]);
@@ -336,11 +347,11 @@ impl Disk {
         Ok(Metadata { inode: node as u64, len })
     }
 
-    /// A file's length with and without its trailing zeros. Not a simulated disk operation.
-    pub fn extent(&self, path: &str) -> Option<(u64, u64)> {
+    /// A file's extent; `None` if the path is not a file. Not a disk operation.
+    pub fn extent(&self, path: &str) -> Option<Extent> {
         let state = lock(&self.state);
         let file = state.file(state.find_file(path).ok()?);
-        Some((file.len(), file.used()))
+        Some(Extent { len: file.len(), used: file.used() })
     }
 
     /// The offset of a file's last write, unless a crash or an error may have undone it.

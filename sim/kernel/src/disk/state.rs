@@ -78,10 +78,10 @@ pub(super) struct State {
     pub faults: Faults,
     pub fault_counts: FaultCounts,
     pub users: Vec<User>,
-    /// See `Disk::write_back`.
+    /// See `Disk::enable_write_back`.
     pub writes_back: bool,
     pub names: Names,
-    /// See `Disk::keep_journal`.
+    /// See `Disk::enable_journal`.
     pub has_journal: bool,
     /// How long calls of `File::read_beside` have taken. It is `None` outside `Disk::meter`.
     pub metered_ns: Option<u64>,

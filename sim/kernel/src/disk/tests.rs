@@ -435,7 +435,7 @@ fn two_lanes_interleave_and_roll_back_to_any_point() {
 fn with_a_journal_syncing_a_new_file_keeps_its_name_but_not_a_later_rename() {
     let survivors = |has_journal: bool, after_s: u64| {
         let disk = disk();
-        has_journal.then(|| disk.keep_journal());
+        has_journal.then(|| disk.enable_journal());
         disk.create_dir_all("dir").unwrap();
         let mut file = disk.create("dir/f").unwrap();
         file.sync_data().unwrap();
@@ -456,7 +456,7 @@ fn with_a_journal_syncing_a_new_file_keeps_its_name_but_not_a_later_rename() {
 #[test]
 fn with_a_journal_no_removal_overtakes_another() {
     let disk = disk();
-    disk.keep_journal();
+    disk.enable_journal();
     disk.create_dir_all("dir").unwrap();
     let files = ["dir/a", "dir/b"];
     files.iter().for_each(|it| disk.create(it).unwrap().sync_data().unwrap());

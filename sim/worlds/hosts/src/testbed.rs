@@ -218,13 +218,13 @@ impl Testbed {
         let mut files = Vec::new();
         let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
-            let Some((length, used)) = disk.extent(&path) else {
+            let Some(extent) = disk.extent(&path) else {
                 paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));
                 continue;
             };
-            let mut bytes = vec![0; used as usize];
+            let mut bytes = vec![0; extent.used as usize];
             disk.peek(&path, 0, &mut bytes);
-            files.push(DiskFile { path, bytes, length });
+            files.push(DiskFile { path, bytes, length: extent.len });
         }
         files
     }

@@ -114,7 +114,7 @@ impl VirtualDisk {
                 offset = at;
             }
             Change::Zero => {
-                let (_, used) = self.extent(&path)?;
+                let used = self.extent(&path)?.used;
                 self.overwrite(&path, 0, &vec![0; used as usize]);
             }
             Change::Remove => lost.push(name),

@@ -15,7 +15,7 @@ impl VirtualDisk {
     /// nothing if there is no segment.
     pub fn tear_log_tail(&self, dir: &Path) -> Option<Damage> {
         let path = join(dir, &self.segments(dir).pop()?);
-        let (len, used) = self.extent(&path)?;
+        let detsim_kernel::disk::Extent { len, used } = self.extent(&path)?;
         let last = used.checked_sub(1)? / SECTOR;
         // Spare the first sector, which has the segment's header, unless it is the only one in use.
         let offset = last.saturating_sub(self.draw(3)).max(1.min(last)) * SECTOR;
@@ -26,7 +26,7 @@ impl VirtualDisk {
     /// Like `rot_log`, for a record in the middle half of the newest segment.
     pub fn corrupt_log_middle(&self, dir: &Path) -> Option<Damage> {
         let path = join(dir, &self.segments(dir).pop()?);
-        let (_, used) = self.extent(&path)?;
+        let used = self.extent(&path)?.used;
         let within = used / 4 + self.draw((used / 2).max(1));
         let offset = self.record_ends(&path).skip(1).find(|end| *end > within)? - 1;
         self.rot(&path, offset).then_some(Damage { path, offset })
@@ -64,7 +64,7 @@ impl VirtualDisk {
 
     /// The offset just after each non-empty record of a segment, in order.
     fn record_ends(&self, path: &Path) -> impl Iterator<Item = u64> {
-        let len = self.extent(path).map_or(0, |(len, _)| len);
+        let len = self.extent(path).map_or(0, |it| it.len);
         let mut at = 0;
         std::iter::from_fn(move || {
             let mut frame = [0; FRAME as usize];

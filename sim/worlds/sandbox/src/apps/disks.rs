@@ -35,7 +35,7 @@ impl Databases {
             let mut meta = [0; META_BYTES];
             disk.peek(&path, 0, &mut meta);
             if meta[HEADER_BYTES..].starts_with(&MAGIC)
-                && let Some((length, _)) = disk.extent(&path)
+                && let Some(length) = disk.extent(&path).map(|it| it.len)
                 && self.0.insert((length, digest(&meta)))
             {
                 found.extend(database(disk, &path).map(|database| (path, database)));

@@ -198,7 +198,7 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
         let kernel = &mut self.testbed_mut().kernel;
         kernel.make_sidecar(host_of(app), host_of(member));
         // Scripts seldom sync, and rely on Linux to write their backups to the disk after a while.
-        kernel.disk(host_of(member)).write_back();
+        kernel.disk(host_of(member)).enable_write_back();
     }
 
     fn answer(&mut self, command: CallId, code: u8, line: &str) {

@@ -160,7 +160,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         self.apps.entry(host).or_default();
         self.testbed_mut().hosts[host].is_app = true;
         // Applications rely on the journal of ext4, so they get it beside simulated members too.
-        self.testbed().kernel.disk(detsim_hosts::host_of(host)).keep_journal();
+        self.testbed().kernel.disk(detsim_hosts::host_of(host)).enable_journal();
         Ok(host)
     }
 

@@ -366,7 +366,7 @@ impl Process {
             let collected = self.guest.exchange(&protocol::Event::Collect {});
             for (_, call) in self.calls.drain(..).chain(collected) {
                 if let Call::WriteBack { inode, offset, bytes } = call {
-                    kernel.disk(self.host).store(inode, offset, &bytes);
+                    kernel.disk(self.host).write_mapped(inode, offset, &bytes);
                 }
             }
         }
@@ -527,7 +527,7 @@ impl Process {
             Call::Refused { what } => self.files.tree.refusals.push(what),
             Call::WriteBack { inode, offset, bytes } => {
                 self.stores = true;
-                kernel.disk(self.host).store(inode, offset, &bytes);
+                kernel.disk(self.host).write_mapped(inode, offset, &bytes);
             }
             Call::File { thread, operation } => self.request(kernel, thread, operation),
             // The guest kernel has granted the lock already, and does not wait for an answer.

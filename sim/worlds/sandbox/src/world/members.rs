@@ -100,7 +100,7 @@ impl Hosts for SandboxWorld {
         let member = self.testbed.add_host(name, links)?;
         // etcd never syncs the directory of its first WAL segment, and relies on the file system's
         // journal instead.
-        self.testbed.kernel.disk(host_of(member)).keep_journal();
+        self.testbed.kernel.disk(host_of(member)).enable_journal();
         self.members.push(Member::default());
         Ok(member)
     }

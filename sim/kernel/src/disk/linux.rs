@@ -1,6 +1,5 @@
-//! The attributes that a Linux file system has beyond names and content: modes, owners, times and
-//! links. The disk only stores attributes. They are durable at once, and changing them takes no
-//! time. This file also has the other calls that only the sandbox's programs need.
+//! What the sandbox's programs need from a Linux file system, and detcd's storage does not:
+//! attributes, hard links, a global sync and writes through shared mappings.
 
 use std::io;
 
@@ -9,6 +8,7 @@ use super::names::InodeNumber;
 use super::{Disk, lock};
 
 /// The attributes of a file or a directory. A symbolic link, a FIFO or a socket is an empty file.
+/// The disk only stores attributes, and does not enforce them. They are durable at once.
 #[derive(Clone, Debug, Default)]
 pub struct Attributes {
     /// The `st_mode`, if one was set.
@@ -24,7 +24,8 @@ pub struct Attributes {
 }
 
 impl Disk {
-    /// Reads or changes the attributes of an inode. This takes no simulated time and cannot fail.
+    /// Reads or changes the attributes of an inode. This takes no simulated time. `act` runs while
+    /// the disk is locked, so it must not use the disk.
     pub fn with_attributes<T>(&self, inode: u64, act: impl FnOnce(&mut Attributes) -> T) -> T {
         act(lock(&self.state).attributes.entry(inode as InodeNumber).or_default())
     }
@@ -59,7 +60,7 @@ impl Disk {
 
     /// Changes a file in the page cache, as a store through a shared mapping does. Bytes past its
     /// end are dropped. Not a disk operation.
-    pub fn store(&self, inode: u64, offset: u64, bytes: &[u8]) {
+    pub fn write_mapped(&self, inode: u64, offset: u64, bytes: &[u8]) {
         let mut state = lock(&self.state);
         let now = state.queue.now();
         let end = state.queue.free_at();

@@ -11,7 +11,7 @@ use litemap::LiteMap;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::message::ENTRY_OVERHEAD_BYTES;
+use crate::message::{ENTRY_OVERHEAD_BYTES, SnapshotMark};
 use crate::storage::log::{EntryKind, LogEntry};
 
 /// Snapshots for peers that need compacted entries. raft-rs asks for one when it is about to send
@@ -39,23 +39,22 @@ pub(in crate::member) struct RaftLog {
 }
 
 impl RaftLog {
-    /// A log that follows a snapshot; (0, 0) for none.
+    /// A log whose entries follow `base` without a gap. The default mark stands for no snapshot.
     pub fn new(
         hard_state: HardState,
         conf_state: ConfState,
-        (base_index, base_term): (u64, u64),
+        base: &SnapshotMark,
         entries: Vec<LogEntry>,
     ) -> RaftLog {
-        for (entry, index) in entries.iter().zip(base_index + 1..) {
-            assert_eq!(entry.index, index, "the log follows {base_index} and has no gaps");
+        for (entry, index) in entries.iter().zip(base.index + 1..) {
+            assert_eq!(entry.index, index, "the log follows its base and has no gaps");
         }
-        let entries = entries.into();
         RaftLog {
             hard_state,
             conf_state,
-            base_index,
-            base_term,
-            entries,
+            base_index: base.index,
+            base_term: base.term,
+            entries: entries.into(),
             exchange: RefCell::default(),
         }
     }
@@ -78,10 +77,11 @@ impl RaftLog {
         self.base_index + self.entries.len() as u64
     }
 
-    /// Appends entries, first truncating the log at the index of the first one.
+    /// Appends entries, first truncating the log at the index of the first one. The entries must be
+    /// consecutive, begin above the base, and leave no gap after the last entry.
     pub fn append(&mut self, entries: &[LogEntry]) {
         let Some(first) = entries.first() else { return };
-        assert!(first.index > self.base_index, "{} is gone", first.index);
+        assert!(first.index > self.base_index, "entry {} is above the base", first.index);
         assert!(first.index <= self.last() + 1, "no gap before {}", first.index);
         self.entries.truncate((first.index - self.base_index) as usize - 1);
         self.entries.extend(entries.iter().cloned());
@@ -219,7 +219,6 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::storage::log::EntryKind;
 
     fn entry(index: u64, term: u64) -> LogEntry {
         LogEntry { kind: EntryKind::Normal, term, index, data: Bytes::new() }
@@ -227,7 +226,8 @@ mod tests {
 
     fn log() -> RaftLog {
         let entries = vec![entry(11, 2), entry(12, 2), entry(13, 3)];
-        RaftLog::new(HardState::default(), ConfState::default(), (10, 1), entries)
+        let base = SnapshotMark { index: 10, term: 1, conf_state: None };
+        RaftLog::new(HardState::default(), ConfState::default(), &base, entries)
     }
 
     fn indices(log: &RaftLog, low: u64, high: u64) -> Result<Vec<u64>, Error> {

@@ -389,7 +389,8 @@ impl Server {
         if let Err(error) = self.consensus.apply_conf_change(entry) {
             return self.panic(error);
         }
-        let (voters, learners) = self.consensus.configuration();
+        let voters = self.consensus.voters();
+        let learners = self.consensus.learners();
         let index = self.applied.next_index();
         out.log(configuration_line(self.id(), &voters, &learners));
         let line = LogLine::info("applied a configuration change through raft")

@@ -147,10 +147,6 @@ const APPLY_SLICE: usize = 1_000;
 const MISSED_TICKS_MAX: u32 = 3;
 
 impl Server {
-    fn election_ticks(&self) -> usize {
-        (self.config.election_timeout_ms / self.config.heartbeat_interval_ms) as usize
-    }
-
     pub fn cluster_id(&self) -> ClusterId {
         self.identity.cluster
     }
@@ -207,9 +203,8 @@ impl Server {
     /// Accepts an input, fires the due timers, and settles. While requests are being gathered, the
     /// last two usually wait for the step that ends the batch.
     fn process(&mut self, now: Now, input: Input, out: &mut Outputs) {
-        let tick = Duration::from_millis(self.config.heartbeat_interval_ms);
         let silent = now.monotonic.since(self.consensus.last_tick());
-        if self.consensus.is_leader() && silent > MISSED_TICKS_MAX * tick {
+        if self.consensus.is_leader() && silent > MISSED_TICKS_MAX * self.consensus.tick_interval {
             self.leadership.doubt(now.monotonic);
         }
         if self.state.auth.is_enabled() || !self.waiting.token_waiters.is_empty() {
@@ -385,7 +380,7 @@ impl Server {
         let changes = self.consensus.pump(now.monotonic, out);
         self.hub.set_header(self.cluster_id(), self.id(), self.consensus.term());
         // Handle a leader change first, so that the old leader's confirmations are ignored.
-        if changes.soft_state {
+        if changes.is_role_or_leader_new {
             self.role_changed(now, out);
         }
         for ReadState { context, index } in changes.read_states {

@@ -1,8 +1,6 @@
 //! Inputs from peers: raft messages, changes of connectivity, and requests on the peer port
 //! (contract-cluster.md, sections 5.1 to 5.3).
 
-use std::time::Duration;
-
 use bytes::Bytes;
 
 use super::Server;
@@ -64,7 +62,7 @@ impl Server {
             self.leadership.end_fast_forward();
             let text = "initialized peer connections; fast-forwarding election ticks";
             // As in etcd, two ticks are left for the heartbeat of an existing leader to arrive.
-            let ticks = self.election_ticks() - 2;
+            let ticks = self.consensus.election_ticks - 2;
             let active = self.cluster.peers.active_since().len();
             out.log(self.fast_forward_line(text, ticks).with("active-remote-members", active));
             self.consensus.fast_forward(ticks);
@@ -100,14 +98,13 @@ impl Server {
 
     /// The log line for fast-forwarding the first election.
     pub(super) fn fast_forward_line(&self, text: &str, ticks: usize) -> LogLine {
-        let tick = Duration::from_millis(self.config.heartbeat_interval_ms);
-        let duration = |ticks: usize| quote::span(tick * ticks as u32);
+        let duration = |ticks: usize| quote::span(self.consensus.tick_interval * ticks as u32);
         LogLine::info(text)
             .with("local-member-id", self.id())
             .with("forward-ticks", ticks)
             .with("forward-duration", duration(ticks))
-            .with("election-ticks", self.election_ticks())
-            .with("election-timeout", duration(self.election_ticks()))
+            .with("election-ticks", self.consensus.election_ticks)
+            .with("election-timeout", duration(self.consensus.election_ticks))
     }
 
     /// Serves a peer's request.

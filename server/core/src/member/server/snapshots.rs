@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use litemap::LiteMap;
+use raft::SnapshotStatus;
 
 use super::Server;
 use crate::config::CompatVersion;
@@ -243,7 +244,7 @@ impl Server {
         }
         for (to, mut message) in self.consensus.take_snapshots() {
             let Some(id) = self.snapshots.pin_for(to) else {
-                self.consensus.report_snapshot(to, false);
+                self.consensus.report_snapshot(to, SnapshotStatus::Failure);
                 continue;
             };
             let pin = self.snapshots.pins.get_mut(&id).expect("`pin_for` has just found it");
@@ -314,7 +315,8 @@ impl Server {
                 self.snapshots.hold_until = Some(now.monotonic.after(HOLD_AFTER_SEND));
             }
         }
-        self.consensus.report_snapshot(peer, delivered);
+        let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+        self.consensus.report_snapshot(peer, status);
     }
 
     /// Releases pins that have timed out.
@@ -325,7 +327,7 @@ impl Server {
             let Pin { to, is_sent, .. } = self.snapshots.pins[&id];
             self.unpin(id, out);
             if is_sent {
-                self.consensus.report_snapshot(to, false);
+                self.consensus.report_snapshot(to, SnapshotStatus::Failure);
             }
         }
     }
@@ -465,7 +467,8 @@ impl Server {
         let SnapshotMark { index, term, .. } = *mark;
         let revision = self.state.store.revision();
         let digest = self.state.digest();
-        let (voters, learners) = self.consensus.configuration();
+        let voters = self.consensus.voters();
+        let learners = self.consensus.learners();
         let differ = |stored: &[u64], ids: &[MemberId]| {
             BTreeSet::from_iter(stored) != ids.iter().map(|id| &id.0).collect()
         };

@@ -171,7 +171,7 @@ impl Server {
             && self.state.membership.get(self.identity.member).is_some()
         {
             let text = "started as single-node; fast-forwarding election ticks";
-            let ticks = self.election_ticks() - 1;
+            let ticks = self.consensus.election_ticks - 1;
             out.log(self.fast_forward_line(text, ticks));
             self.consensus.fast_forward(ticks);
             self.leadership.end_fast_forward();

@@ -1,6 +1,4 @@
 //! Conversions between raft-rs's types and those of the log and of etcd.
-// Generated types have private fields, so they are built from their default.
-#![allow(clippy::field_reassign_with_default)]
 
 use raft::StateRole;
 use raft::eraftpb::{self, Entry, EntryType};
@@ -36,6 +34,8 @@ pub(super) fn to_hard_state(state: &eraftpb::HardState) -> HardState {
     HardState { term: state.term, vote: state.vote, commit: state.commit }
 }
 
+/// Converts an entry for the log, which has one kind for all configuration changes. etcd proposes
+/// no `EntryConfChangeV2`.
 pub(in crate::member) fn into_log_entry(entry: Entry) -> LogEntry {
     LogEntry {
         kind: match entry.entry_type {
@@ -49,11 +49,8 @@ pub(in crate::member) fn into_log_entry(entry: Entry) -> LogEntry {
 }
 
 pub(super) fn to_raft_hard_state(state: HardState) -> eraftpb::HardState {
-    let mut result = eraftpb::HardState::default();
-    result.term = state.term;
-    result.vote = state.vote;
-    result.commit = state.commit;
-    result
+    let HardState { term, vote, commit } = state;
+    eraftpb::HardState { term, vote, commit, ..Default::default() }
 }
 
 pub(super) fn to_raft_snapshot(mark: &SnapshotMark) -> eraftpb::Snapshot {

@@ -11,8 +11,6 @@
 //! member's random stream after every reset.
 //!
 //! Long because the code that touches raft-rs is kept together.
-// Generated types have private fields, so they are built from their default.
-#![allow(clippy::field_reassign_with_default)]
 
 mod convert;
 mod planted;
@@ -112,8 +110,7 @@ struct Ballot {
 #[derive(Debug, Default)]
 pub(in crate::member) struct Changes {
     pub read_states: Vec<ReadState>,
-    /// The role or the leader changed.
-    pub soft_state: bool,
+    pub is_role_or_leader_new: bool,
 }
 
 /// The state from which raft starts.
@@ -145,8 +142,10 @@ pub(in crate::member) struct Consensus {
     entropy: ChaCha8Rng,
     /// Term and role at the last draw of the election timeout.
     drawn_for: (u64, StateRole),
-    election_ticks: usize,
-    tick_interval: Duration,
+    /// The shortest election timeout, in ticks.
+    pub election_ticks: usize,
+    /// The heartbeat interval.
+    pub tick_interval: Duration,
     next_tick: Monotonic,
     last_tick: Monotonic,
     outstanding: VecDeque<Outstanding>,
@@ -173,7 +172,7 @@ pub(in crate::member) struct Consensus {
     /// Reads that a planted defect confirms without raft.
     unguarded: Stash<Vec<ReadState>>,
     /// The number of read index requests received from peers.
-    questions: u64,
+    peer_read_count: u64,
     direct_follower_reads: bool,
     /// `None` if every read is confirmed by heartbeats to all followers.
     thrifty: Option<Thrifty>,
@@ -181,7 +180,7 @@ pub(in crate::member) struct Consensus {
 }
 
 impl Consensus {
-    /// Starts raft from its durable state.
+    /// Starts raft from its durable state. Fails if that state is inconsistent.
     pub fn new(
         config: &Config,
         id: MemberId,
@@ -189,16 +188,15 @@ impl Consensus {
         mut entropy: ChaCha8Rng,
         now: Monotonic,
     ) -> Result<Consensus, Fatal> {
-        let SnapshotMark { index, term, .. } = *origin.snapshot;
         validity::check_origin(id, &origin)?;
         let log = RaftLog::new(
             to_raft_hard_state(origin.hard_state),
             conf_state_from_raftpb(origin.conf_state),
-            (index, term),
+            origin.snapshot,
             origin.entries,
         );
         let election_ticks = (config.election_timeout_ms / config.heartbeat_interval_ms) as usize;
-        let settings = raft_config(config, id, election_ticks, index);
+        let settings = raft_config(config, id, election_ticks, origin.snapshot.index);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&settings, log, &logger)
             .map_err(|error| Fatal(format!("raft cannot start: {error}")))?;
@@ -227,7 +225,7 @@ impl Consensus {
             accepted: None,
             snapshots: Vec::new(),
             unguarded: Stash::default(),
-            questions: 0,
+            peer_read_count: 0,
             direct_follower_reads: config.direct_follower_reads,
             thrifty: config.thrifty_reads.then(Thrifty::default),
             defect: config.planted,
@@ -322,7 +320,8 @@ impl Consensus {
         self.node.raft.set_randomized_election_timeout(self.election_ticks + spread);
     }
 
-    /// Steps a message from a peer.
+    /// Steps a message from a peer. `Ok` does not mean that raft has acted on the message, since
+    /// any message may be dropped.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), Refusal> {
         let mut message = message.0;
         self.check_form(&message)?;
@@ -333,8 +332,8 @@ impl Consensus {
             if !self.may_confirm_reads() {
                 return Ok(());
             }
-            self.questions += 1;
-            read_index::number(&mut message, self.questions);
+            self.peer_read_count += 1;
+            read_index::number(&mut message, self.peer_read_count);
             if self.may_answer_directly(message.from) {
                 self.answer_directly(*message);
                 return Ok(());
@@ -393,11 +392,12 @@ impl Consensus {
         entries: impl IntoIterator<Item = (EntryKind, Bytes)>,
     ) -> Result<(), Dropped> {
         let entry = |(kind, data)| Entry { entry_type: to_raft_kind(kind), data, ..Entry::new() };
-        let mut message = eraftpb::Message::default();
-        message.msg_type = MessageType::MsgPropose;
-        message.from = self.node.raft.id;
-        message.entries = entries.into_iter().map(entry).collect();
-        self.step_proposal(message)
+        self.step_proposal(eraftpb::Message {
+            msg_type: MessageType::MsgPropose,
+            from: self.node.raft.id,
+            entries: entries.into_iter().map(entry).collect(),
+            ..Default::default()
+        })
     }
 
     /// raft-rs decodes proposed configuration changes with its own numbering, and drops those of
@@ -485,7 +485,7 @@ impl Consensus {
             "messages wait only behind an outstanding write"
         );
         if let Some(ready) = ready {
-            self.persisted(ready);
+            self.report_persisted(ready);
             self.finish_install();
         }
         if !self.holds_messages(now) {
@@ -513,7 +513,7 @@ impl Consensus {
     }
 
     /// Tells raft what is durable.
-    fn persisted(&mut self, ready: u64) {
+    fn report_persisted(&mut self, ready: u64) {
         if !self.is_removed_leader() {
             self.node.on_persist_ready(ready);
         }
@@ -528,11 +528,12 @@ impl Consensus {
     /// Processes all of raft's readies: stages writes, sends the messages that need not wait, and
     /// queues committed entries.
     pub fn pump(&mut self, now: Monotonic, out: &mut Outputs) -> Changes {
-        let mut changes = Changes { read_states: self.unguarded.take(), soft_state: false };
+        let mut changes =
+            Changes { read_states: self.unguarded.take(), is_role_or_leader_new: false };
         self.tamper();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
-            changes.soft_state |= ready.ss().is_some();
+            changes.is_role_or_leader_new |= ready.ss().is_some();
             if ready.ss().is_some() || (ready.hs().is_some() && ready.must_sync()) {
                 out.push(Output::Note(self.role_note()));
             }
@@ -699,7 +700,7 @@ impl Consensus {
                 self.behind.push_back(Behind { number: last.number, ready, messages });
             }
             None => {
-                self.persisted(ready);
+                self.report_persisted(ready);
                 self.send(addressed(held), out);
             }
         }
@@ -738,11 +739,11 @@ impl Consensus {
         self.node.advance_apply_to(index);
     }
 
-    /// Applies a configuration change that was committed.
+    /// Applies a configuration change that was committed. Fails with raft's reason, and changes
+    /// nothing, if the new configuration would be invalid.
     pub fn apply_conf_change(&mut self, change: &raftpb::ConfChange) -> Result<(), String> {
-        let mut single = eraftpb::ConfChange::default();
-        single.node_id = change.node_id();
-        single.change_type = match change.r#type() {
+        let node_id = change.node_id();
+        let change_type = match change.r#type() {
             raftpb::ConfChangeType::ConfChangeAddNode => eraftpb::ConfChangeType::AddNode,
             raftpb::ConfChangeType::ConfChangeRemoveNode => eraftpb::ConfChangeType::RemoveNode,
             raftpb::ConfChangeType::ConfChangeAddLearnerNode => {
@@ -751,12 +752,13 @@ impl Consensus {
             raftpb::ConfChangeType::ConfChangeUpdateNode => return Ok(()),
         };
         if self.defect.is(Defect::RaftRemovedLeaderCounts)
-            && single.change_type == eraftpb::ConfChangeType::RemoveNode
-            && single.node_id == self.node.raft.id
+            && change_type == eraftpb::ConfChangeType::RemoveNode
+            && node_id == self.node.raft.id
             && self.is_leader()
         {
             return Ok(());
         }
+        let single = eraftpb::ConfChange { change_type, node_id, ..Default::default() };
         self.node.apply_conf_change(&single).map_err(|error| error.to_string())?;
         self.draw_election_timeout();
         Ok(())
@@ -797,14 +799,14 @@ impl Consensus {
         self.node.raft.prs().conf().voters().contains(peer.0)
     }
 
-    /// Voters and learners, in ascending order.
-    pub fn configuration(&self) -> (Vec<MemberId>, Vec<MemberId>) {
-        let conf = self.node.raft.prs().conf();
-        let mut voters: Vec<_> = conf.voters().ids().iter().map(MemberId).collect();
-        let mut learners: Vec<_> = conf.learners().iter().copied().map(MemberId).collect();
-        voters.sort_unstable();
-        learners.sort_unstable();
-        (voters, learners)
+    /// The voters, in ascending order.
+    pub fn voters(&self) -> Vec<MemberId> {
+        sorted_ids(self.node.raft.prs().conf().voters().ids().iter())
+    }
+
+    /// The learners, in ascending order.
+    pub fn learners(&self) -> Vec<MemberId> {
+        sorted_ids(self.node.raft.prs().conf().learners().iter().copied())
     }
 
     /// The entry at an index of the log.
@@ -831,14 +833,22 @@ impl Consensus {
     }
 }
 
+/// raft-rs keeps IDs in hash sets, whose order must not show.
+fn sorted_ids(ids: impl Iterator<Item = u64>) -> Vec<MemberId> {
+    let mut ids: Vec<_> = ids.map(MemberId).collect();
+    ids.sort_unstable();
+    ids
+}
+
 fn raft_config(config: &Config, id: MemberId, election_ticks: usize, applied: u64) -> raft::Config {
+    let is_unlimited = config.planted.is(Defect::RaftNoInflightLimit);
     raft::Config {
         id: id.0,
         election_tick: election_ticks,
         heartbeat_tick: 1,
         applied,
         max_size_per_msg: MAX_SIZE_PER_MESSAGE,
-        max_inflight_msgs: inflight_max(config),
+        max_inflight_msgs: if is_unlimited { TOO_MANY_INFLIGHT } else { MAX_INFLIGHT },
         check_quorum: !config.planted.is(Defect::ReadLeaseNoCheckquorum),
         pre_vote: config.pre_vote,
         min_election_tick: election_ticks,
@@ -846,9 +856,4 @@ fn raft_config(config: &Config, id: MemberId, election_ticks: usize, applied: u6
         max_committed_size_per_ready: MAX_SIZE_PER_MESSAGE,
         ..raft::Config::default()
     }
-}
-
-/// The limit on appends in flight to one peer.
-fn inflight_max(config: &Config) -> usize {
-    if config.planted.is(Defect::RaftNoInflightLimit) { TOO_MANY_INFLIGHT } else { MAX_INFLIGHT }
 }

@@ -4,8 +4,8 @@
 //! raft-rs asks for a snapshot while sending, and continues if none is available. So the log
 //! records which peer needs one, and the member pins the database and offers its mark here.
 
-use raft::Ready;
 use raft::eraftpb::MessageType;
+use raft::{Ready, SnapshotStatus};
 
 use super::convert::to_raft_snapshot;
 use super::{Consensus, Refusal};
@@ -68,11 +68,13 @@ impl Consensus {
         self.node.store().after(index)
     }
 
-    /// Discards applied entries up to `index`. Returns the last discarded index.
+    /// Discards applied entries up to `index`. Returns the last discarded index, or `None` if there
+    /// was nothing to discard.
     pub fn compact_log(&mut self, index: u64) -> Option<u64> {
         let index = index.min(self.node.raft.raft_log.applied);
         assert!(index <= self.node.store().hard_state().commit, "applied entries are committed");
-        self.node.mut_store().compact(index).then(|| self.node.store().base())
+        let has_discarded = self.node.mut_store().compact(index);
+        has_discarded.then(|| self.log_base())
     }
 
     /// The index before the first in-memory entry.
@@ -108,23 +110,17 @@ impl Consensus {
     }
 
     /// Tells raft whether a snapshot was delivered.
-    pub fn report_snapshot(&mut self, peer: MemberId, delivered: bool) {
-        let status =
-            if delivered { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
+    pub fn report_snapshot(&mut self, peer: MemberId, status: SnapshotStatus) {
         self.node.report_snapshot(peer.0, status);
     }
 
     /// The raft configuration in its stored form.
     pub fn conf_state(&self) -> raftpb::ConfState {
-        let (voters, learners) = self.configuration();
         let ids = |members: Vec<MemberId>| members.into_iter().map(|id| id.0).collect();
+        let loses_learners = self.defect.is(Defect::SnapLearnersLost);
         raftpb::ConfState {
-            voters: ids(voters),
-            learners: if self.defect.is(Defect::SnapLearnersLost) {
-                Vec::new()
-            } else {
-                ids(learners)
-            },
+            voters: ids(self.voters()),
+            learners: if loses_learners { Vec::new() } else { ids(self.learners()) },
             auto_leave: Some(false),
             ..raftpb::ConfState::default()
         }

@@ -61,8 +61,8 @@ fn responses_count_only_within_the_log_of_a_leader_that_is_a_member() {
 #[test]
 fn a_change_that_raft_refuses_is_an_error_and_has_no_effect() {
     let mut leader = elected();
-    let before = leader.configuration();
+    let before = leader.conf_state();
     let removal = change(raftpb::ConfChangeType::ConfChangeRemoveNode, 1);
     assert!(leader.apply_conf_change(&removal).is_err());
-    assert_eq!(leader.configuration(), before);
+    assert_eq!(leader.conf_state(), before);
 }

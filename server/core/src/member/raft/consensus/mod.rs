@@ -9,12 +9,11 @@
 //!
 //! raft-rs is unmodified. Its only source of entropy, the election timeout, is overwritten from the
 //! member's random stream after every reset.
-//!
-//! Long because the code that touches raft-rs is kept together.
 
 mod convert;
 mod planted;
 mod read_index;
+mod readies;
 mod snapshots;
 mod status;
 #[cfg(test)]
@@ -23,29 +22,25 @@ mod thrifty;
 mod validity;
 
 use std::collections::VecDeque;
-use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::{self, Entry, EntryType, MessageType};
-use raft::{RawNode, Ready, StateRole};
+use raft::{RawNode, StateRole};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::raftlog::{RaftLog, to_raft_kind};
-use crate::config::{Config, quote};
+use crate::config::Config;
 use crate::id::MemberId;
-use crate::member::io::{Note, Output, Outputs, Role};
+use crate::member::io::Role;
 use crate::message::{RaftMessage, SnapshotMark, conf_state_from_raftpb};
 use crate::planted::{Defect, Planted, Stash};
 use crate::proto::raftpb;
-use crate::report::LogLine;
-use crate::storage::log::{
-    EntryKind, HardState, LogDurable, LogEntry, LogNumber, LogWrite, Staged,
-};
+use crate::storage::log::{EntryKind, HardState, LogEntry, LogNumber};
 use crate::time::Monotonic;
 pub(in crate::member) use convert::into_log_entry;
-use convert::{addressed, role, to_hard_state, to_raft_hard_state};
+use convert::{role, to_raft_hard_state};
 pub use status::{RaftProgress, RaftStatus};
 use thrifty::Thrifty;
 
@@ -57,9 +52,6 @@ pub(in crate::member) const MAX_SIZE_PER_MESSAGE: u64 = 1024 * 1024;
 const MAX_INFLIGHT: usize = 512;
 /// Replaces `MAX_INFLIGHT` under a planted defect.
 const TOO_MANY_INFLIGHT: usize = 1 << 14;
-
-/// Slower syncs are logged: etcd's `warnSyncDuration`.
-const SYNC_WARNING: Duration = Duration::from_secs(1);
 
 /// Why raft cannot go on with this log.
 #[derive(Debug, PartialEq, Eq)]
@@ -97,13 +89,6 @@ struct Behind {
     number: LogNumber,
     ready: u64,
     messages: Vec<(MemberId, RaftMessage)>,
-}
-
-/// The part of the hard state that must be synced whenever it changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Ballot {
-    term: u64,
-    vote: u64,
 }
 
 /// The changes in raft since the last `pump`.
@@ -293,15 +278,6 @@ impl Consensus {
         self.syncing_for(now) > self.tick_interval
     }
 
-    /// Whether a leader's messages must wait for its disk. A sole voter wins a term before that
-    /// term is durable, and would win the same term again after a crash. Its learners could then
-    /// get two entries with the same index and term (`findings/raft/rust/raft-term-led-twice.sh`).
-    fn holds_messages(&self, now: Monotonic) -> bool {
-        let oldest =
-            self.outstanding.front().map_or(LogNumber(self.next_number), |write| write.number);
-        oldest <= self.term_write || self.is_stuck(now)
-    }
-
     /// Replaces the random stream.
     pub fn reseed(&mut self, entropy: ChaCha8Rng) {
         self.entropy = entropy;
@@ -462,248 +438,10 @@ impl Consensus {
         self.node.report_unreachable(peer.0);
     }
 
-    /// Handles a staged write becoming durable.
-    pub fn durable(&mut self, durable: LogDurable, now: Monotonic, out: &mut Outputs) {
-        let number = durable.number();
-        assert!(number.0 < self.next_number, "only a staged write becomes durable");
-        assert!(
-            self.outstanding.front().is_none_or(|oldest| oldest.number >= number),
-            "writes are reported durable in order, and none is left out"
-        );
-        self.note_sync(now, out);
-        let mut ready = None;
-        while let Some(write) = self.outstanding.pop_front_if(|write| write.number <= number) {
-            ready = Some(write.ready);
-        }
-        let mut released = durable.into_held();
-        while let Some(behind) = self.behind.pop_front_if(|behind| behind.number <= number) {
-            ready = ready.max(Some(behind.ready));
-            released.extend(behind.messages);
-        }
-        assert!(
-            self.behind.is_empty() || !self.outstanding.is_empty(),
-            "messages wait only behind an outstanding write"
-        );
-        if let Some(ready) = ready {
-            self.report_persisted(ready);
-            self.finish_install();
-        }
-        if !self.holds_messages(now) {
-            let stuck = take(&mut self.stuck);
-            self.send(stuck, out);
-        }
-        self.send(released, out);
-        if self.tick_waits_for.is_some_and(|waits_for| waits_for <= number) {
-            self.tick_waits_for = None;
-            self.tick(now);
-        }
-    }
-
-    /// Records the end of a sync, and logs it if it was slow.
-    fn note_sync(&mut self, now: Monotonic, out: &mut Outputs) {
-        let took = self.syncing_for(now);
-        if took > SYNC_WARNING {
-            out.log(
-                LogLine::warn("slow fdatasync")
-                    .with("took", quote::span(took))
-                    .with("expected-duration", quote::span(SYNC_WARNING)),
-            );
-        }
-        self.synced_at = now;
-    }
-
-    /// Tells raft what is durable.
-    fn report_persisted(&mut self, ready: u64) {
-        if !self.is_removed_leader() {
-            self.node.on_persist_ready(ready);
-        }
-    }
-
     /// Whether this is a removed leader. It commits nothing more.
     fn is_removed_leader(&self) -> bool {
         let raft = &self.node.raft;
         raft.state == StateRole::Leader && raft.prs().get(raft.id).is_none()
-    }
-
-    /// Processes all of raft's readies: stages writes, sends the messages that need not wait, and
-    /// queues committed entries.
-    pub fn pump(&mut self, now: Monotonic, out: &mut Outputs) -> Changes {
-        let mut changes =
-            Changes { read_states: self.unguarded.take(), is_role_or_leader_new: false };
-        self.tamper();
-        while self.node.has_ready() {
-            let mut ready = self.node.ready();
-            changes.is_role_or_leader_new |= ready.ss().is_some();
-            if ready.ss().is_some() || (ready.hs().is_some() && ready.must_sync()) {
-                out.push(Output::Note(self.role_note()));
-            }
-            self.collect_read_states(&mut ready, &mut changes.read_states);
-            let ballot = self.ballot();
-            if self.is_leader() && self.term() > ballot.term {
-                self.term_write = LogNumber(self.next_number);
-            }
-            // A leader's messages may be sent before its own write is durable.
-            let mut immediate = ready.take_messages();
-            if self.holds_messages(now) {
-                self.stuck.extend(addressed(&mut immediate));
-            } else {
-                self.send(addressed(&mut immediate), out);
-            }
-            // A non-leader's messages must wait for the write.
-            let mut persisted = ready.take_persisted_messages();
-            // Hand a buffer back to raft-rs, which would otherwise allocate a new one.
-            self.node.raft.msgs = if self.is_leader() { immediate } else { take(&mut self.spare) };
-            if self.defect.is(Defect::RaftSendBeforePersist) {
-                self.send(addressed(&mut persisted), out);
-            }
-            let hard_state = ready.hs().map(to_hard_state);
-            let entries = self.update_log(&mut ready, now, out);
-            self.to_apply.extend(ready.take_committed_entries());
-            if self.defect.is(Defect::RaftPageSkip) {
-                self.skip_end_of_page();
-            }
-            let number = ready.number();
-            let sync = ready.must_sync() && !self.skips_sync(ballot);
-            self.node.advance_append_async(ready);
-            // Stage the write. If nothing needs a sync, the messages wait only for earlier writes.
-            let is_empty = entries.is_empty() && hard_state.is_none();
-            let write = LogWrite::Save { entries, hard_state, sync };
-            if is_empty {
-                self.queue_behind(number, &mut persisted, out);
-            } else if write.is_commit() {
-                assert_eq!(self.ballot(), ballot, "a new term or vote is synced");
-                self.stage_commit(write, out);
-                self.queue_behind(number, &mut persisted, out);
-            } else {
-                let held = addressed(&mut persisted).collect();
-                self.stage(number, write, held, now, out);
-            }
-            self.spare = persisted;
-            if !is_empty && self.defect.is(Defect::WalApplyBeforeFsync) {
-                self.node.on_persist_ready(number);
-            }
-        }
-        changes
-    }
-
-    /// Moves a ready's confirmed read indexes to `states`.
-    fn collect_read_states(&mut self, ready: &mut Ready, states: &mut Vec<ReadState>) {
-        for state in ready.take_read_states() {
-            if let Some(thrifty) = &mut self.thrifty {
-                thrifty.confirmed();
-            }
-            // A context of another length answers no request of this member.
-            if let Ok(context) = state.request_ctx.as_slice().try_into() {
-                states.push(ReadState { context: u64::from_be_bytes(context), index: state.index });
-            }
-        }
-    }
-
-    /// Puts a ready's hard state, snapshot and entries into the in-memory log. Returns the entries,
-    /// for writing to disk.
-    fn update_log(
-        &mut self,
-        ready: &mut Ready,
-        now: Monotonic,
-        out: &mut Outputs,
-    ) -> Vec<LogEntry> {
-        let before = to_hard_state(self.node.store().hard_state());
-        if let Some(state) = ready.hs() {
-            assert!(state.term >= before.term, "the term never decreases");
-            assert!(state.commit >= before.commit, "the commit index never decreases");
-            let may_vote = state.term > before.term || before.vote == 0;
-            assert!(may_vote || state.vote == before.vote, "a member votes once in a term");
-            self.node.mut_store().set_hard_state(state.clone());
-        }
-        if !ready.snapshot().is_empty() {
-            assert!(self.accepted.is_none(), "the member installs each snapshot that raft accepts");
-            self.accepted = Some(self.stage_install(ready, now, out));
-        }
-        let mut entries = Vec::new();
-        if let Some(first) = ready.entries().first() {
-            assert!(first.index > before.commit, "a committed entry is never replaced");
-            entries = ready.take_entries().into_iter().map(into_log_entry).collect();
-            self.node.mut_store().append(&entries);
-        }
-        let log = self.node.store();
-        let held = log.base()..=log.last();
-        assert!(held.contains(&log.hard_state().commit), "the staged log holds what is committed");
-        entries
-    }
-
-    /// The last staged term and vote.
-    fn ballot(&self) -> Ballot {
-        let state = self.node.store().hard_state();
-        Ballot { term: state.term, vote: state.vote }
-    }
-
-    /// Planted defect: a follower does not sync entries unless its term or vote changed too.
-    fn skips_sync(&self, before: Ballot) -> bool {
-        self.defect.is(Defect::WalSkipFsyncFollower) && !self.is_leader() && self.ballot() == before
-    }
-
-    /// Stages a ready's log write.
-    fn stage(
-        &mut self,
-        ready: u64,
-        write: LogWrite,
-        held: Vec<(MemberId, RaftMessage)>,
-        now: Monotonic,
-        out: &mut Outputs,
-    ) {
-        assert!(!write.is_commit(), "only a write that gets a receipt is outstanding");
-        assert!(
-            self.outstanding.back().is_none_or(|last| last.ready <= ready),
-            "readies are written in order"
-        );
-        let number = self.next_write();
-        self.outstanding.push_back(Outstanding { number, ready, since: now });
-        out.push(Output::Log(Staged::new(number, write, held)));
-    }
-
-    /// Stages a write of the commit index, which nothing waits for.
-    fn stage_commit(&mut self, write: LogWrite, out: &mut Outputs) {
-        out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
-    }
-
-    fn next_write(&mut self) -> LogNumber {
-        let number = LogNumber(self.next_number);
-        self.next_number += 1;
-        number
-    }
-
-    /// Sends messages, setting snapshot messages aside.
-    fn send(
-        &mut self,
-        messages: impl IntoIterator<Item = (MemberId, RaftMessage)>,
-        out: &mut Outputs,
-    ) {
-        for (to, mut message) in messages {
-            if self.defect.is(Defect::RaftCommitPastLast)
-                && message.0.msg_type == MessageType::MsgHeartbeat
-            {
-                message.0.commit = self.commit();
-            }
-            if message.0.msg_type == MessageType::MsgSnapshot {
-                self.snapshots.push((to, message));
-            } else {
-                out.push(Output::Send { to, message });
-            }
-        }
-    }
-
-    /// Orders a ready that needs no sync behind the outstanding writes.
-    fn queue_behind(&mut self, ready: u64, held: &mut Vec<eraftpb::Message>, out: &mut Outputs) {
-        match self.outstanding.back() {
-            Some(last) => {
-                let messages = addressed(held).collect();
-                self.behind.push_back(Behind { number: last.number, ready, messages });
-            }
-            None => {
-                self.report_persisted(ready);
-                self.send(addressed(held), out);
-            }
-        }
     }
 
     /// The next entry to apply.
@@ -825,11 +563,6 @@ impl Consensus {
             applied: raft.raft_log.applied,
             last_index: raft.raft_log.last_index(),
         }
-    }
-
-    fn role_note(&self) -> Note {
-        let view = self.view();
-        Note::Role { term: view.term, leader: view.leader, role: view.role }
     }
 }
 

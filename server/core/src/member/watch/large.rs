@@ -18,6 +18,7 @@ pub(super) const UNSYNCED_FACTOR: usize = 4;
 impl WatchHub {
     /// Whether a revision is too large for a step that serves these watchers. A revision with a
     /// single change never is, because a worker would not reduce the number of responses to send.
+    /// `factor` is `SYNCED_FACTOR` or `UNSYNCED_FACTOR`.
     pub(super) fn is_large<'c, W: Copy + Ord>(
         &self,
         changes: impl ExactSizeIterator<Item = &'c Change>,
@@ -67,9 +68,10 @@ impl WatchHub {
         LargeRevision { revision, watchers, events_max: self.settings.step_keys_max }
     }
 
-    /// Sends a worker's events, and advances their watchers.
-    pub(super) fn send_large(&mut self, events: LargeEvents, now: Monotonic, out: &mut Outputs) {
-        for (slot, watcher, events) in events.0 {
+    /// Sends a worker's events, and advances their watchers. A watcher whose stream's window is
+    /// exhausted stays at the revision, and its events are made again later.
+    pub(super) fn send_large(&mut self, large: LargeEvents, now: Monotonic, out: &mut Outputs) {
+        for (slot, watcher, events) in large.0 {
             // Turns are unique. If the slot still waits with this turn, it holds the same watcher
             // at the same revision.
             let SyncState::Waiting(turn) = watcher.sync_state else {
@@ -86,7 +88,7 @@ impl WatchHub {
                 out.exempt(events.len() as u64);
                 self.send_events(slot, events, out);
             }
-            self.settle(slot, now);
+            self.attach(slot, now);
         }
     }
 }

@@ -2,12 +2,12 @@
 //! watcher whose stream's window is exhausted, or whose event must wait for the disk, becomes
 //! unsynced and reads the revision later.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use prost::Message;
 
 use super::large::SYNCED_FACTOR;
+use super::load::try_pin_all;
 use super::{History, WatchHub};
 use crate::member::events::watcher::{Slot, SyncState};
 use crate::member::io::Outputs;
@@ -24,13 +24,23 @@ struct Match {
     change_at: usize,
 }
 
-/// The positions of the changes that one watcher matches.
-fn positions(run: &[Match]) -> impl Iterator<Item = usize> {
-    run.iter().map(|found| found.change_at)
+/// All matches of one watcher, of which there is at least one.
+struct Run<'m>(&'m [Match]);
+
+impl Run<'_> {
+    fn slot(&self) -> Slot {
+        self.0[0].slot
+    }
+
+    /// The positions of the matched changes, in order.
+    fn positions(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().map(|found| found.change_at)
+    }
 }
 
 impl WatchHub {
-    /// Notifies watchers of an applied revision. Call it after each one, before any other method.
+    /// Notifies watchers of an applied revision. After the store has advanced, call this before
+    /// any other method.
     pub fn notify(&mut self, history: &impl History, now: Monotonic, out: &mut Outputs) {
         let revision = history.revision();
         assert!(revision >= self.notified, "only a snapshot can take the store's revision back");
@@ -41,7 +51,7 @@ impl WatchHub {
         if self.notified + 1 < history.compact_revision() {
             return self.on_snapshot_installed(history, now);
         }
-        if self.synced.len() == 0 {
+        if self.synced.is_empty() {
             self.notified = revision;
             return;
         }
@@ -80,6 +90,39 @@ impl WatchHub {
         if self.is_large(changes.iter(), &self.synced, SYNCED_FACTOR) {
             return self.defer(revision, changes, now);
         }
+        let matches = self.find_matches(changes, out);
+        let runs: Vec<_> = matches.chunk_by(|one, other| one.slot == other.slot).map(Run).collect();
+        let mut ungrouped = &runs[..];
+        // The pins keep the values in memory, so they must live until all events are built.
+        let mut pins = Pins::default();
+        let mut wrongly_reused = BTreeMap::new();
+        while let Some(group) = self.take_group(&mut ungrouped) {
+            // The first watcher stands for its whole group.
+            let run = &group[0];
+            let watcher = self.watchers.get(run.slot());
+            let slots = group.iter().map(Run::slot);
+            let sources = run.positions().flat_map(|at| watcher.sources(&changes[at], history));
+            let is_in_memory = !history.has_stored_values() || try_pin_all(sources, &mut pins);
+            if !is_in_memory {
+                for slot in slots {
+                    self.fall_behind(slot, revision, now);
+                }
+                continue;
+            }
+            let build = |at: usize| watcher.event(&changes[at], history);
+            let events = if self.settings.defect.is(Defect::WatchSharedEvents) {
+                // Planted defect: watchers reuse an event that was built for another format.
+                let reuse = |at| wrongly_reused.entry(at).or_insert_with(|| build(at)).clone();
+                run.positions().map(reuse).collect()
+            } else {
+                run.positions().map(build).collect()
+            };
+            self.send_to_all(slots, revision, events, now, out);
+        }
+    }
+
+    /// Pairs the changes with the synced watchers that want them, in the order of the watchers.
+    fn find_matches(&self, changes: &[Change], out: &mut Outputs) -> Vec<Match> {
         let mut matches = Vec::new();
         for (change_at, change) in changes.iter().enumerate() {
             self.synced.find(change.key(), |slot| matches.push(Match { slot, change_at }));
@@ -88,44 +131,19 @@ impl WatchHub {
         matches.retain(|found| self.watchers.get(found.slot).wants(&changes[found.change_at]));
         // A stable sort keeps each watcher's changes in order.
         matches.sort_by_key(|found| found.slot);
-        // A run holds all matches of one watcher.
-        let runs: Vec<_> = matches.chunk_by(|one, other| one.slot == other.slot).collect();
-        // Planted defect: watchers reuse an event that was built for another format.
-        let is_sharing = self.settings.defect.is(Defect::WatchSharedEvents);
-        let mut shared = BTreeMap::new();
-        let mut rest = &runs[..];
-        let mut pins = Pins::default();
-        while let Some(first) = rest.first() {
-            // Adjacent watchers that see the same events form a group, which shares one response.
-            let watcher = self.watchers.get(first[0].slot);
-            let is_alike = |run: &[Match]| {
-                watcher.has_format_of(self.watchers.get(run[0].slot))
-                    && positions(run).eq(positions(first))
-            };
-            let group_len = rest.iter().take_while(|run| is_alike(run)).count();
-            let (group, later) = rest.split_at(group_len);
-            rest = later;
-            let slots = group.iter().map(|run| run[0].slot);
-            // If a value is not in memory, the group reads the revision from history later.
-            let sources = |found: &Match| watcher.sources(&changes[found.change_at], history);
-            let pin = |change: Cow<'_, Change>| change.try_pin(&mut pins);
-            if history.has_stored_values() && !first.iter().flat_map(sources).all(pin) {
-                for slot in slots {
-                    self.fall_behind(slot, revision, now);
-                }
-                continue;
-            }
-            let event = |found: &Match| {
-                let build = || watcher.event(&changes[found.change_at], history);
-                if is_sharing {
-                    shared.entry(found.change_at).or_insert_with(build).clone()
-                } else {
-                    build()
-                }
-            };
-            let events = first.iter().map(event).collect();
-            self.send_to_all(slots, revision, events, now, out);
-        }
+        matches
+    }
+
+    /// Takes the leading runs whose watchers get the same events, and so can share one response.
+    fn take_group<'r>(&self, runs: &mut &'r [Run<'r>]) -> Option<&'r [Run<'r>]> {
+        let first = runs.first()?;
+        let watcher = self.watchers.get(first.slot());
+        let is_alike = |run: &&Run<'_>| {
+            watcher.has_format_of(self.watchers.get(run.slot()))
+                && run.positions().eq(first.positions())
+        };
+        let len = runs.iter().take_while(is_alike).count();
+        runs.split_off(..len)
     }
 
     /// Sends the same events to watchers that want them in the same format.
@@ -171,6 +189,6 @@ impl WatchHub {
         // Planted defect: the watcher skips the revision.
         let is_lost = self.settings.defect.is(Defect::WatchVictimLost);
         self.watchers.get_mut(slot).next = if is_lost { revision + 1 } else { revision };
-        self.settle(slot, now);
+        self.attach(slot, now);
     }
 }

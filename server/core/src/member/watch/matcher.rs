@@ -1,13 +1,14 @@
 //! Finds the watchers of a key: a map for single-key watchers, an interval tree for ranges.
 //!
 //! The tree is a treap over distinct ranges, ordered by start and end; each node stores the largest
-//! end in its subtree, so a key finds its k ranges among n in O(k + log n) expected steps.
+//! end in its subtree, so a key finds its k ranges among n in O((k + 1) log n) expected steps.
 //! Priorities come from a counter with a secret start: an attacker who knew them could choose
 //! ranges that degenerate the tree into a list.
 
-use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 
 use crate::member::events::range::{End, KeyRange};
 
@@ -28,7 +29,7 @@ struct IntervalNode<W> {
     start: Bytes,
     end: End,
     /// The largest end in this subtree.
-    last: End,
+    max_end: End,
     watchers: BTreeSet<W>,
     priority: u64,
     left: Tree<W>,
@@ -46,6 +47,10 @@ impl<W: Copy + Ord> Matcher<W> {
         self.len
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
     /// Adds a watcher that is not present yet.
     pub fn insert(&mut self, range: &KeyRange, watcher: W) {
         self.len += 1;
@@ -54,7 +59,7 @@ impl<W: Copy + Ord> Matcher<W> {
             KeyRange::Span { start, end } => {
                 self.counter = self.counter.wrapping_add(1);
                 let priority = spread(self.counter);
-                match find(&mut self.ranges, start, end) {
+                match watchers_of(&mut self.ranges, start, end) {
                     Some(watchers) => watchers.insert(watcher),
                     None => {
                         let node =
@@ -73,14 +78,14 @@ impl<W: Copy + Ord> Matcher<W> {
         self.len -= 1;
         let was_there = match range {
             KeyRange::Key(key) => {
-                let watchers = self.keys.get_mut(key);
-                let was_there = watchers.is_some_and(|watchers| watchers.remove(&watcher));
-                if self.keys.get(key).is_some_and(BTreeSet::is_empty) {
+                let watchers = self.keys.get_mut(key).expect("a removed watcher's key is watched");
+                let was_there = watchers.remove(&watcher);
+                if watchers.is_empty() {
                     self.keys.remove(key);
                 }
                 was_there
             }
-            KeyRange::Span { start, end } => take(&mut self.ranges, start, end, watcher),
+            KeyRange::Span { start, end } => remove_watcher(&mut self.ranges, start, end, watcher),
         };
         assert!(was_there, "a removed watcher was matched");
     }
@@ -98,7 +103,15 @@ impl<W: Copy + Ord> Matcher<W> {
 impl<W: Copy + Ord> IntervalNode<W> {
     fn leaf(start: Bytes, end: End, watcher: W, priority: u64) -> IntervalNode<W> {
         let watchers = BTreeSet::from([watcher]);
-        IntervalNode { start, last: end.clone(), end, watchers, priority, left: None, right: None }
+        IntervalNode {
+            start,
+            max_end: end.clone(),
+            end,
+            watchers,
+            priority,
+            left: None,
+            right: None,
+        }
     }
 
     /// How the given range sorts relative to this node's range.
@@ -106,10 +119,10 @@ impl<W: Copy + Ord> IntervalNode<W> {
         start.cmp(&self.start).then_with(|| end.cmp(&self.end))
     }
 
-    /// Recomputes `last` from this node and its children.
+    /// Recomputes `max_end` from this node and its children.
     fn refresh(&mut self) {
-        let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.last);
-        self.last = below.fold(&self.end, |last, other| last.max(other)).clone();
+        let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.max_end);
+        self.max_end = below.fold(&self.end, Ord::max).clone();
     }
 }
 
@@ -122,7 +135,7 @@ const fn spread(counter: u64) -> u64 {
 }
 
 /// The watchers of exactly this range, if the tree has it.
-fn find<'t, W: Copy + Ord>(
+fn watchers_of<'t, W: Copy + Ord>(
     mut tree: &'t mut Tree<W>,
     start: &Bytes,
     end: &End,
@@ -175,13 +188,13 @@ fn split<W: Copy + Ord>(tree: Tree<W>, start: &Bytes, end: &End) -> (Tree<W>, Tr
 }
 
 /// Removes a watcher, and its node if that becomes empty. Returns whether it was present.
-fn take<W: Copy + Ord>(tree: &mut Tree<W>, start: &Bytes, end: &End, watcher: W) -> bool {
+fn remove_watcher<W: Copy + Ord>(tree: &mut Tree<W>, start: &Bytes, end: &End, watcher: W) -> bool {
     let Some(node) = tree else {
         return false;
     };
     let was_there = match node.order(start, end) {
-        Ordering::Less => take(&mut node.left, start, end, watcher),
-        Ordering::Greater => take(&mut node.right, start, end, watcher),
+        Ordering::Less => remove_watcher(&mut node.left, start, end, watcher),
+        Ordering::Greater => remove_watcher(&mut node.right, start, end, watcher),
         Ordering::Equal => {
             let was_there = node.watchers.remove(&watcher);
             if node.watchers.is_empty() {
@@ -218,7 +231,7 @@ fn stab<W: Copy + Ord>(tree: &Tree<W>, key: &[u8], found: &mut impl FnMut(W)) {
     let Some(node) = tree else {
         return;
     };
-    if !node.last.is_after(key) {
+    if !node.max_end.is_after(key) {
         return;
     }
     stab(&node.left, key, found);

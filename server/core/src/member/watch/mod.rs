@@ -44,7 +44,7 @@ pub use crate::member::events::large::{LargeEvents, LargeRevision};
 use crate::member::events::range::KeyRange;
 pub use crate::member::events::watcher::Changes;
 use crate::member::events::watcher::{Slot, SyncState, Watcher, Watchers};
-use load::Load;
+use load::JobState;
 use matcher::Matcher;
 use stream::{NO_WATCHER, Overflow, Sender, Stream, Ticker};
 use sync::Waiting;
@@ -108,7 +108,7 @@ pub struct WatchSettings {
     pub retry_period: Duration,
     /// The pause between two slices of history reading, while work remains.
     pub slice_period: Duration,
-    /// A planted defect.
+    /// The planted defects that are switched on.
     pub defect: Planted,
 }
 
@@ -120,7 +120,9 @@ impl WatchSettings {
         WatchSettings { defect: config.planted, step_keys_max: config.step_keys_max, ..defaults }
     }
 
-    /// etcd's defaults, with the two settings that are flags.
+    /// The defaults, with the two settings that are flags. The limits on revisions and watchers are
+    /// etcd's `watchBatchMaxRevs` and `maxWatchersPerSync`, and the sync and retry periods are those
+    /// of its `syncWatchersLoop` and `syncVictimsLoop`. etcd has no counterpart of the others.
     pub fn new(progress_interval: Duration, max_request_bytes: usize) -> WatchSettings {
         WatchSettings {
             progress_interval,
@@ -165,14 +167,14 @@ pub struct WatchHub {
     /// Streams with parked watchers whose window has reopened; some may be closed.
     thawing: VecDeque<StreamId>,
     /// The last queue position assigned to a watcher.
-    turn: u64,
+    last_turn: u64,
     /// When waiting watchers read history.
     sync_at: Option<Monotonic>,
     /// Streams with `progress_notify` watchers, by their next progress tick.
     tickers: BTreeSet<(Monotonic, StreamId)>,
     /// Streams that the hub has ended since the last `take_ended`.
     ended: Vec<StreamId>,
-    load: Load,
+    job: JobState,
 }
 
 impl WatchHub {
@@ -195,11 +197,11 @@ impl WatchHub {
             matcher_seed,
             waiting: Waiting::default(),
             thawing: VecDeque::new(),
-            turn: 0,
+            last_turn: 0,
             sync_at: None,
             tickers: BTreeSet::new(),
             ended: Vec::new(),
-            load: Load::None,
+            job: JobState::Idle,
         }
     }
 
@@ -230,7 +232,7 @@ impl WatchHub {
         [self.sync_at, tick].into_iter().flatten().min()
     }
 
-    /// Opens a stream with its initial flow-control window.
+    /// Opens a stream with its initial flow-control window. The ID must not be in use.
     pub fn open(&mut self, id: StreamId, window_bytes: u64, now: Monotonic) {
         let interval = self.settings.progress_interval.max(PROGRESS_INTERVAL_MIN);
         let jitter_max = u64::try_from(interval.as_nanos() / 10).unwrap_or(u64::MAX);
@@ -249,7 +251,7 @@ impl WatchHub {
         for slot in slots {
             self.remove(slot);
         }
-        let stream = self.streams.remove(&id).expect("an open stream");
+        let stream = self.streams.remove(&id).expect("the caller passes an open stream");
         assert!(stream.unsynced == 0 && stream.parked.is_empty(), "no watcher outlives its stream");
         assert_eq!(stream.ticker.listeners, 0, "a stream ticks only for its watchers");
     }
@@ -268,7 +270,8 @@ impl WatchHub {
         stream.window.grow(bytes);
         stream.flush(&self.sender, out);
         if stream.has_window() && !stream.parked.is_empty() {
-            if !std::mem::replace(&mut stream.is_thawing, true) {
+            if !stream.is_thawing {
+                stream.is_thawing = true;
                 self.thawing.push_back(id);
             }
             self.schedule(now.after(self.settings.retry_period));
@@ -316,7 +319,7 @@ impl WatchHub {
             cancel_reason: reason.to_owned(),
             ..WatchResponse::default()
         };
-        self.control(stream, response, out);
+        self.send_control(stream, response, out);
     }
 
     /// Cancels each watcher of a stream for which `refusal`, given its key and range end, returns a
@@ -348,11 +351,12 @@ impl WatchHub {
                 cancel_reason,
                 ..WatchResponse::default()
             };
-            self.control(stream, canceled, out);
+            self.send_control(stream, canceled, out);
         }
     }
 
-    /// Resyncs all watchers after a newer store has replaced the old one.
+    /// Resyncs all watchers after the store was replaced, or has compacted revisions that they were
+    /// not notified of.
     pub fn on_snapshot_installed(&mut self, history: &impl History, now: Monotonic) {
         let notified = std::mem::replace(&mut self.notified, history.revision());
         if self.settings.defect.is(Defect::WatchRestoreSilent) {
@@ -376,11 +380,11 @@ impl WatchHub {
                 if forgets_start {
                     watcher.next = watcher.next.min(self.notified + 1);
                 }
-                self.settle(slot, now.after(self.settings.sync_period));
+                self.attach(slot, now.after(self.settings.sync_period));
             } else if watcher.next > self.notified {
                 // The new store is behind the old one, which had diverged: nothing is to be read.
                 self.detach(slot);
-                self.settle(slot, now);
+                self.attach(slot, now);
             }
         }
     }
@@ -403,7 +407,7 @@ impl WatchHub {
             start => start,
         };
         let slot = self.watchers.insert(Watcher::new(stream_id, id, range, next, request));
-        let stream = self.streams.get_mut(&stream_id).expect("an open stream");
+        let stream = self.streams.get_mut(&stream_id).expect("the caller passes an open stream");
         stream.latest_start = stream.latest_start.max(self.watchers.get(slot).progress_from());
         let replaced = stream.watchers.insert(id, slot);
         assert!(replaced.is_none(), "a stream's watchers have distinct IDs");
@@ -421,8 +425,8 @@ impl WatchHub {
             created: true,
             ..WatchResponse::default()
         };
-        self.settle(slot, now.after(self.settings.sync_period));
-        self.control(stream_id, created, out);
+        self.attach(slot, now.after(self.settings.sync_period));
+        self.send_control(stream_id, created, out);
     }
 
     /// Validates a create request, and returns the new watcher's ID and range.
@@ -436,7 +440,7 @@ impl WatchHub {
         }
         let range =
             KeyRange::of_request(&request.key, &request.range_end).ok_or(Refusal::EmptyRange)?;
-        let stream = self.streams.get_mut(&stream).expect("an open stream");
+        let stream = self.streams.get_mut(&stream).expect("the caller passes an open stream");
         let id = match request.watch_id {
             0 => stream.allocate_id(),
             // This ID is reserved for responses to the whole stream.
@@ -448,7 +452,7 @@ impl WatchHub {
     }
 
     fn cancel(&mut self, stream: StreamId, id: i64, history: &impl History, out: &mut Outputs) {
-        let open = self.streams.get(&stream).expect("an open stream");
+        let open = self.streams.get(&stream).expect("the caller passes an open stream");
         let Some(&slot) = open.watchers.get(&id) else {
             return;
         };
@@ -461,11 +465,11 @@ impl WatchHub {
             canceled: true,
             ..WatchResponse::default()
         };
-        self.control(stream, canceled, out);
+        self.send_control(stream, canceled, out);
     }
 
-    /// Sends a control response, and ends the stream if too many are queued.
-    fn control(&mut self, id: StreamId, response: WatchResponse, out: &mut Outputs) {
+    /// Sends or queues a control response, and ends the stream if too many are queued.
+    fn send_control(&mut self, id: StreamId, response: WatchResponse, out: &mut Outputs) {
         let Some(stream) = self.streams.get_mut(&id) else {
             return;
         };
@@ -483,7 +487,7 @@ impl WatchHub {
 
     /// Places a detached watcher among the synced, waiting or parked watchers. If it has to wait,
     /// history reading is scheduled for `sync_at` at the latest.
-    fn settle(&mut self, slot: Slot, sync_at: Monotonic) {
+    fn attach(&mut self, slot: Slot, sync_at: Monotonic) {
         let watcher = self.watchers.get_mut(slot);
         if watcher.next > self.notified {
             if self.settings.defect.is(Defect::WatchFutureRev) {
@@ -493,16 +497,16 @@ impl WatchHub {
             self.synced.insert(&watcher.range, slot);
             return;
         }
-        self.turn += 1;
+        self.last_turn += 1;
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         stream.unsynced += 1;
         if stream.has_window() {
-            watcher.sync_state = SyncState::Waiting(self.turn);
-            self.waiting.insert(self.turn, watcher.next, slot);
+            watcher.sync_state = SyncState::Waiting(self.last_turn);
+            self.waiting.insert(self.last_turn, watcher.next, slot);
             self.schedule(sync_at);
         } else {
-            watcher.sync_state = SyncState::Parked(self.turn);
-            stream.parked.insert((self.turn, slot));
+            watcher.sync_state = SyncState::Parked(self.last_turn);
+            stream.parked.insert((self.last_turn, slot));
         }
     }
 

@@ -15,7 +15,7 @@ impl WatchHub {
     /// Answers a progress request. Sends nothing if the stream has no watchers, or one that is
     /// unsynced or has not reached its start revision.
     pub(super) fn request_progress(&mut self, id: StreamId, out: &mut Outputs) {
-        let stream = self.streams.get_mut(&id).expect("an open stream");
+        let stream = self.streams.get_mut(&id).expect("the caller passes an open stream");
         if self.settings.defect.is(Defect::WatchProgressBypass) {
             return self.sender.send(stream, progress(NO_WATCHER, self.notified), out);
         }
@@ -45,7 +45,7 @@ impl WatchHub {
             && spent < budget
         {
             spent += self.tick_stream(id, budget - spent, out);
-            let ticker = &mut self.streams.get_mut(&id).expect("an open stream").ticker;
+            let ticker = &mut self.streams.get_mut(&id).expect("only an open stream ticks").ticker;
             if ticker.resume.is_none() {
                 assert_eq!(ticker.next(), at, "a stream is queued at its next tick");
                 self.tickers.remove(&(at, id));
@@ -58,9 +58,9 @@ impl WatchHub {
 
     /// Notifies a stream's idle watchers, resuming where this tick's last slice stopped.
     fn tick_stream(&mut self, id: StreamId, budget: u64, out: &mut Outputs) -> u64 {
-        let stream = self.streams.get_mut(&id).expect("an open stream");
+        let stream = self.streams.get_mut(&id).expect("the caller passes an open stream");
         let from = stream.ticker.resume.take().unwrap_or(i64::MIN);
-        // No stream has more watchers than a `usize` counts.
+        // A stream cannot have more than `usize::MAX` watchers, so that is no limit.
         let limit = budget.try_into().unwrap_or(usize::MAX);
         let mut rest = stream.watchers.range(from..);
         let slots: Vec<Slot> = rest.by_ref().take(limit).map(|(_, &slot)| slot).collect();

@@ -5,10 +5,11 @@
 //! canceled, progress) are queued in order, and no event overtakes them. Events are never queued:
 //! their watchers reread them from history later.
 
-use prost::Message;
-use prost::encoding::encoded_len_varint;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
+
+use prost::Message;
+use prost::encoding::encoded_len_varint;
 
 use crate::id::StreamId;
 use crate::member::events::watcher::{Slot, encoded_bytes};

@@ -13,7 +13,7 @@ use std::iter::Peekable;
 use litemap::LiteMap;
 
 use super::large::UNSYNCED_FACTOR;
-use super::load::{LOADED_BYTES, Load};
+use super::load::{JobState, LOADED_BYTES, try_pin_all};
 use super::matcher::Matcher;
 use super::{History, WatchHub, revision_header};
 use crate::id::StreamId;
@@ -56,7 +56,7 @@ impl Waiting {
         self.by_turn.contains(&(turn, slot))
     }
 
-    /// The watcher at the front of the queue.
+    /// The turn and the slot of the watcher at the front of the queue.
     fn first(&self) -> Option<(u64, Slot)> {
         self.by_turn.first().copied()
     }
@@ -81,9 +81,9 @@ struct Reader {
     /// The number of revisions in `events`.
     revisions: usize,
     /// The revision of the last event found in this turn; 0 if there was none.
-    last: i64,
-    /// The revision at which its stream's window was exhausted.
-    blocked: Option<i64>,
+    last_revision: i64,
+    /// The first revision that did not fit into its stream's window.
+    blocked_at: Option<i64>,
 }
 
 /// The watchers of a turn.
@@ -135,14 +135,14 @@ impl WatchHub {
         let mut spent = self.tick_progress(now, budget, out);
         if self.sync_at.is_some_and(|at| at <= now) && spent < budget {
             self.sync_at = None;
-            spent += self.sync(history, now, budget - spent, out);
+            spent += self.catch_up(history, now, budget - spent, out);
         }
         spent
     }
 
     /// Runs one slice of catching up: requeues parked watchers, cancels those whose next revision
     /// is compacted, and gives out turns. Returns the units spent.
-    fn sync(
+    fn catch_up(
         &mut self,
         history: &impl History,
         now: Monotonic,
@@ -156,17 +156,17 @@ impl WatchHub {
         let mut spent = self.thaw(now, budget / 2);
         // A running job may take its watchers past a compaction that came after it.
         while spent < budget
-            && !self.load.is_pending()
+            && !self.job.is_pending()
             && let Some(slot) = self.waiting.below(history.compact_revision())
         {
             self.cancel_compacted(slot, history.compact_revision(), out);
             spent += 1;
         }
         // Watchers queued after this point have already had a turn in this tick.
-        let had_turn = self.turn;
+        let had_turn = self.last_turn;
         let mut watchers = 0;
         // The values that a job has loaded are read first, and are unpinned after that one turn.
-        if let Load::Done(revision, _) = self.load
+        if let JobState::Done(revision, _) = self.job
             && spent < budget
         {
             if let Some(&(_, slot)) = self.waiting.at_or_after(revision, 1).first() {
@@ -174,10 +174,10 @@ impl WatchHub {
                 spent += cost.units;
                 watchers = cost.readers;
             }
-            self.load = Load::None;
+            self.job = JobState::Idle;
         }
         while spent < budget
-            && !self.load.is_pending()
+            && !self.job.is_pending()
             && watchers < self.settings.sync_watchers_max
             && let Some((turn, slot)) = self.waiting.first()
             && turn <= had_turn
@@ -186,10 +186,10 @@ impl WatchHub {
             spent += cost.units;
             watchers += cost.readers;
         }
-        let has_turns = match self.load {
-            Load::None => self.waiting.first().is_some(),
-            Load::Wanted(..) | Load::Running(_) => false,
-            Load::Done(..) => true,
+        let has_turns = match self.job {
+            JobState::Idle => self.waiting.first().is_some(),
+            JobState::Wanted(..) | JobState::Running(_) => false,
+            JobState::Done(..) => true,
         };
         let is_done = !has_turns && self.thawing.is_empty();
         self.sync_at = (!is_done).then(|| now.after(self.settings.slice_period));
@@ -214,7 +214,7 @@ impl WatchHub {
                     && let Some(&(_, slot)) = stream.parked.first()
                 {
                     self.detach(slot);
-                    self.settle(slot, now);
+                    self.attach(slot, now);
                 } else {
                     stream.is_thawing = false;
                     break;
@@ -248,10 +248,13 @@ impl WatchHub {
             compact_revision,
             ..WatchResponse::default()
         };
-        self.control(watcher.stream, response, out);
+        self.send_control(watcher.stream, response, out);
     }
 
     /// Reads history for a watcher, and for other watchers that can share the read.
+    ///
+    /// A large revision, or one with values that are not in memory, ends the turn and needs a job.
+    /// A turn that follows a finished job asks for none, so that other watchers get their turns.
     fn take_turn(
         &mut self,
         head: Slot,
@@ -264,11 +267,7 @@ impl WatchHub {
         assert!(from <= self.notified, "only a watcher that is behind waits for a turn");
         assert!(from >= history.compact_revision(), "a turn reads no compacted history");
         let mut turn = Turn::new(self.matcher_seed);
-        let first = (from, head);
-        let others = self.waiting.at_or_after(from, self.settings.sync_watchers_max);
-        let others = others.into_iter().filter(|other| *other != first);
-        let others = others.take(self.settings.sync_watchers_max - 1);
-        let mut joining = std::iter::once(first).chain(others).peekable();
+        let mut joining = self.candidates(head).peekable();
         let mut changes = history.events(from).peekable();
         let mut of_revision = Vec::new();
         let mut is_large = false;
@@ -280,7 +279,7 @@ impl WatchHub {
                 break self.notified;
             };
             self.join(&mut turn, &mut joining, revision);
-            if turn.matcher.len() == 0 {
+            if turn.matcher.is_empty() {
                 // All joined watchers are blocked, and no other needs this revision.
                 break revision - 1;
             }
@@ -288,29 +287,25 @@ impl WatchHub {
             let all =
                 std::iter::from_fn(|| changes.next_if(|change| change.revision().main == revision));
             of_revision.extend(all.take(self.settings.step_keys_max + 1));
-            // A large revision, or one with values that are not in memory, ends the turn and needs
-            // a job.
-            is_large = self.is_large(
-                of_revision.iter().map(|change| &**change),
-                &turn.matcher,
-                UNSYNCED_FACTOR,
-            );
+            let borrowed = of_revision.iter().map(|change| &**change);
+            is_large = self.is_large(borrowed, &turn.matcher, UNSYNCED_FACTOR);
             if is_large {
                 turn.units += of_revision.len() as u64;
                 break revision - 1;
             }
+            // The pins keep the values in memory until the events are built.
             let mut pins = Pins::default();
-            let pin = |change: Cow<'_, Change>| change.try_pin(&mut pins);
-            if history.has_stored_values()
-                && !self.sources(&turn, &of_revision, history).into_iter().all(pin)
-            {
-                self.request_job(revision, |hub| {
-                    Job::Load(hub.rows_ahead(&turn, revision, history))
-                });
+            let is_in_memory = !history.has_stored_values()
+                || try_pin_all(self.sources(&turn, &of_revision, history), &mut pins);
+            if !is_in_memory {
+                if self.job.is_idle() {
+                    let job = Job::Load(self.rows_ahead(&turn, revision, history));
+                    self.job = JobState::Wanted(revision, Box::new(job));
+                }
                 break revision - 1;
             }
             let before = turn.units;
-            self.read(&mut turn, &of_revision, history, out);
+            self.read_revision(&mut turn, &of_revision, history, out);
             out.exempt(turn.units - before);
             if turn.units >= budget || turn.changes >= TURN_CHANGES {
                 break revision;
@@ -321,18 +316,20 @@ impl WatchHub {
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
         }
-        if is_large {
-            self.request_job(up_to + 1, |hub| Job::Events(hub.large_revision(up_to + 1)));
+        if is_large && self.job.is_idle() {
+            let job = Job::Events(self.large_revision(up_to + 1));
+            self.job = JobState::Wanted(up_to + 1, Box::new(job));
         }
         cost
     }
 
-    /// Asks for a job, unless this turn follows a finished one. In that case the other watchers get
-    /// their turns first.
-    fn request_job(&mut self, revision: i64, job: impl FnOnce(&WatchHub) -> Job) {
-        if matches!(self.load, Load::None) {
-            self.load = Load::Wanted(revision, Box::new(job(self)));
-        }
+    /// The watchers that may join the turn of `head`, each with its next revision, in that order.
+    fn candidates(&self, head: Slot) -> impl Iterator<Item = (i64, Slot)> + use<> {
+        let from = self.watchers.get(head).next;
+        let limit = self.settings.sync_watchers_max;
+        let mut waiting = self.waiting.at_or_after(from, limit);
+        waiting.retain(|&(_, slot)| slot != head);
+        std::iter::once((from, head)).chain(waiting).take(limit)
     }
 
     /// The changes whose values are needed to build the turn's events for `changes`.
@@ -387,8 +384,8 @@ impl WatchHub {
             turn.units += 1;
             let watcher = self.watchers.get(slot);
             let stream = self.streams.get(&watcher.stream).expect("a watcher's stream is open");
-            let blocked = (!stream.has_window()).then_some(next);
-            if blocked.is_none() {
+            let blocked_at = (!stream.has_window()).then_some(next);
+            if blocked_at.is_none() {
                 turn.matcher.insert(&watcher.range, turn.readers.len());
             }
             let reader = Reader {
@@ -396,15 +393,15 @@ impl WatchHub {
                 stream: watcher.stream,
                 events: Vec::new(),
                 revisions: 0,
-                last: 0,
-                blocked,
+                last_revision: 0,
+                blocked_at,
             };
             turn.readers.push(reader);
         }
     }
 
     /// Reads all changes of one revision.
-    fn read(
+    fn read_revision(
         &mut self,
         turn: &mut Turn,
         changes: &[Cow<'_, Change>],
@@ -433,25 +430,25 @@ impl WatchHub {
         history: &impl History,
         out: &mut Outputs,
     ) {
-        let Reader { slot, stream, revisions, last, blocked, .. } = turn.readers[at];
+        let Reader { slot, stream, revisions, last_revision, blocked_at, .. } = turn.readers[at];
         let watcher = self.watchers.get(slot);
-        if blocked.is_some() || !watcher.wants(change) {
+        if blocked_at.is_some() || !watcher.wants(change) {
             return;
         }
         let revision = change.revision().main;
-        assert!(revision >= last, "a watcher's events are in order");
-        if last != revision {
+        assert!(revision >= last_revision, "a watcher's events are in order");
+        if last_revision != revision {
             if revisions == self.settings.response_revisions_max {
                 self.send_found(turn, at, out);
             }
             let window = self.streams.get(&stream).expect("a reader's stream is open").window;
             if *turn.held(stream) >= window.bytes_left() {
-                turn.readers[at].blocked = Some(revision);
+                turn.readers[at].blocked_at = Some(revision);
                 turn.matcher.remove(&self.watchers.get(slot).range, at);
                 return;
             }
             turn.readers[at].revisions += 1;
-            turn.readers[at].last = revision;
+            turn.readers[at].last_revision = revision;
         }
         let mut event = self.watchers.get(slot).event(change, history);
         if self.settings.defect.is(Defect::WatchHistoryNoPrev) {
@@ -480,11 +477,12 @@ impl WatchHub {
         self.detach(reader.slot);
         let watcher = self.watchers.get_mut(reader.slot);
         assert_ne!(watcher.sync_state, SyncState::Synced, "only watchers behind read history");
-        let next = reader.blocked.unwrap_or(up_to.saturating_add(1));
+        let next = reader.blocked_at.unwrap_or(up_to.saturating_add(1));
         assert!(watcher.next <= next, "a turn never rewinds a watcher");
-        let is_starved = self.settings.defect.is(Defect::WatchProgressStarve) && reader.last == 0;
+        let is_starved =
+            self.settings.defect.is(Defect::WatchProgressStarve) && reader.last_revision == 0;
         watcher.next = if is_starved { next.min(self.notified) } else { next };
-        self.settle(reader.slot, now.after(self.settings.slice_period));
+        self.attach(reader.slot, now.after(self.settings.slice_period));
     }
 
     /// Sends events, if there are any, in one response or in its fragments.

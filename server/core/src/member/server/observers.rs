@@ -1,5 +1,9 @@
-//! `Election.Observe`: streams an election's current leader and every later change
-//! (contract-api.md, section 10.3).
+//! `Election.Observe`: streams an election's current leader and its later changes (contract-api.md,
+//! section 10.3).
+//!
+//! Unlike etcd, which follows the election with a watch, this member reads only the newest state.
+//! So an observer skips the values and leaders that come and go while its window is exhausted,
+//! while a worker searches for it (`search`), or within a snapshot that this member installs.
 
 use std::collections::BTreeMap;
 

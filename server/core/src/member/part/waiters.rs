@@ -10,7 +10,7 @@ use crate::proto::etcdserverpb as pb;
 use crate::state::Command;
 use crate::version::Version;
 
-/// The result of applying an entry, for its waiter.
+/// The result of applying an entry, for its waiter. It is `Ok(None)` if the entry has no response.
 pub type Answer = Result<Option<Response>, ApiError>;
 
 /// A waiter for the result of an entry.
@@ -42,7 +42,7 @@ impl ProposalWaiter {
             ProposalWaiter::NoSpace(client) => *client,
             ProposalWaiter::Downgrade(pending) => pending.client(),
             ProposalWaiter::Login(login) => Some(login.client),
-            ProposalWaiter::ContenderStep(step) => step.cancelled_with(),
+            ProposalWaiter::ContenderStep(step) => step.canceled_with(),
             ProposalWaiter::PeerPromote(_)
             | ProposalWaiter::Publish
             | ProposalWaiter::Compactor
@@ -68,9 +68,11 @@ pub enum ReadWaiter {
     DowngradeEnabled(CallId),
     /// A downgrade request.
     Downgrade(PendingDowngrade),
-    /// A lease task of a leader that must confirm its leadership.
+    /// The task with this ID in `LeaseTasks`, of a leader that must confirm its leadership.
     LeaseTask(u64),
+    /// The search for expired leases, likewise.
     LeaseScan,
+    /// The periodic comparison of hashes, before it hashes the store.
     CorruptionCheck,
 }
 
@@ -144,7 +146,7 @@ impl WorkWaiter {
 pub struct Login {
     pub client: RequestId,
     pub request: pb::AuthenticateRequest,
-    /// The auth revision when the password was verified.
+    /// The auth revision at which the password is verified; 0 until the verification begins.
     pub revision: u64,
 }
 
@@ -222,7 +224,7 @@ impl ContenderStep {
 
     /// The client whose cancellation drops this step. Steps that lead to a new key are kept,
     /// because that key must be deleted again.
-    pub fn cancelled_with(&self) -> Option<RequestId> {
+    pub fn canceled_with(&self) -> Option<RequestId> {
         let is_kept = matches!(self, ContenderStep::Grant(_) | ContenderStep::Enter(_));
         (!is_kept).then(|| self.client())
     }

@@ -66,17 +66,17 @@ struct Contender {
     is_canceled: bool,
 }
 
-/// All contenders, by request ID.
+/// The state of the lock and election services.
 #[derive(Debug, Default)]
-pub struct Contenders {
-    all: BTreeMap<RequestId, Contender>,
+pub struct Concurrency {
+    contenders: BTreeMap<RequestId, Contender>,
     /// Waiting contenders, by the key whose deletion they wait for.
     waiting: BTreeSet<(Bytes, RequestId)>,
     pub observers: Observers,
 }
 
 impl Server {
-    /// Starts a `Lock` or `Campaign` request.
+    /// Starts a `Lock` or `Campaign` request. If `lease` is 0, a new lease is granted first.
     pub(super) fn contend(
         &mut self,
         client: RequestId,
@@ -107,7 +107,7 @@ impl Server {
             is_shared: false,
             is_canceled: false,
         };
-        self.concurrency.all.insert(client, contender);
+        self.concurrency.contenders.insert(client, contender);
         if needs_lease {
             let grant = pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: lease };
             self.propose_step(ContenderStep::Grant(client), Command::LeaseGrant(grant), now, out);
@@ -119,7 +119,7 @@ impl Server {
     /// Proposes a contender's step with its client's credentials.
     fn propose_step(&mut self, step: ContenderStep, command: Command, now: Now, out: &mut Outputs) {
         let client = step.client();
-        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get(&client) else { return };
         let credentials = contender.credentials.clone();
         self.propose_step_as(step, command, &credentials, now, out);
     }
@@ -136,7 +136,7 @@ impl Server {
         let client = step.client();
         let waiter = ProposalWaiter::ContenderStep(step);
         if let Err(error) = self.write_for(waiter, client, command, credentials, now, out) {
-            self.contender_fail(client, error, out);
+            self.fail_relayed(client, error, out);
         }
     }
 
@@ -151,30 +151,22 @@ impl Server {
         let client = step.client();
         let response = match completed(answer, self.header(0)) {
             Ok(response) => response,
-            Err(error) => return self.contender_fail(client, error, out),
+            Err(error) => return self.fail_relayed(client, error, out),
         };
         match (step, response) {
             (ContenderStep::Grant(_), _) => self.enter(client, now, out),
             (ContenderStep::GrantToProclaim(_, next), _) => {
                 let (command, credentials) = *next;
-                self.propose_step_as(
-                    ContenderStep::Proclaim(client),
-                    command,
-                    &credentials,
-                    now,
-                    out,
-                );
+                let step = ContenderStep::Proclaim(client);
+                self.propose_step_as(step, command, &credentials, now, out);
             }
             (ContenderStep::Enter(_), Response::Txn(txn)) => self.entered(client, txn, now, out),
             (ContenderStep::Update(_), Response::Txn(txn)) if txn.succeeded => {
                 self.check_predecessor(client, now, out);
             }
             (ContenderStep::Unlock(_), Response::DeleteRange(deleted)) => {
-                self.reply(
-                    client,
-                    Ok(Response::Unlock(v3lockpb::UnlockResponse { header: deleted.header })),
-                    out,
-                );
+                let response = v3lockpb::UnlockResponse { header: deleted.header };
+                self.reply(client, Ok(Response::Unlock(response)), out);
             }
             (ContenderStep::Proclaim(_), Response::Txn(txn)) if txn.succeeded => {
                 let response = v3electionpb::ProclaimResponse { header: txn.header };
@@ -185,13 +177,13 @@ impl Server {
                 self.reply(client, Ok(Response::Resign(response)), out);
             }
             // The comparison of an update or a proclamation failed, so the key is gone.
-            _ => self.contender_fail(client, ApiError::ElectionNotLeader, out),
+            _ => self.fail_relayed(client, ApiError::ElectionNotLeader, out),
         }
     }
 
     /// Creates the contender's key unless it exists.
     fn enter(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
-        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get(&client) else { return };
         let key = contender.key.clone();
         let value = match &contender.primitive {
             Primitive::Lock => Bytes::new(),
@@ -200,21 +192,21 @@ impl Server {
         let lease = contender.lease;
         let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
         // Like etcd's client, a lock also reads the current holder's key.
-        let owner = match contender.primitive {
+        let get_holder = match contender.primitive {
             Primitive::Lock => Some(Op::RequestRange(first_of(&contender.name, None))),
             Primitive::Election(_) => None,
         };
         let txn = pb::TxnRequest {
             compare: vec![is_created_at(key.clone(), 0)],
-            success: ops([Op::RequestPut(put)].into_iter().chain(owner.clone())),
-            failure: ops([get_op(key)].into_iter().chain(owner)),
+            success: ops([Op::RequestPut(put)].into_iter().chain(get_holder.clone())),
+            failure: ops([get_op(key)].into_iter().chain(get_holder)),
         };
         self.propose_step(ContenderStep::Enter(client), Command::Txn(txn), now, out);
     }
 
     /// Continues once the contender's key exists.
     fn entered(&mut self, client: RequestId, txn: pb::TxnResponse, now: Now, out: &mut Outputs) {
-        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get_mut(&client) else { return };
         let own = match txn.responses.first().and_then(|first| first.response.as_ref()) {
             Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
             _ => None,
@@ -245,7 +237,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
-        let Some(contender) = self.concurrency.all.get(&client) else { return Ok(()) };
+        let Some(contender) = self.concurrency.contenders.get(&client) else { return Ok(()) };
         self.logins.touch(&contender.credentials, &self.state.auth, now, out);
         self.callers().may_observe(&contender.credentials, &contender.name)
     }
@@ -253,13 +245,14 @@ impl Server {
     /// Waits behind the preceding contender, or proceeds if there is none.
     fn check_predecessor(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         if let Err(error) = self.may_read_contenders(client, now, out) {
-            return self.contender_fail(client, error, out);
+            return self.fail_relayed(client, error, out);
         }
-        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get(&client) else { return };
         let name = contender.name.clone();
         let created = contender.created;
-        if self.search(Search::Predecessor(client, created), &name, now, out).is_some() {
-            self.concurrency.all.entry(client).and_modify(|contender| contender.is_delayed = true);
+        let work = self.search(Search::Predecessor(client, created), &name, now, out);
+        if let Some(contender) = self.concurrency.contenders.get_mut(&client) {
+            contender.is_delayed |= work.is_some();
         }
     }
 
@@ -269,17 +262,17 @@ impl Server {
     pub(super) fn predecessor_found(
         &mut self,
         client: RequestId,
-        before: Option<KeyValue>,
+        predecessor: Option<KeyValue>,
         now: Now,
         out: &mut Outputs,
     ) {
-        if before.as_ref().is_some_and(|kv| !self.still_exists(&kv.key, kv.create_revision)) {
+        if predecessor.as_ref().is_some_and(|kv| !self.still_exists(&kv.key, kv.create_revision)) {
             return self.check_predecessor(client, now, out);
         }
-        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get_mut(&client) else { return };
         // Planted defect: a contender waits only once, although older keys remain.
         let skips = contender.behind.is_some() && self.config.planted.is(Defect::LockSkipsOlder);
-        match before {
+        match predecessor {
             Some(KeyValue { key, .. }) if !skips => {
                 contender.behind = Some(key.clone());
                 contender.is_delayed = true;
@@ -295,9 +288,9 @@ impl Server {
     /// Continues once this member has applied the read index taken when the client became first.
     pub(super) fn contender_confirmed(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         if let Err(error) = self.may_read_contenders(client, now, out) {
-            return self.contender_fail(client, error, out);
+            return self.fail_relayed(client, error, out);
         }
-        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get(&client) else { return };
         // A contender whose key was deleted has lost its place in the queue. If another call with
         // the same lease has created the key again, the new key is behind contenders that this call
         // has not waited for.
@@ -306,10 +299,11 @@ impl Server {
                 Primitive::Lock => ApiError::MutexSessionExpired,
                 Primitive::Election(_) => ApiError::ElectionNotLeader,
             };
-            return self.contender_fail(client, error, out);
+            return self.fail_relayed(client, error, out);
         }
+        // A lock reports the revision at which it was acquired, and a campaign that of its own put.
         let header = self.header(self.state.store.revision());
-        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get_mut(&client) else { return };
         if let Primitive::Lock = contender.primitive {
             contender.header = Some(header);
         }
@@ -318,7 +312,7 @@ impl Server {
 
     /// Tells a client that it holds the lock or leads the election.
     fn win(&mut self, client: RequestId, out: &mut Outputs) {
-        let Some(contender) = self.concurrency.all.remove(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.remove(&client) else { return };
         let Contender { key, header, name, lease, created: rev, .. } = contender;
         let response = match contender.primitive {
             Primitive::Lock => Response::Lock(v3lockpb::LockResponse { header, key }),
@@ -330,9 +324,10 @@ impl Server {
         self.reply(client, Ok(response), out);
     }
 
-    /// Fails the request with a relayed error, which keeps its text but loses its code.
-    pub(super) fn contender_fail(&mut self, client: RequestId, error: ApiError, out: &mut Outputs) {
-        let contender = self.concurrency.all.remove(&client);
+    /// Fails any request of these services with a relayed error, which keeps its text but loses its
+    /// code. If the request is a contender, it is forgotten, and its key is kept.
+    pub(super) fn fail_relayed(&mut self, client: RequestId, error: ApiError, out: &mut Outputs) {
+        let contender = self.concurrency.contenders.remove(&client);
         if contender.is_none_or(|contender| !contender.is_canceled) {
             self.answer(client, Err(CallError::Relayed(error)), out);
         }
@@ -341,7 +336,7 @@ impl Server {
     /// Deletes the key of a client that has stopped waiting. A key that already existed is kept,
     /// unless the client waited with it.
     fn withdraw(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
-        let Some(contender) = self.concurrency.all.remove(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.remove(&client) else { return };
         let has_waited = contender.behind.is_some();
         if let Some(behind) = contender.behind {
             self.concurrency.waiting.remove(&(behind, client));
@@ -357,7 +352,7 @@ impl Server {
 
     /// Handles a contender's cancellation.
     pub(super) fn contender_cancel(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
-        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        let Some(contender) = self.concurrency.contenders.get_mut(&client) else { return };
         contender.is_canceled = true;
         if contender.created > 0 {
             self.withdraw(client, now, out);
@@ -373,7 +368,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         self.withdraw(client, now, out);
-        self.contender_fail(client, error, out);
+        self.fail_relayed(client, error, out);
     }
 
     /// Wakes the contenders that wait for keys which the last entry deleted.
@@ -402,9 +397,9 @@ impl Server {
     }
 
     /// Fails all contenders when the member stops.
-    pub(super) fn contenders_fail(&mut self, error: ApiError, out: &mut Outputs) {
+    pub(super) fn fail_all_contenders(&mut self, error: ApiError, out: &mut Outputs) {
         self.concurrency.waiting.clear();
-        for (client, contender) in std::mem::take(&mut self.concurrency.all) {
+        for (client, contender) in std::mem::take(&mut self.concurrency.contenders) {
             if !contender.is_canceled {
                 self.reply(client, Err(error), out);
             }
@@ -421,7 +416,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         if key.is_empty() {
-            return self.contender_fail(client, ApiError::EmptyKey, out);
+            return self.fail_relayed(client, ApiError::EmptyKey, out);
         }
         let delete = pb::DeleteRangeRequest { key, ..pb::DeleteRangeRequest::default() };
         let command = Command::DeleteRange(delete);
@@ -439,10 +434,10 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(v3electionpb::LeaderKey { key, rev, lease, .. }) = leader else {
-            return self.contender_fail(client, ApiError::ElectionLeaderMissing, out);
+            return self.fail_relayed(client, ApiError::ElectionLeaderMissing, out);
         };
         if key.is_empty() {
-            return self.contender_fail(client, ApiError::EmptyKey, out);
+            return self.fail_relayed(client, ApiError::EmptyKey, out);
         }
         let (step, command) = match value {
             // Without a lease, the leader's key would never expire.
@@ -467,7 +462,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         if kv.is_none() {
-            return self.contender_fail(client, ApiError::ElectionNoLeader, out);
+            return self.fail_relayed(client, ApiError::ElectionNoLeader, out);
         }
         let response = v3electionpb::LeaderResponse { header: Some(self.header(revision)), kv };
         self.reply(client, Ok(Response::Leader(response)), out);

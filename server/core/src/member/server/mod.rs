@@ -20,7 +20,7 @@ mod streams;
 
 use std::time::Duration;
 
-use self::concurrency::Contenders;
+use self::concurrency::Concurrency;
 use self::range_streams::RangeStreams;
 use self::snapshots::Snapshots;
 pub(super) use self::start::{Database, Start};
@@ -81,7 +81,7 @@ pub(super) struct Server {
     pub waiting: Waiting,
     streams: Streams,
     calls: Calls,
-    concurrency: Contenders,
+    concurrency: Concurrency,
 
     // The parts.
     pub leases: LeaseTasks,
@@ -562,7 +562,7 @@ impl Server {
                 self.perform_all(actions, now, out);
             }
             ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
-            ProposalWaiter::ContenderStep(step) => self.contender_fail(step.client(), error, out),
+            ProposalWaiter::ContenderStep(step) => self.fail_relayed(step.client(), error, out),
             ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
         }
     }
@@ -615,7 +615,7 @@ impl Server {
         let mut actions = self.waiting.token_waiters.fail_all(error);
         actions.extend(self.leases.fail_all(error));
         self.perform_all(actions, now, out);
-        self.contenders_fail(error, out);
+        self.fail_all_contenders(error, out);
     }
 
     fn is_learner(&self) -> bool {

@@ -29,8 +29,8 @@ use crate::time::Now;
 pub struct Observer {
     /// The election; `None` until the request arrives.
     name: Option<Bytes>,
-    /// Whether the observer's read index has been applied.
-    is_served: bool,
+    /// Whether the observer's read index has been applied. Nothing is reported before that.
+    is_confirmed: bool,
     /// The leader key last sent, without its value.
     reported: Option<KeyValue>,
     /// A client whose window is exhausted later gets only the latest change.
@@ -68,8 +68,8 @@ impl Server {
     /// Starts reporting, once the observer's read index is applied.
     pub(super) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
-            observer.is_served = true;
-            self.observe_send(id, now, out);
+            observer.is_confirmed = true;
+            self.observe_refresh(id, now, out);
         }
     }
 
@@ -85,24 +85,26 @@ impl Server {
             let was_blocked = !observer.window.is_open();
             observer.window.grow(bytes);
             if was_blocked {
-                self.observe_send(id, now, out);
+                self.observe_refresh(id, now, out);
             }
         }
     }
 
     pub(super) fn observe_close(&mut self, id: StreamId) {
-        if let Some(work) =
-            self.concurrency.observers.remove(&id).and_then(|observer| observer.search)
-        {
+        if let Some(Observer { search: Some(work), .. }) = self.concurrency.observers.remove(&id) {
             self.waiting.work.take(work);
         }
     }
 
-    /// Looks for the current leader key, to send it to a client.
-    fn observe_send(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
+    /// Searches for the current leader key, which `observe_found` reports. If a search is running,
+    /// the next one begins when it ends.
+    fn observe_refresh(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         let Some(observer) = self.concurrency.observers.get_mut(&id) else { return };
-        observer.is_outdated = observer.search.is_some();
-        if !observer.is_served || !observer.window.is_open() || observer.is_outdated {
+        if observer.search.is_some() {
+            observer.is_outdated = true;
+            return;
+        }
+        if !observer.is_confirmed || !observer.window.is_open() {
             return;
         }
         let Some(name) = observer.name.clone() else { return };
@@ -112,15 +114,13 @@ impl Server {
                 if self.still_exists(&key, create_revision) =>
             {
                 let request = RangeRequest { key, ..RangeRequest::default() };
-                self.select(Search::Observer(id), request, now, out)
+                self.search_with(Search::Observer(id), request, now, out)
             }
             _ => self.search(Search::Observer(id), &name, now, out),
         };
-        if let Some(work) = work {
-            self.concurrency
-                .observers
-                .entry(id)
-                .and_modify(|observer| observer.search = Some(work));
+        // A search within the step has reported already, and may have ended the stream.
+        if let Some(observer) = self.concurrency.observers.get_mut(&id) {
+            observer.search = work;
         }
     }
 
@@ -135,12 +135,12 @@ impl Server {
     ) {
         let Some(observer) = self.concurrency.observers.get_mut(&id) else { return };
         observer.search = None;
-        let is_outdated = observer.is_outdated;
+        let is_outdated = std::mem::take(&mut observer.is_outdated);
         if let Some(kv) = leader {
             self.observe_report(id, revision, kv, now, out);
         }
         if is_outdated {
-            self.observe_send(id, now, out);
+            self.observe_refresh(id, now, out);
         }
     }
 
@@ -155,13 +155,14 @@ impl Server {
     ) {
         let observer = &self.concurrency.observers[&id];
         let name = observer.name.as_ref().expect("only a named election is searched");
-        let current = Some(KeyValue { key: kv.key.clone(), value: Bytes::new(), ..kv });
+        let without_value = Some(KeyValue { key: kv.key.clone(), value: Bytes::new(), ..kv });
         let is_same_leader = observer
             .reported
             .as_ref()
             .is_some_and(|last| last.create_revision == kv.create_revision);
+        // Planted defect: a new value of the same leader is not reported.
         let is_unseen = is_same_leader && self.config.planted.is(Defect::ElectionProclaimUnseen);
-        if observer.reported == current || is_unseen {
+        if observer.reported == without_value || is_unseen {
             return;
         }
         // The token must be valid for each new leader.
@@ -175,7 +176,7 @@ impl Server {
         let response = LeaderResponse { header, kv: Some(kv) };
         let bytes = response.encoded_len() as u64;
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
-            observer.reported = current;
+            observer.reported = without_value;
             observer.window.charge(bytes);
         }
         let item = Box::new(StreamItem::Observe(response));
@@ -199,7 +200,7 @@ impl Server {
             self.concurrency.observers.iter().filter(|(_, observer)| concerns(observer));
         let ids: Vec<StreamId> = concerned.map(|(id, _)| *id).collect();
         for id in ids {
-            self.observe_send(id, now, out);
+            self.observe_refresh(id, now, out);
         }
     }
 
@@ -207,7 +208,7 @@ impl Server {
     pub(super) fn observers_resync(&mut self, now: Now, out: &mut Outputs) {
         let ids: Vec<StreamId> = self.concurrency.observers.keys().copied().collect();
         for id in ids {
-            self.observe_send(id, now, out);
+            self.observe_refresh(id, now, out);
         }
     }
 }

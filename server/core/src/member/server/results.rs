@@ -164,7 +164,7 @@ impl Server {
             }
             ReadWaiter::Login(login) => self.reply(login.client, Err(error), out),
             ReadWaiter::Contender(id) => self.contender_unconfirmed(id, error, now, out),
-            ReadWaiter::ElectionLeader(id, ..) => self.contender_fail(id, error, out),
+            ReadWaiter::ElectionLeader(id, ..) => self.fail_relayed(id, error, out),
             ReadWaiter::Observer(id) => self.observe_fail(id, error, out),
             ReadWaiter::RangeStream(id) => self.range_fail(id, error, out),
             ReadWaiter::DowngradeEnabled(call) => out.push(peer_refusal(
@@ -212,7 +212,7 @@ impl Server {
             }
             WorkWaiter::Login(login) => self.reply(login.client, Err(error), out),
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, Err(error), out),
-            WorkWaiter::Search(Search::Leader(id)) => self.contender_fail(id, error, out),
+            WorkWaiter::Search(Search::Leader(id)) => self.fail_relayed(id, error, out),
             WorkWaiter::Search(Search::Observer(id)) => self.observe_fail(id, error, out),
             WorkWaiter::Search(Search::Predecessor(id, _)) => {
                 self.contender_unconfirmed(id, error, now, out);
@@ -263,7 +263,7 @@ impl Server {
                 let result = result.expect("their job is done or the member stops");
                 self.hub.job_done(result, now.monotonic, out);
             }
-            WorkWaiter::Search(search) => self.searched(search, result, now, out),
+            WorkWaiter::Search(search) => self.search_done(search, result, now, out),
         }
     }
 

@@ -36,11 +36,11 @@ impl Server {
             }
             Search::Leader(_) | Search::Observer(_) => first_of(name, None),
         };
-        self.select(search, request, now, out)
+        self.search_with(search, request, now, out)
     }
 
     /// Like `search`, for a request that selects at most one key.
-    pub(super) fn select(
+    pub(super) fn search_with(
         &mut self,
         search: Search,
         request: pb::RangeRequest,
@@ -91,7 +91,7 @@ impl Server {
     }
 
     /// Handles a worker's result.
-    pub(super) fn searched(
+    pub(super) fn search_done(
         &mut self,
         search: Search,
         result: Result<WorkResult, ApiError>,

@@ -71,7 +71,7 @@ impl File {
     }
 
     /// The length without the zeros at the end. Not a disk operation. It may panic if the process
-    /// has ended, because a file without a name is then freed.
+    /// has ended, because a file without a name can then be freed.
     pub fn used(&self) -> u64 {
         lock(&self.disk.state).file(self.node).used()
     }

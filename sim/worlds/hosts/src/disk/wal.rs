@@ -2,7 +2,7 @@
 //! in the low 56 bits and its padding in the high bits. Records are not decoded.
 
 use detcd::storage::disk::Path;
-use detsim_kernel::disk::SECTOR;
+use detsim_kernel::disk::{Extent, SECTOR};
 use detsim_language::fault::Missing;
 
 use super::{Damage, VirtualDisk, join};
@@ -15,7 +15,7 @@ impl VirtualDisk {
     /// nothing if there is no segment.
     pub fn tear_log_tail(&self, dir: &Path) -> Option<Damage> {
         let path = join(dir, &self.segments(dir).pop()?);
-        let detsim_kernel::disk::Extent { len, used } = self.extent(&path)?;
+        let Extent { len, used } = self.extent(&path)?;
         let last = used.checked_sub(1)? / SECTOR;
         // Spare the first sector, which has the segment's header, unless it is the only one in use.
         let offset = last.saturating_sub(self.draw(3)).max(1.min(last)) * SECTOR;

@@ -32,7 +32,7 @@ const BACKLOG_CHANGES_MAX: usize = 100_000;
 const BACKLOG_DELETED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// While a compaction is unfinished, new rows may take the space left below the quota, divided by
-/// this number.
+/// this number, which is a chosen margin too.
 const ROOM_SHARES: u64 = 8;
 /// To delete a row, a commit copies the rest of its B-tree leaf. The estimate for that is one page,
 /// or `LEAF_OTHER_ROWS` rows of the same size if that is more.
@@ -103,9 +103,9 @@ pub(super) struct DatabaseQueue {
     consistent_index: u64,
     consistent_term: u64,
     /// The consistent index of the last write issued.
-    written: u64,
+    written_index: u64,
     /// The consistent index of the last receipt.
-    durable: u64,
+    durable_index: u64,
     /// The current batch.
     collected: Vec<BucketChange>,
     /// Where the last entry's changes begin in `collected`.
@@ -113,9 +113,9 @@ pub(super) struct DatabaseQueue {
     /// The size of the current batch.
     load: Load,
     /// When the current batch began.
-    since: Option<Monotonic>,
+    batch_since: Option<Monotonic>,
     /// The next write must include raft's configuration.
-    conf_changed: bool,
+    has_conf_changed: bool,
     /// Write the batch without waiting for more changes.
     is_urgent: bool,
     /// The index and term that a planted defect claims to have applied.
@@ -147,13 +147,13 @@ impl DatabaseQueue {
         self.reclaim = None;
         self.collected.clear();
         self.load = Load::default();
-        self.since = None;
-        self.conf_changed = false;
+        self.batch_since = None;
+        self.has_conf_changed = false;
         self.is_urgent = false;
         self.in_flight.clear();
         self.advance(mark.index, mark.term);
-        self.written = mark.index;
-        self.durable = mark.index;
+        self.written_index = mark.index;
+        self.durable_index = mark.index;
     }
 
     /// The term of the last entry that the state includes.
@@ -163,8 +163,8 @@ impl DatabaseQueue {
 
     /// Planted defect: the next write records a consistent index that is not yet durable in the
     /// log.
-    pub fn run_ahead(&mut self, consistent: (u64, u64)) {
-        self.claimed_ahead.update(|claimed| *claimed = consistent);
+    pub fn run_ahead(&mut self, index: u64, term: u64) {
+        self.claimed_ahead.update(|claimed| *claimed = (index, term));
         self.is_urgent = true;
     }
 
@@ -175,7 +175,7 @@ impl DatabaseQueue {
 
     /// The last index that the database is known to cover.
     pub fn durable_index(&self) -> u64 {
-        self.durable
+        self.durable_index
     }
 
     /// Marks the start of an entry's changes.
@@ -183,7 +183,7 @@ impl DatabaseQueue {
         self.last_entry_at = self.collected.len();
     }
 
-    /// Advances the consistent index after an entry was applied.
+    /// Advances the consistent index after an entry was applied. That alone causes no write.
     pub fn advance(&mut self, index: u64, term: u64) {
         self.consistent_index = index;
         self.consistent_term = term;
@@ -191,7 +191,7 @@ impl DatabaseQueue {
 
     /// Includes raft's configuration in the next write.
     pub fn record_conf_state(&mut self) {
-        self.conf_changed = true;
+        self.has_conf_changed = true;
     }
 
     /// Writes the batch at the end of this step, as when a compaction starts.
@@ -223,7 +223,8 @@ impl DatabaseQueue {
         backlog
     }
 
-    /// Whether applying must pause until a write becomes durable.
+    /// Whether applying must pause until a write becomes durable. It never pauses while no write is
+    /// in flight, because no receipt would end the pause.
     pub fn is_full(&self) -> bool {
         let backlog = self.backlog();
         let is_full = backlog.bytes >= BACKLOG_BYTES_MAX
@@ -268,9 +269,9 @@ impl DatabaseQueue {
     /// Whether the batch must be written now. Starts the batch timer if there are new changes.
     pub fn poll_due(&mut self, now: Monotonic) -> bool {
         if self.load.changes > 0 {
-            self.since.get_or_insert(now);
+            self.batch_since.get_or_insert(now);
         }
-        let is_old = self.since.is_some_and(|since| now >= since.after(self.batch_interval));
+        let is_old = self.batch_since.is_some_and(|since| now >= since.after(self.batch_interval));
         is_old
             || self.is_urgent
             || self.load.changes >= self.batch_limit
@@ -278,7 +279,7 @@ impl DatabaseQueue {
     }
 
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.since.map(|since| since.after(self.batch_interval))
+        self.batch_since.map(|since| since.after(self.batch_interval))
     }
 
     /// Handles a receipt for durable writes.
@@ -297,7 +298,7 @@ impl DatabaseQueue {
             self.size = receipt.size();
             self.reclaim.take_if(|reclaim| reclaim.last_write == Some(number));
         }
-        self.durable = self.durable.max(receipt.consistent_index());
+        self.durable_index = self.durable_index.max(receipt.consistent_index());
     }
 
     /// Records the database's size after a defragmentation.
@@ -331,7 +332,7 @@ impl DatabaseQueue {
     /// Issues the batch. If the defect `withholding` is planted, the last entry's changes stay
     /// behind.
     fn write(&mut self, withholding: Defect, consensus: &Consensus, out: &mut Outputs) {
-        let conf_state = self.conf_changed.then(|| consensus.conf_state());
+        let conf_state = self.has_conf_changed.then(|| consensus.conf_state());
         let defect = self.defect;
         // Planted defects break the two invariants that are asserted below.
         let may_fall = defect.is(Defect::WalCiAhead);
@@ -339,14 +340,14 @@ impl DatabaseQueue {
         let consistent = (self.consistent_index, self.consistent_term)
             .max(self.claimed_ahead.read(|claimed| *claimed));
         let (index, term) = consistent;
-        if self.collected.is_empty() && index <= self.written && conf_state.is_none() {
+        if self.collected.is_empty() && index <= self.written_index && conf_state.is_none() {
             return;
         }
-        assert!(index >= self.written || may_fall, "the consistent index only rises");
-        self.since = None;
+        assert!(index >= self.written_index || may_fall, "the consistent index only rises");
+        self.batch_since = None;
         self.is_urgent = false;
-        self.conf_changed = false;
-        self.written = index;
+        self.has_conf_changed = false;
+        self.written_index = index;
         self.last_number += 1;
         let number = DatabaseNumber(self.last_number);
         let load = std::mem::take(&mut self.load);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::report::Stop;
 use crate::time::Monotonic;
 
-/// How long a removed member keeps running, so that peers learn of the removal.
+/// How long a removed member keeps running, so that peers learn of the removal. etcd waits as long.
 const REMOVED_LINGER: Duration = Duration::from_secs(1);
 
 /// The member's shutdown state.
@@ -21,7 +21,7 @@ impl Shutdown {
     /// Stops the member at the end of this step.
     ///
     /// A clean stop never replaces an earlier reason, because a timer that fires in the step of a
-    /// failure would otherwise hide that failure.
+    /// failure would otherwise hide that failure. Of two failures, the later one is reported.
     pub fn stop(&mut self, stop: Stop) {
         if self.stop.is_none() || stop.exit_code != 0 {
             self.stop = Some(stop);
@@ -38,11 +38,9 @@ impl Shutdown {
         self.stop.take()
     }
 
-    /// Records the member's removal from its cluster. False if it was already recorded.
-    pub fn mark_removed(&mut self, now: Monotonic) -> bool {
-        let is_first = self.removed_at.is_none();
-        self.removed_at.get_or_insert(now);
-        is_first
+    /// Records the member's removal from its cluster.
+    pub fn mark_removed(&mut self, now: Monotonic) {
+        self.removed_at = Some(now);
     }
 
     /// Whether the member was removed.
@@ -55,11 +53,9 @@ impl Shutdown {
         self.removed_at.is_some_and(|at| now >= at.after(REMOVED_LINGER))
     }
 
-    /// Starts a graceful shutdown that ends by `at`. Returns false if one has already started.
-    pub fn leave_by(&mut self, at: Monotonic) -> bool {
-        let is_first = self.leaves_by.is_none();
-        self.leaves_by.get_or_insert(at);
-        is_first
+    /// Starts a graceful shutdown that ends by `at`.
+    pub fn begin_graceful(&mut self, at: Monotonic) {
+        self.leaves_by = Some(at);
     }
 
     /// The deadline of the graceful shutdown, if one was requested.

@@ -1,7 +1,7 @@
 //! White-box statistics on a member's memory use, for checking its bounds.
 //!
-//! Nothing here affects behavior. Collecting them reads a few lengths and scans the pending
-//! proposals, so it should not be done at every step.
+//! Nothing here affects behavior. Collecting them scans the pending proposals and the watch
+//! streams, so it should not be done at every step.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ pub struct MemberStats {
     /// The last index that this process has applied.
     pub applied: u64,
     /// The last index that is durable in the database.
-    pub covered: u64,
+    pub durable: u64,
     /// The index of the newest raft snapshot.
     pub snapshot: u64,
     /// How many times the database has been pinned.
-    pub holds: u64,
+    pub pins: u64,
     /// Pinned states that raft has not decided to send yet.
     pub offers: u64,
-    /// How often a round of reads has waited for more readers.
+    /// How often the start of a round of reads was put off for more readers.
     pub lingered: u64,
     /// Whether log compaction is suspended for a peer.
     pub is_log_held: bool,
@@ -66,9 +66,9 @@ impl Member {
             log_base: running.consensus.log_base(),
             log_last: running.consensus.view().last_index,
             applied: running.applied.index(),
-            covered: running.persistence.durable_index(),
+            durable: running.persistence.durable_index(),
             snapshot: running.snapshots.saved,
-            holds: running.snapshots.pin_count,
+            pins: running.snapshots.pin_count,
             offers: running.snapshots.offers() as u64,
             lingered: running.waiting.reads.lingered,
             is_log_held: running.snapshots.holds_log(now),

@@ -150,8 +150,9 @@ impl Job {
             Job::Load(rows) => rows.iter().map(|row| 1 + units_of(row.size_bytes)).sum(),
             Job::Range(request, _) => store.range_weight(request),
             Job::Txn(request) => store.txn_weight(request),
-            Job::HashPassword { .. } | Job::CheckPassword { .. } => 1,
-            Job::Entry(_) | Job::Events(_) | Job::HashKv(_) | Job::Discard(_) => STEP_BUDGET,
+            Job::HashPassword { .. } | Job::CheckPassword { .. } | Job::Discard(_) => 1,
+            // The size of these jobs is not estimated, so they count as long.
+            Job::Entry(_) | Job::Events(_) | Job::HashKv(_) => STEP_BUDGET,
         }
     }
 
@@ -166,12 +167,13 @@ impl Job {
 }
 
 impl Work {
-    /// Runs the job. May be called on any thread. If its client has left meanwhile, nothing is
-    /// computed, and the result is an error that the member ignores.
+    /// Runs the job. May be called on any thread. If the job has no waiter, nothing is computed,
+    /// and the result is an error that the member ignores. A `Job::Discard` never has a waiter: it
+    /// is done by being dropped here.
     pub fn run(self) -> WorkDone {
         let Work { id, view, job, waiter, .. } = self;
         let mut read_failure = None;
-        let unreadable = |error: ReadError| {
+        let note_failure = |error: ReadError| {
             read_failure = Some(error.to_string());
             ApiError::Stopped
         };
@@ -185,8 +187,8 @@ impl Work {
                 read_failure = forked.read_failure().map(str::to_owned);
                 Ok(WorkResult::Entry(Box::new(forked)))
             }
-            Job::Load(rows) => Pins::load(&rows).map(WorkResult::Loaded).map_err(unreadable),
-            Job::Events(large) => large.read(&view).map(WorkResult::Events).map_err(unreadable),
+            Job::Load(rows) => Pins::load(&rows).map(WorkResult::Loaded).map_err(note_failure),
+            Job::Events(large) => large.read(&view).map(WorkResult::Events).map_err(note_failure),
             Job::HashKv(revision) => view.hash_kv(revision).map(WorkResult::HashKv),
             Job::HashPassword { password: text, cost, salt } => {
                 password::hash(&text, cost, salt).map(WorkResult::Password)
@@ -205,31 +207,31 @@ impl Work {
 pub(super) struct PendingWork<W> {
     /// Each waiter, with the strong reference that keeps its `Work::waiter` alive.
     waiters: BTreeMap<WorkId, (W, Arc<()>)>,
-    last: u64,
+    last_id: u64,
 }
 
 impl<W> PendingWork<W> {
     pub fn new() -> PendingWork<W> {
-        PendingWork { waiters: BTreeMap::new(), last: 0 }
+        PendingWork { waiters: BTreeMap::new(), last_id: 0 }
     }
 
     /// Registers a waiter, and returns the work to hand to the driver.
     pub fn register(&mut self, waiter: W, call: Option<u64>, job: Job, store: &Store) -> Work {
-        self.last += 1;
-        let id = WorkId(self.last);
-        let present = Arc::new(());
+        self.last_id += 1;
+        let id = WorkId(self.last_id);
+        let interest = Arc::new(());
         let view = store.view();
         let weight = job.weight(store);
         let queue = job.queue(weight);
-        let work = Work { id, view, job, queue, weight, call, waiter: Arc::downgrade(&present) };
-        self.waiters.insert(id, (waiter, present));
+        let work = Work { id, view, job, queue, weight, call, waiter: Arc::downgrade(&interest) };
+        self.waiters.insert(id, (waiter, interest));
         work
     }
 
     /// Returns work that only frees `view` and `garbage`, which may take too long for a step.
     pub fn discard(&mut self, view: View, garbage: impl Any + Send) -> Box<Work> {
-        self.last += 1;
-        let id = WorkId(self.last);
+        self.last_id += 1;
+        let id = WorkId(self.last_id);
         let job = Job::Discard(Garbage { _value: Box::new(garbage) });
         Box::new(Work {
             id,
@@ -247,6 +249,7 @@ impl<W> PendingWork<W> {
         self.waiters.remove(&id).map(|(waiter, _)| waiter)
     }
 
+    /// Removes all waiters when the member stops.
     pub fn drain(&mut self) -> impl Iterator<Item = W> + use<W> {
         std::mem::take(&mut self.waiters).into_values().map(|(waiter, _)| waiter)
     }

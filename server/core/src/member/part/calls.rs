@@ -59,7 +59,8 @@ impl Calls {
         id
     }
 
-    /// Sends a request to a member, unless it has no peer URL.
+    /// Sends a request to a member, unless it has no peer URL. Each result must be passed to
+    /// `call_ended`, which tries the next URL.
     pub fn call_member(
         &mut self,
         peer: &MemberInfo,
@@ -80,13 +81,14 @@ impl Calls {
         out: &mut Outputs,
     ) -> Option<CallId> {
         let Some(mut attempt) = self.attempts.remove(&id) else { return Some(id) };
-        let (Err(PeerCallError::Unreachable(_)), Some(url)) = (result, attempt.untried.next())
-        else {
-            return Some(attempt.known_as);
-        };
-        let next = self.call(url, attempt.call.clone(), out);
-        self.attempts.insert(next, attempt);
-        None
+        if let Err(PeerCallError::Unreachable(_)) = result
+            && let Some(url) = attempt.untried.next()
+        {
+            let retry = self.call(url, attempt.call.clone(), out);
+            self.attempts.insert(retry, attempt);
+            return None;
+        }
+        Some(attempt.known_as)
     }
 }
 

@@ -55,11 +55,17 @@ pub fn response_header(identity: Identity, raft_term: u64, revision: i64) -> pb:
     }
 }
 
-/// Turns an entry's result into a response. The header keeps the result's revision, and takes its
-/// other fields from `own`.
+/// Turns the result of an entry or a job into a response. The header keeps the result's revision,
+/// and takes its other fields from `own`. Responses that neither produces are left as they are.
+///
+/// # Errors
+///
+/// The result's own error, or `UnknownMethod` if the result has no response.
 pub fn completed(answer: Answer, own: pb::ResponseHeader) -> Result<Response, ApiError> {
     let mut response = answer?.ok_or(ApiError::UnknownMethod)?;
     let header = match &mut response {
+        Response::Range(response) => &mut response.header,
+        Response::HashKv(response) => &mut response.header,
         Response::Put(response) => &mut response.header,
         Response::DeleteRange(response) => &mut response.header,
         Response::Txn(response) => &mut response.header,

@@ -39,7 +39,7 @@ pub(in crate::member) struct Reads<W> {
     pub slow: u64,
     /// The number of rounds failed by a leader change.
     pub failed: u64,
-    /// How often a round has waited for more readers.
+    /// How often the start of a round was put off for more readers. One round can count many times.
     pub lingered: u64,
 }
 
@@ -105,7 +105,9 @@ impl<W> Reads<W> {
         if self.round.is_some() || self.waiting.is_empty() {
             return None;
         }
-        if self.linger.as_mut().is_some_and(|linger| linger.try_hold(self.waiting.len(), now)) {
+        if let Some(linger) = &mut self.linger
+            && linger.try_hold(self.waiting.len(), now)
+        {
             self.lingered += 1;
             return None;
         }
@@ -127,7 +129,8 @@ impl<W> Reads<W> {
         }
     }
 
-    /// Handles a read index that raft confirmed.
+    /// Handles the read `index` that raft confirmed for the request `context`. `applied` is the last
+    /// index that the member has applied.
     pub fn confirmed(
         &mut self,
         context: u64,
@@ -205,7 +208,7 @@ impl<W> Reads<W> {
     }
 
     /// Starts a round that has lingered, resends the request, or times the round out.
-    pub fn deadline(&mut self, now: Monotonic, out: &mut Outputs) -> Vec<ReadAction<W>> {
+    pub fn timer(&mut self, now: Monotonic, out: &mut Outputs) -> Vec<ReadAction<W>> {
         let Some(round) = &mut self.round else { return Vec::from_iter(self.start(now)) };
         if round.confirmed.is_some() {
             return Vec::new();
@@ -323,7 +326,7 @@ mod tests {
         reads.requested(100);
         assert_eq!(words(reads.first_commit_in_term(at(400))), "ask");
         reads.requested(101);
-        assert_eq!(words(reads.deadline(at(899), &mut out)), "", "the interval begins anew");
+        assert_eq!(words(reads.timer(at(899), &mut out)), "", "the interval begins anew");
         assert_eq!(words(reads.confirmed(101, 5, 4, at(899), &mut out)), "");
         assert_eq!(words(reads.first_commit_in_term(at(900))), "", "it is answered");
         assert_eq!(words(reads.applied(5, at(900))), "serve [1]");
@@ -335,11 +338,11 @@ mod tests {
         let mut out = Outputs::new();
         let _ = join(&mut reads, 1, at(0));
         reads.requested(100);
-        assert_eq!(words(reads.deadline(at(499), &mut out)), "");
-        assert_eq!(words(reads.deadline(at(500), &mut out)), "ask");
+        assert_eq!(words(reads.timer(at(499), &mut out)), "");
+        assert_eq!(words(reads.timer(at(500), &mut out)), "ask");
         reads.requested(101);
         assert_eq!(
-            words(reads.deadline(at(1000), &mut out)),
+            words(reads.timer(at(1000), &mut out)),
             "fail [1] etcdserver: request timed out"
         );
         assert!(reads.next_deadline().is_none());
@@ -356,6 +359,6 @@ mod tests {
         let served = words(reads.confirmed(100, 5, 5, at(1), &mut out));
         assert_eq!(served, "serve [0, 1, 2, 3, 4, 5, 6, 7]");
         assert_eq!(reads.next_deadline(), Some(at(2)));
-        assert_eq!(words(reads.deadline(at(2), &mut out)), "ask");
+        assert_eq!(words(reads.timer(at(2), &mut out)), "ask");
     }
 }

@@ -1,4 +1,4 @@
-//! Applying committed entries: the only place where replicated state changes.
+//! Applies committed entries to the replicated state.
 //!
 //! Every member applies the same entries in the same order with the same effect; only the member
 //! that proposed an entry has a client to answer (contract-cluster.md, section 4.9).
@@ -17,7 +17,6 @@ use crate::api::{ApiError, Response};
 use crate::auth::{Caller, LoggedOut};
 use crate::config::CompatVersion;
 use crate::exit;
-use crate::id::MemberId;
 use crate::member::clients::pending_requests::WaitReason;
 use crate::member::clients::quota;
 use crate::member::cluster::reconfigure::{change_response, configuration_line};
@@ -59,27 +58,26 @@ impl Server {
     }
 
     /// Applies one entry, or hands a large entry to a worker and queues the entry again.
-    pub(super) fn apply(&mut self, owned: Entry, now: Now, out: &mut Outputs) {
-        let entry = &owned;
+    pub(super) fn apply(&mut self, entry: Entry, now: Now, out: &mut Outputs) {
         assert_eq!(entry.index, self.applied.next_index(), "unexpected committed entry index");
         if entry.index <= self.persistence.consistent_index() {
-            return self.apply_again(entry, now, out);
+            return self.apply_again(&entry, now, out);
         }
         self.persistence.begin_entry();
         let users_before = self.state.auth.revision();
         let had_auth = self.state.auth.is_enabled();
         match entry.entry_type {
-            EntryType::EntryConfChange => self.apply_conf_change(entry, now, out),
+            EntryType::EntryConfChange => self.apply_conf_change(&entry, now, out),
             EntryType::EntryNormal if entry.data.is_empty() => self.apply_new_term(now, out),
-            EntryType::EntryNormal => self.apply_normal(entry, now, out),
+            EntryType::EntryNormal => self.apply_normal(&entry, now, out),
             EntryType::EntryConfChangeV2 => self.panic(
                 "unknown entry type; must be either EntryNormal or EntryConfChange".to_owned(),
             ),
         }
         if self.awaits_large_entry() {
-            return self.consensus.apply_later(owned);
+            return self.consensus.apply_later(entry);
         }
-        self.applied.advance(entry);
+        self.applied.advance(&entry);
         self.persistence.record_rows(&mut self.state);
         let have_users_changed = self.state.auth.revision() != users_before;
         // Planted defect: a change of users or roles does not advance the consistent index.
@@ -88,7 +86,7 @@ impl Server {
             self.persistence.advance(entry.index, entry.term);
         }
         out.push(Output::Note(Note::Applied {
-            entry: into_log_entry(owned),
+            entry: into_log_entry(entry),
             revision: self.state.store.revision(),
             digest: self.state.digest(),
         }));
@@ -115,7 +113,7 @@ impl Server {
             && change.node_id() == self.id().0
             && self.state.membership.is_removed(self.id())
         {
-            self.removed(now, out);
+            self.apply_own_removal(now, out);
         }
     }
 
@@ -130,7 +128,7 @@ impl Server {
         if action.is_some() {
             out.log(LogLine::info("first commit in current term: resending ReadIndex request"));
         }
-        self.read_actions(action, now, out);
+        self.perform_read_actions(action, now, out);
         // A leader may commit its own removal together with the first entry of its term.
         if self.consensus.is_leader() && !self.shutdown.is_removed() {
             let extend = Duration::from_millis(self.config.election_timeout_ms);
@@ -151,9 +149,11 @@ impl Server {
         let is_unanswered =
             self.config.compat == CompatVersion::V3_5 && matches!(command, Command::Downgrade(_));
         let is_awaited = self.waiting.proposals.has(id, &entry.data);
+        // The pins keep the values in memory until the command is applied.
         let Some(_pins) = self.pin_or_fork(&command, &caller, is_awaited, now, out) else { return };
         let waiter =
             if is_unanswered { None } else { self.waiting.proposals.take(id, &entry.data) };
+        // Planted defect: a member without a waiter skips the reads, and so their errors.
         if self.config.planted.is(Defect::ApplySkipRangeRemote)
             && waiter.is_none()
             && let Command::Txn(txn) = &mut command
@@ -163,10 +163,10 @@ impl Server {
         }
         let is_large = self.large_entry.is_some();
         let answer = self.apply_command(command, &caller, waiter.is_some(), now, out);
-        if self.has_just_exceeded(&answer, entry.index) {
+        if self.has_just_exceeded_quota(&answer, entry.index) {
             self.quota_exceeded(waiter, now, out);
         } else if let Some(waiter) = waiter {
-            self.finish(waiter, answer, now, out);
+            self.finish_proposal(waiter, answer, now, out);
         } else if is_large && let Ok(Some(response)) = answer {
             // The client may have left while the fork ran. A worker frees the large response.
             out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), response)));
@@ -184,6 +184,7 @@ impl Server {
         out: &mut Outputs,
     ) -> Option<Pins> {
         if self.large_entry.is_some() {
+            // This is the second visit, and the worker has read the values.
             return Some(Pins::default());
         }
         let index = self.applied.next_index();
@@ -311,7 +312,13 @@ impl Server {
     }
 
     /// Passes the result of an applied entry to its waiter.
-    fn finish(&mut self, waiter: ProposalWaiter, answer: Answer, now: Now, out: &mut Outputs) {
+    fn finish_proposal(
+        &mut self,
+        waiter: ProposalWaiter,
+        answer: Answer,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         match waiter {
             ProposalWaiter::Client(id) => match completed(answer, self.header(0)) {
                 Ok(response @ Response::Compact(_)) => {
@@ -360,19 +367,20 @@ impl Server {
         }
     }
 
-    /// Applies a committed configuration change, or reports why it is invalid.
+    /// Applies a committed configuration change, or reports why it is invalid. `data` is the
+    /// content of its entry.
     fn apply_member_change(
         &mut self,
-        entry: &raftpb::ConfChange,
+        conf_change: &raftpb::ConfChange,
         data: &[u8],
         now: Now,
         out: &mut Outputs,
     ) {
-        let change = match MemberChange::decode(entry) {
+        let change = match MemberChange::decode(conf_change) {
             Ok(change) => change,
             Err(error) => return self.panic(error.to_string()),
         };
-        let waiter = self.waiting.proposals.take(entry.id(), data);
+        let waiter = self.waiting.proposals.take(conf_change.id(), data);
         if self.config.planted.is(Defect::MemberIdReuse) {
             self.state.membership.readmit(change.id());
         }
@@ -382,11 +390,11 @@ impl Server {
                 .with("error", error);
             out.log(line);
             if let Some(waiter) = waiter {
-                self.fail(waiter, error.api(), now, out);
+                self.fail_proposal(waiter, error.api(), now, out);
             }
             return;
         }
-        if let Err(error) = self.consensus.apply_conf_change(entry) {
+        if let Err(error) = self.consensus.apply_conf_change(conf_change) {
             return self.panic(error);
         }
         let voters = self.consensus.voters();
@@ -395,8 +403,8 @@ impl Server {
         out.log(configuration_line(self.id(), &voters, &learners));
         let line = LogLine::info("applied a configuration change through raft")
             .with("local-member-id", self.id())
-            .with("raft-conf-change", entry.r#type().as_str_name())
-            .with("raft-conf-change-node-id", MemberId(entry.node_id()));
+            .with("raft-conf-change", conf_change.r#type().as_str_name())
+            .with("raft-conf-change-node-id", change.id());
         out.log(line);
         out.push(Output::Note(Note::Configured { index, voters, learners }));
         self.cluster.peers.follow(self.id(), &change, out);
@@ -408,7 +416,7 @@ impl Server {
             self.persistence.record_conf_state();
         }
         if self.state.membership.is_removed(self.id()) {
-            self.removed(now, out);
+            self.apply_own_removal(now, out);
         }
         match waiter {
             Some(ProposalWaiter::Client(id)) => {
@@ -416,7 +424,7 @@ impl Server {
                 self.reply(id, Ok(response), out);
             }
             Some(waiter @ ProposalWaiter::PeerPromote(_)) => {
-                self.finish(waiter, Ok(None), now, out)
+                self.finish_proposal(waiter, Ok(None), now, out)
             }
             // No other kind of waiter proposes a change of members.
             _ => {}
@@ -425,18 +433,19 @@ impl Server {
 
     /// Handles this member's removal. It lingers for a second so that peers learn of it, then
     /// stops.
-    fn removed(&mut self, now: Now, out: &mut Outputs) {
-        if self.shutdown.mark_removed(now.monotonic) {
+    fn apply_own_removal(&mut self, now: Now, out: &mut Outputs) {
+        if !self.shutdown.is_removed() {
+            self.shutdown.mark_removed(now.monotonic);
             // Raft keeps a removed member as leader, but its successor would not learn of lease
             // renewals served here. So this member stops renewing, although etcd continues.
             self.state.lessor.demote();
-            self.removed_lines(out);
+            self.log_removed(out);
         }
     }
 
     /// Whether an entry exceeded this member's quota and the alarm is not raised yet. False during
     /// replay after a restart, because the alarm may have been disarmed since.
-    fn has_just_exceeded(&self, answer: &Answer, index: u64) -> bool {
+    fn has_just_exceeded_quota(&self, answer: &Answer, index: u64) -> bool {
         matches!(answer, Err(ApiError::NoSpace))
             && !self.state.alarms.is_active(pb::AlarmType::Nospace)
             && !self.applied.is_replayed(index)
@@ -448,7 +457,7 @@ impl Server {
         let client = match waiter {
             Some(ProposalWaiter::Client(id)) => Some(id),
             Some(other) => {
-                self.fail(other, ApiError::NoSpace, now, out);
+                self.fail_proposal(other, ApiError::NoSpace, now, out);
                 None
             }
             None => None,

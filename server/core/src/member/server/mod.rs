@@ -3,7 +3,6 @@
 //!
 //! A step handles the input, fires due timers, and then settles: it processes raft's readies,
 //! applies a bounded slice of committed entries, and serves their waiters, until no work remains.
-//! Long because it is one state machine.
 
 mod apply;
 mod concurrency;
@@ -28,7 +27,7 @@ use super::auth::logins::Logins;
 use super::auth::token_waiters::TokenWaiters;
 use super::clients::pending_requests::{PendingRequests, WaitReason};
 use super::clients::streams::Streams;
-use super::cluster::{Cluster, downgrade, promotions};
+use super::cluster::Cluster;
 use super::identity::RequestIds;
 use super::io::{Credentials, Input, Note, Output, Outputs, PeerHeader};
 use super::leases::expiry::LeaseScan;
@@ -36,7 +35,7 @@ use super::leases::tasks::LeaseTasks;
 use super::maintenance::Maintenance;
 use super::part::Calls;
 use super::part::facts::response_header;
-use super::part::waiters::{Promoter, ProposalWaiter, ReadWaiter, WorkWaiter};
+use super::part::waiters::{ProposalWaiter, ReadWaiter, WorkWaiter};
 use super::persistence::DatabaseQueue;
 use super::raft::applied::AppliedPosition;
 use super::raft::consensus::{Consensus, MAX_SIZE_PER_MESSAGE, ReadState};
@@ -183,7 +182,8 @@ impl Server {
     /// Handles an input, after handing any gathered requests to raft.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         // Flush gathered requests first, before this input can change the leader.
-        if std::mem::take(&mut self.schedule.is_gathering) {
+        if self.schedule.is_gathering {
+            self.schedule.is_gathering = false;
             self.start_reads(now, out);
             self.settle(now, out);
         }
@@ -196,7 +196,7 @@ impl Server {
     fn start_reads(&mut self, now: Now, out: &mut Outputs) {
         if !self.schedule.is_gathering {
             let action = self.waiting.reads.start(now.monotonic);
-            self.read_actions(action, now, out);
+            self.perform_read_actions(action, now, out);
         }
     }
 
@@ -220,7 +220,7 @@ impl Server {
             return;
         }
         if self.schedule.wake_at <= now.monotonic {
-            self.timers(now, out);
+            self.fire_timers(now, out);
         }
         self.settle(now, out);
         self.schedule.wake_at = self.next_timer();
@@ -280,12 +280,12 @@ impl Server {
             Input::WorkDone(done) => self.work_done(*done, now, out),
             // Only the bootstrap resolves names; it may have given up on this one.
             Input::Resolved(_) | Input::Deadline => {}
-            Input::Shutdown => self.shutdown(now, out),
+            Input::Shutdown => self.begin_shutdown(now, out),
         }
     }
 
     /// Fires the timers that are due.
-    fn timers(&mut self, now: Now, out: &mut Outputs) {
+    fn fire_timers(&mut self, now: Now, out: &mut Outputs) {
         self.consensus.tick_if_due(now.monotonic);
         self.consensus.release_heartbeats(now.monotonic);
         while let Some(expired) = self.waiting.proposals.expire(now.monotonic) {
@@ -294,11 +294,11 @@ impl Server {
             } else {
                 self.timeout_error(expired.since)
             };
-            self.fail(expired.waiter, error, now, out);
+            self.fail_proposal(expired.waiter, error, now, out);
         }
         if self.waiting.reads.next_deadline().is_some_and(|at| at <= now.monotonic) {
-            let actions = self.waiting.reads.deadline(now.monotonic, out);
-            self.read_actions(actions, now, out);
+            let actions = self.waiting.reads.timer(now.monotonic, out);
+            self.perform_read_actions(actions, now, out);
         }
         self.admit_waiters(now, out);
         self.part_timers(now, out);
@@ -387,7 +387,7 @@ impl Server {
             out.push(Output::Note(Note::ReadConfirmed { context, index }));
             let applied = self.applied.index();
             let actions = self.waiting.reads.confirmed(context, index, applied, now.monotonic, out);
-            self.read_actions(actions, now, out);
+            self.perform_read_actions(actions, now, out);
         }
         self.send_snapshots(now, out);
     }
@@ -408,7 +408,8 @@ impl Server {
         }
     }
 
-    /// Applies up to `limit` entries within the step's budget, and serves their waiters.
+    /// Applies up to `limit` entries within the step's budget, and serves their waiters. Returns
+    /// the number of entries that it has visited.
     fn apply_slice(&mut self, limit: usize, now: Now, out: &mut Outputs) -> usize {
         let mut count = 0;
         while count < limit
@@ -425,8 +426,8 @@ impl Server {
         self.consensus.applied_to(self.applied.index());
         self.admit_waiters(now, out);
         let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);
-        self.read_actions(actions, now, out);
-        self.lease_progress(now, out);
+        self.perform_read_actions(actions, now, out);
+        self.advance_all_leases(now, out);
         count
     }
 
@@ -434,11 +435,12 @@ impl Server {
     fn role_changed(&mut self, now: Now, out: &mut Outputs) {
         let leader = self.consensus.leader();
         let is_leader = self.consensus.is_leader();
-        let is_primary_still = self.config.planted.is(Defect::LeaseCkptAfterDemote);
-        if self.leadership.set_leading(is_leader) && !is_primary_still {
+        let has_stepped_down = self.leadership.set_leading(is_leader);
+        if has_stepped_down && !self.config.planted.is(Defect::LeaseCkptAfterDemote) {
             self.state.lessor.demote();
         }
-        if !self.leadership.set_leader(leader, now.monotonic) {
+        let is_leader_new = self.leadership.set_leader(leader, now.monotonic);
+        if !is_leader_new {
             return;
         }
         if leader.is_some() {
@@ -447,14 +449,14 @@ impl Server {
                 self.perform_all(actions, now, out);
             }
             let actions = self.waiting.reads.leader_changed(now.monotonic);
-            self.read_actions(actions, now, out);
+            self.perform_read_actions(actions, now, out);
         }
-        self.lease_progress(now, out);
+        self.advance_all_leases(now, out);
         self.transfer_timers(now, out);
     }
 
     /// Performs the actions that the read loop returned.
-    fn read_actions(
+    fn perform_read_actions(
         &mut self,
         actions: impl IntoIterator<Item = ReadAction<ReadWaiter>>,
         now: Now,
@@ -535,35 +537,9 @@ impl Server {
         if self.consensus.propose(entries).is_err() {
             for unsent in batch {
                 if let Some(waiter) = self.waiting.proposals.give_up(unsent.id) {
-                    self.fail(waiter, ApiError::ProposalDropped, now, out);
+                    self.fail_proposal(waiter, ApiError::ProposalDropped, now, out);
                 }
             }
-        }
-    }
-
-    /// Tells a waiter that its proposal has failed or timed out.
-    fn fail(&mut self, waiter: ProposalWaiter, error: ApiError, now: Now, out: &mut Outputs) {
-        match waiter {
-            ProposalWaiter::Client(id) => self.reply(id, Err(error), out),
-            ProposalWaiter::PeerPromote(id) => {
-                self.perform(promotions::refuse(Promoter::Peer(id), error), now, out)
-            }
-            ProposalWaiter::Publish => {
-                self.cluster.publish.failed(error, &self.facts(now), &self.config, out)
-            }
-            ProposalWaiter::NoSpace(Some(id)) => self.reply(id, Err(ApiError::NoSpace), out),
-            ProposalWaiter::Compactor => {
-                self.maintenance.compactor.compacted(Err(error), &self.facts(now), out)
-            }
-            ProposalWaiter::Downgrade(pending) => {
-                let facts = &self.facts(now);
-                let membership = &self.state.membership;
-                let actions = downgrade::failed(&pending, error, facts, membership, out);
-                self.perform_all(actions, now, out);
-            }
-            ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
-            ProposalWaiter::ContenderStep(step) => self.fail_relayed(step.client(), error, out),
-            ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
         }
     }
 
@@ -586,36 +562,6 @@ impl Server {
             Some(leader) => !connected_since(leader),
         };
         if is_disconnected { ApiError::TimeoutConnectionLost } else { ApiError::Timeout }
-    }
-
-    /// Fails all waiters and ends all streams.
-    fn fail_all_waiters(&mut self, error: ApiError, now: Now, out: &mut Outputs) {
-        for waiter in self.waiting.proposals.drain() {
-            if !matches!(waiter, ProposalWaiter::Publish) {
-                self.fail(waiter, error, now, out);
-            }
-        }
-        for reader in self.waiting.reads.drain() {
-            self.fail_read(reader, error, now, out);
-        }
-        for id in self.streams.drain() {
-            self.maintenance.exports.close(id, out);
-            out.push(Output::StreamEnd { id, result: Err(error.into()) });
-        }
-        let mut actions = self.cluster.promotions.fail_all(error);
-        actions.extend(self.maintenance.removal.answer_all(Err(error)));
-        self.perform_all(actions, now, out);
-        let transfers = self.maintenance.transfers.drain();
-        for id in transfers.into_iter().chain(self.maintenance.tasks.take_waiters()) {
-            self.reply(id, Err(error), out);
-        }
-        for waiter in self.waiting.work.drain() {
-            self.fail_work(waiter, error, now, out);
-        }
-        let mut actions = self.waiting.token_waiters.fail_all(error);
-        actions.extend(self.leases.fail_all(error));
-        self.perform_all(actions, now, out);
-        self.fail_all_contenders(error, out);
     }
 
     fn is_learner(&self) -> bool {

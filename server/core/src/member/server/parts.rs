@@ -145,7 +145,7 @@ impl Server {
         let actions =
             self.cluster.versions.timer(facts, &self.state.membership, &mut self.calls, out);
         self.perform_all(actions, now, out);
-        self.lease_progress(now, out);
+        self.advance_all_leases(now, out);
         let actions = self.expiry.timer(facts, &mut self.state.lessor, out);
         self.perform_all(actions, now, out);
         for promoter in self.cluster.promotions.due(facts.now) {
@@ -293,12 +293,13 @@ impl Server {
             }
             let requester = Requester::Stream(stream);
             let task = self.leases.add(requester, LeaseRequest::Renew, lease, &self.facts(now));
+            // If the renewal is answered at once, this loop itself begins the next one.
             self.step_lease(task, now, out);
         }
     }
 
     /// Advances all lease tasks after time has passed, entries were applied or the leader changed.
-    pub(super) fn lease_progress(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn advance_all_leases(&mut self, now: Now, out: &mut Outputs) {
         for task in self.leases.ids() {
             self.advance_lease(task, now, out);
         }
@@ -342,7 +343,7 @@ impl Server {
     }
 
     /// Begins to hand leadership to a voter.
-    pub(super) fn transfer(
+    pub(super) fn begin_transfer(
         &mut self,
         client: Option<RequestId>,
         to: MemberId,
@@ -368,16 +369,17 @@ impl Server {
     }
 
     /// Stops gracefully. A leader hands over its leadership first.
-    pub(super) fn shutdown(&mut self, now: Now, out: &mut Outputs) {
-        let facts = &self.facts(now);
-        if !self.shutdown.leave_by(facts.now.after(facts.request_timeout)) {
+    pub(super) fn begin_shutdown(&mut self, now: Now, out: &mut Outputs) {
+        if self.shutdown.leaves_by().is_some() {
             return;
         }
+        let facts = &self.facts(now);
+        self.shutdown.begin_graceful(facts.now.after(facts.request_timeout));
         out.log(LogLine::info("closing etcd server"));
         let peers = &self.cluster.peers;
         let is_voter = |peer| self.consensus.is_voter(peer);
         match transfer::successor(facts, &self.state.membership, peers, is_voter, out) {
-            Some(to) => self.transfer(None, to, now, out),
+            Some(to) => self.begin_transfer(None, to, now, out),
             None => self.transfer_timers(now, out),
         }
     }

@@ -28,12 +28,12 @@ impl Server {
         self.cluster.peers.mark_inactive(peer, out);
         out.extend_lines(refused_line(self.identity, peer, refusal));
         if refusal == DialRefusal::Removed && !self.shutdown.is_removed() {
-            self.removed_lines(out);
+            self.log_removed(out);
             self.stop_removed(out);
         }
     }
 
-    pub(super) fn removed_lines(&self, out: &mut Outputs) {
+    pub(super) fn log_removed(&self, out: &mut Outputs) {
         out.log(LogLine::warn("server error").with("error", REMOVED));
         out.log(LogLine::warn("data-dir used by this member must be removed"));
     }
@@ -129,9 +129,9 @@ impl Server {
                 return self.peer_promote(id, member, token, now, out);
             }
             PeerCall::LeaseKeepAlive(request) => {
-                let question = LeaseRequest::Renew;
+                let facts = &self.facts(now);
                 let task =
-                    self.leases.add(Requester::Peer(id), question, request.id, &self.facts(now));
+                    self.leases.add(Requester::Peer(id), LeaseRequest::Renew, request.id, facts);
                 return self.advance_lease(task, now, out);
             }
             PeerCall::LeaseTimeToLive(request) => {

@@ -23,11 +23,11 @@ use crate::time::Now;
 const FIRST_KEYS: i64 = 10;
 
 #[derive(Debug)]
-struct RangeStream {
-    /// The part of the range that has not been read yet.
+pub struct RangeStream {
+    /// The part of the range that has not been read yet. Its key is empty until the request arrives.
     rest: pb::RangeRequest,
     /// The number of keys in the next chunk.
-    keys: i64,
+    chunk_keys: i64,
     /// How many keys have been sent.
     sent: i64,
     /// The header as of the first read; `None` until then.
@@ -41,42 +41,41 @@ impl RangeStream {
     /// The request for the next chunk. Only the last chunk counts the rest of the range, because
     /// the response's `count` includes the keys beyond the limit.
     fn next_chunk(&self) -> (pb::RangeRequest, Counting) {
-        let is_last = (1..=self.keys).contains(&self.rest.limit) || self.rest.count_only;
+        let is_last = (1..=self.chunk_keys).contains(&self.rest.limit) || self.rest.count_only;
         if is_last {
             (self.rest.clone(), Counting::Range)
         } else {
-            (pb::RangeRequest { limit: self.keys, ..self.rest.clone() }, Counting::Chunk)
+            (pb::RangeRequest { limit: self.chunk_keys, ..self.rest.clone() }, Counting::Chunk)
         }
     }
 }
 
 /// All open range streams.
-#[derive(Debug, Default)]
-pub struct RangeStreams(BTreeMap<StreamId, RangeStream>);
-
-impl RangeStreams {
-    pub fn stream_count(&self) -> usize {
-        self.0.len()
-    }
-}
+pub type RangeStreams = BTreeMap<StreamId, RangeStream>;
 
 impl Server {
     pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
         let rest = pb::RangeRequest::default();
         let window = Window::new(window_bytes);
-        let stream =
-            RangeStream { rest, keys: FIRST_KEYS, sent: 0, header: None, window, reading: None };
-        self.waiting.range_streams.0.insert(id, stream);
+        let stream = RangeStream {
+            rest,
+            chunk_keys: FIRST_KEYS,
+            sent: 0,
+            header: None,
+            window,
+            reading: None,
+        };
+        self.waiting.range_streams.insert(id, stream);
     }
 
     /// The key and range end of what a stream has yet to send, once it is authorized.
     pub(super) fn unsent_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
-        let stream = self.waiting.range_streams.0.get(&id)?;
+        let stream = self.waiting.range_streams.get(&id)?;
         stream.header.map(|_| (stream.rest.key.clone(), stream.rest.range_end.clone()))
     }
 
     /// Handles the request that names the range.
-    pub(super) fn range_ask(
+    pub(super) fn range_request_arrived(
         &mut self,
         id: StreamId,
         request: pb::RangeRequest,
@@ -86,7 +85,7 @@ impl Server {
         if let Err(error) = check::range_stream(&request) {
             return self.range_fail(id, error, out);
         }
-        let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
+        let Some(stream) = self.waiting.range_streams.get_mut(&id) else { return };
         // The method accepts only one request, so later ones are ignored.
         if !stream.rest.key.is_empty() {
             return;
@@ -106,7 +105,7 @@ impl Server {
     pub(super) fn range_begin(&mut self, id: StreamId, out: &mut Outputs) {
         let header = self.header(self.state.store.revision());
         let (Some(stream), Some(credentials)) =
-            (self.waiting.range_streams.0.get_mut(&id), self.streams.credentials(id))
+            (self.waiting.range_streams.get_mut(&id), self.streams.credentials(id))
         else {
             return;
         };
@@ -122,7 +121,7 @@ impl Server {
     }
 
     pub(super) fn range_window(&mut self, id: StreamId, bytes: u64, out: &mut Outputs) {
-        if let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
+        if let Some(stream) = self.waiting.range_streams.get_mut(&id) {
             stream.window.grow(bytes);
             self.range_resume(id, out);
         }
@@ -130,10 +129,11 @@ impl Server {
 
     /// Reads and sends chunks until the window is exhausted, or a worker has to read one.
     fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
-        let is_due = |stream: &&RangeStream| {
-            stream.header.is_some() && stream.window.is_open() && stream.reading.is_none()
-        };
-        while let Some(stream) = self.waiting.range_streams.0.get(&id).filter(is_due) {
+        while let Some(stream) = self.waiting.range_streams.get(&id)
+            && stream.header.is_some()
+            && stream.window.is_open()
+            && stream.reading.is_none()
+        {
             let store = &self.state.store;
             let (request, counting) = stream.next_chunk();
             if !store.has_stored_values() && out.affords(store.range_cost(&request, counting)) {
@@ -144,17 +144,14 @@ impl Server {
                 store.counts.add_range();
                 let job = Job::Range(request, counting);
                 let work = self.hand_out(WorkWaiter::RangeStream(id), job, out);
-                self.waiting
-                    .range_streams
-                    .0
-                    .entry(id)
-                    .and_modify(|stream| stream.reading = Some(work));
+                let stream = self.waiting.range_streams.get_mut(&id).expect("it was just found");
+                stream.reading = Some(work);
             }
         }
     }
 
     /// Sends a chunk that a worker has read, and continues the stream.
-    pub(super) fn range_read(
+    pub(super) fn range_chunk_read(
         &mut self,
         id: StreamId,
         result: Result<WorkResult, ApiError>,
@@ -180,7 +177,8 @@ impl Server {
             Ok(chunk) => chunk,
             Err(error) => return self.range_fail(id, error, out),
         };
-        let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
+        let Some(stream) = self.waiting.range_streams.get_mut(&id) else { return };
+        // A limit of 0 or less means that there is none.
         let left = stream.rest.limit;
         let keys = chunk.kvs.len() as i64;
         let has_reached_limit = left > 0 && keys >= left;
@@ -205,11 +203,11 @@ impl Server {
         let response = pb::RangeStreamResponse { range_response: Some(response) };
         let bytes = response.encoded_len();
         // Aim for chunks between half and twice the size limit of a request.
-        let small = self.config.max_request_bytes / 2;
-        if bytes < small {
-            stream.keys *= 2;
-        } else if bytes > small * 4 {
-            stream.keys = (stream.keys / 2).max(1);
+        let low = self.config.max_request_bytes / 2;
+        if bytes < low {
+            stream.chunk_keys *= 2;
+        } else if bytes > low * 4 {
+            stream.chunk_keys = (stream.chunk_keys / 2).max(1);
         }
         stream.window.charge(bytes as u64);
         out.spend(units_of(bytes));
@@ -221,14 +219,14 @@ impl Server {
     }
 
     pub(super) fn range_fail(&mut self, id: StreamId, error: ApiError, out: &mut Outputs) {
-        if self.waiting.range_streams.0.contains_key(&id) {
+        if self.waiting.range_streams.contains_key(&id) {
             self.stream_end(id, Err(error.into()), out);
         }
     }
 
     pub(super) fn range_close(&mut self, id: StreamId) {
-        if let Some(work) =
-            self.waiting.range_streams.0.remove(&id).and_then(|stream| stream.reading)
+        if let Some(stream) = self.waiting.range_streams.remove(&id)
+            && let Some(work) = stream.reading
         {
             self.waiting.work.take(work);
         }

@@ -144,12 +144,19 @@ impl Server {
                 self.waiting.pending_requests.enter(Some(id), WaitReason::Lease(task));
                 self.advance_lease(task, now, out);
             }
+            Request::LeaseLeases(_) => {
+                let header = Some(self.header(self.state.store.revision()));
+                let ids = self.state.lessor.leases().into_iter();
+                let leases = ids.map(|id| pb::LeaseStatus { id }).collect();
+                let response = pb::LeaseLeasesResponse { header, leases };
+                self.reply(id, Ok(Response::LeaseLeases(response)), out);
+            }
             other => return self.route_concurrency(id, other, credentials, now, out),
         }
         Ok(())
     }
 
-    /// Routes lock and election requests.
+    /// Routes lock and election requests, and passes the others on.
     fn route_concurrency(
         &mut self,
         id: RequestId,
@@ -193,15 +200,6 @@ impl Server {
         let facts = &self.facts(now);
         let membership = &self.state.membership;
         let action = match request {
-            Request::LeaseLeases(_) => {
-                let leases =
-                    self.state.lessor.leases().into_iter().map(|id| pb::LeaseStatus { id });
-                let response = pb::LeaseLeasesResponse {
-                    header: Some(facts.header()),
-                    leases: leases.collect(),
-                };
-                Action::Reply(id, Ok(Response::LeaseLeases(response)))
-            }
             Request::Auth(request) => self.logins.request(id, request, credentials.clone()),
             Request::Downgrade(request) => downgrade::request(id, &request, out)?,
             Request::MemberAdd(request) => self.reconfigure(now).add(id, request, out)?,
@@ -234,7 +232,7 @@ impl Server {
             Request::MoveLeader(request) => {
                 let to = MemberId(request.target_id);
                 transfer::may_move_leader(to, facts, membership)?;
-                self.transfer(Some(id), to, now, out);
+                self.begin_transfer(Some(id), to, now, out);
                 return Ok(());
             }
             // `route` and `route_concurrency` take all other requests.
@@ -246,8 +244,8 @@ impl Server {
 
     /// Whether new proposals are refused until more is applied.
     pub(super) fn has_apply_gap(&self) -> bool {
-        let is_planted = self.config.planted.is(Defect::RaftNoBacklogLimit);
-        self.consensus.commit() > self.applied.index() + APPLY_GAP_MAX && !is_planted
+        let is_unlimited = self.config.planted.is(Defect::RaftNoBacklogLimit);
+        self.consensus.commit() > self.applied.index() + APPLY_GAP_MAX && !is_unlimited
     }
 
     /// Proposes a client's write.
@@ -263,7 +261,8 @@ impl Server {
         self.write_for(waiter, request, command, credentials, now, out)
     }
 
-    /// Proposes a command on behalf of a client, with the given waiter.
+    /// Proposes a command on behalf of a client, with the given waiter. Fails if applying is too far
+    /// behind, the token is invalid or the entry is too large; the caller must then answer.
     pub(super) fn write_for(
         &mut self,
         waiter: ProposalWaiter,
@@ -298,7 +297,7 @@ impl Server {
         // Planted defect: the database claims the alarm's entry before the log has it.
         if self.config.planted.is(Defect::WalCiAhead) && self.consensus.is_leader() {
             let view = self.consensus.view();
-            self.persistence.run_ahead((view.last_index + 1, view.term));
+            self.persistence.run_ahead(view.last_index + 1, view.term);
             self.persistence.write_changes(&self.consensus, out);
         }
         self.write(id, Command::Alarm(alarm), credentials, now, out)
@@ -314,9 +313,9 @@ impl Server {
         // Planted defects: the leader skips the read index, always or during a wall-clock lease.
         let is_leased = self.config.planted.is(Defect::ReadLeaseWallclock)
             && self.waiting.reads.leased_until.read(|until| now.wall < *until);
-        let is_planted =
+        let skips_index =
             (self.config.planted.is(Defect::ReadLocal) || is_leased) && self.consensus.is_leader();
-        if is_serializable || is_planted {
+        if is_serializable || skips_index {
             self.serve_read(reader, now, out);
         } else {
             self.register_read(reader, now, out);
@@ -357,6 +356,7 @@ impl Server {
         let size = self.persistence.size();
         let downgrade = self.state.membership.downgrade();
         let view = self.consensus.view();
+        let storage_version = self.cluster.storage.current(self.persistence.consistent_term());
         pb::StatusResponse {
             header: Some(self.header(self.state.store.revision())),
             version: compat.server_version().to_owned(),
@@ -366,8 +366,7 @@ impl Server {
             raft_applied_index: self.applied.index(),
             errors,
             is_learner: self.is_learner(),
-            storage_version: match self.cluster.storage.current(self.persistence.consistent_term())
-            {
+            storage_version: match storage_version {
                 Some(version) if is_since_3_6 => version.to_string(),
                 _ => String::new(),
             },

@@ -1,4 +1,5 @@
-//! Routes the results of read indexes and of jobs to their waiters, and answers clients.
+//! Answers clients, and routes to their waiters the results of read indexes and of jobs, and the
+//! failures of proposals.
 
 use super::Server;
 use crate::api::{ApiError, CallError, Response};
@@ -7,11 +8,12 @@ use crate::exit;
 use crate::id::RequestId;
 use crate::member::auth::logins;
 use crate::member::clients::pending_requests::WaitReason;
-use crate::member::cluster::downgrade;
 use crate::member::cluster::reconfigure::member_list;
+use crate::member::cluster::{downgrade, promotions};
 use crate::member::io::{Output, Outputs, PeerAnswer};
 use crate::member::part::calls::{peer_refusal, status};
-use crate::member::part::waiters::{ProposalWaiter, ReadWaiter, Search, WorkWaiter};
+use crate::member::part::facts::completed;
+use crate::member::part::waiters::{Promoter, ProposalWaiter, ReadWaiter, Search, WorkWaiter};
 use crate::member::work::{Job, SLICE_BUDGET, WorkDone, WorkId, WorkResult};
 use crate::mvcc::Counting;
 use crate::planted::Defect;
@@ -33,7 +35,7 @@ impl Server {
         self.answer(id, result.map_err(error), out);
     }
 
-    /// Like `reply`, but also accepts errors that are not API errors.
+    /// Like `reply`, but accepts any `CallError`.
     pub(super) fn answer(
         &mut self,
         id: RequestId,
@@ -64,6 +66,68 @@ impl Server {
             }
         }
         self.contender_cancel(id, now, out);
+    }
+
+    /// Tells a waiter that its proposal has failed or timed out.
+    pub(super) fn fail_proposal(
+        &mut self,
+        waiter: ProposalWaiter,
+        error: ApiError,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        match waiter {
+            ProposalWaiter::Client(id) => self.reply(id, Err(error), out),
+            ProposalWaiter::PeerPromote(id) => {
+                self.perform(promotions::refuse(Promoter::Peer(id), error), now, out)
+            }
+            ProposalWaiter::Publish => {
+                self.cluster.publish.failed(error, &self.facts(now), &self.config, out)
+            }
+            ProposalWaiter::NoSpace(Some(id)) => self.reply(id, Err(ApiError::NoSpace), out),
+            ProposalWaiter::Compactor => {
+                self.maintenance.compactor.compacted(Err(error), &self.facts(now), out)
+            }
+            ProposalWaiter::Downgrade(pending) => {
+                let facts = &self.facts(now);
+                let membership = &self.state.membership;
+                let actions = downgrade::failed(&pending, error, facts, membership, out);
+                self.perform_all(actions, now, out);
+            }
+            ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
+            ProposalWaiter::ContenderStep(step) => self.fail_relayed(step.client(), error, out),
+            ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
+        }
+    }
+
+    /// Fails all waiters and ends all streams.
+    pub(super) fn fail_all_waiters(&mut self, error: ApiError, now: Now, out: &mut Outputs) {
+        for waiter in self.waiting.proposals.drain() {
+            if !matches!(waiter, ProposalWaiter::Publish) {
+                self.fail_proposal(waiter, error, now, out);
+            }
+        }
+        for reader in self.waiting.reads.drain() {
+            self.fail_read(reader, error, now, out);
+        }
+        for id in self.streams.drain() {
+            self.maintenance.exports.close(id, out);
+            out.push(Output::StreamEnd { id, result: Err(error.into()) });
+        }
+        let mut actions = self.cluster.promotions.fail_all(error);
+        actions.extend(self.maintenance.removal.answer_all(Err(error)));
+        self.perform_all(actions, now, out);
+        let transfers = self.maintenance.transfers.drain();
+        for id in transfers.into_iter().chain(self.maintenance.tasks.take_waiters()) {
+            self.reply(id, Err(error), out);
+        }
+        for waiter in self.waiting.work.drain() {
+            self.fail_work(waiter, error, now, out);
+        }
+        let mut actions = self.waiting.token_waiters.fail_all(error);
+        actions.extend(self.leases.fail_all(error));
+        self.perform_all(actions, now, out);
+        self.fail_all_contenders(error, out);
     }
 
     /// Answers a read from the present state.
@@ -173,7 +237,7 @@ impl Server {
                 &format!("failed linearized read: {error}"),
             )),
             ReadWaiter::Downgrade(pending) => {
-                self.fail(ProposalWaiter::Downgrade(pending), error, now, out)
+                self.fail_proposal(ProposalWaiter::Downgrade(pending), error, now, out)
             }
             ReadWaiter::LeaseTask(task) => self.leases.unconfirmed(task),
             // The next scan retries.
@@ -198,7 +262,7 @@ impl Server {
         id
     }
 
-    /// Fails the waiter of unfinished work.
+    /// Fails the waiter of unfinished work when the member stops. Streams are ended separately.
     pub(super) fn fail_work(
         &mut self,
         waiter: WorkWaiter,
@@ -240,7 +304,8 @@ impl Server {
         let result = done.result;
         match waiter {
             WorkWaiter::Client(id) => {
-                self.reply(id, result.map(|result| self.work_response(result)), out)
+                let answer = result.map(|result| Some(self.work_response(result)));
+                self.reply(id, completed(answer, self.header(0)), out);
             }
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, result, out),
             WorkWaiter::CorruptionCheck => {
@@ -258,31 +323,26 @@ impl Server {
                 self.perform(logins::password_hashed(id, credentials, *request, result), now, out);
             }
             WorkWaiter::LargeEntry => self.large_entry_done(result),
-            WorkWaiter::RangeStream(id) => self.range_read(id, result, out),
+            WorkWaiter::RangeStream(id) => self.range_chunk_read(id, result, out),
             WorkWaiter::Watchers => {
-                let result = result.expect("their job is done or the member stops");
+                let result = result.expect("a job of watchers fails only by a read failure");
                 self.hub.job_done(result, now.monotonic, out);
             }
             WorkWaiter::Search(search) => self.search_done(search, result, now, out),
         }
     }
 
-    /// Turns the result of a client's job into its response.
+    /// Turns the result of a client's job into its response, whose header has only the revision.
     fn work_response(&self, result: WorkResult) -> Response {
         match result {
-            WorkResult::Range(mut response) => {
-                self.complete_header(&mut response.header);
-                Response::Range(response)
-            }
-            WorkResult::Txn(mut response) => {
+            WorkResult::Range(response) => Response::Range(response),
+            WorkResult::Txn(response) => {
                 self.state.store.counts.add_read(&response);
-                self.complete_header(&mut response.header);
                 Response::Txn(response)
             }
             WorkResult::HashKv(mut response) => {
                 let hashed = response.header.as_ref().map(|header| header.revision);
                 let is_newest = hashed == Some(response.hash_revision);
-                self.complete_header(&mut response.header);
                 response.hash_revision = self.reported_hash_revision(&response);
                 if self.config.planted.is(Defect::HashLateRevision) && is_newest {
                     response.hash_revision = self.state.store.revision();
@@ -302,11 +362,5 @@ impl Server {
     /// Before etcd 3.6, the response omits the hashed revision.
     pub(super) fn reported_hash_revision(&self, response: &pb::HashKvResponse) -> i64 {
         if self.config.compat == CompatVersion::V3_5 { 0 } else { response.hash_revision }
-    }
-
-    /// Fills in the header fields that the store does not know: all but the revision.
-    pub(super) fn complete_header(&self, header: &mut Option<pb::ResponseHeader>) {
-        let revision = header.as_ref().map_or(0, |header| header.revision);
-        *header = Some(self.header(revision));
     }
 }

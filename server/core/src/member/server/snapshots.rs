@@ -103,10 +103,6 @@ impl Snapshots {
         Snapshots { saved, compacted_at: saved, ..Snapshots::default() }
     }
 
-    fn pin_for(&self, to: MemberId) -> Option<PinId> {
-        self.pins.iter().find(|(_, pin)| pin.to == to).map(|(id, _)| *id)
-    }
-
     /// How many pins wait for raft to send their snapshot.
     pub fn offers(&self) -> usize {
         self.pins.values().filter(|pin| !pin.is_sent).count()
@@ -196,9 +192,11 @@ impl Server {
 
     /// Compacts the log after a snapshot was saved.
     pub(super) fn snapshot_saved(&mut self, mark: &SnapshotMark, now: Now, out: &mut Outputs) {
-        if self.snapshots.saving.take_if(|saving| saving.mark == *mark).is_none() {
+        // An install since then has made this snapshot obsolete.
+        if self.snapshots.saving.as_ref().is_none_or(|saving| saving.mark != *mark) {
             return;
         }
+        self.snapshots.saving = None;
         let defect = self.config.planted;
         // Two planted defects break the invariant that is asserted here.
         let is_early = defect.is(Defect::SnapRecordBeforeDb) || defect.is(Defect::RaftOldSnapshot);
@@ -238,16 +236,17 @@ impl Server {
     /// Pins the database for peers that need a snapshot, and sends raft's snapshot messages.
     pub(super) fn send_snapshots(&mut self, now: Now, out: &mut Outputs) {
         for to in self.consensus.take_snapshot_requests() {
-            if self.snapshots.pin_for(to).is_none() {
-                self.pin(to, now, out);
+            if self.snapshots.pins.values().all(|pin| pin.to != to) {
+                self.pin_for_peer(to, now, out);
             }
         }
         for (to, mut message) in self.consensus.take_snapshots() {
-            let Some(id) = self.snapshots.pin_for(to) else {
+            let Some((&id, pin)) = self.snapshots.pins.iter_mut().find(|(_, pin)| pin.to == to)
+            else {
+                // The pin has timed out since raft took the offer.
                 self.consensus.report_snapshot(to, SnapshotStatus::Failure);
                 continue;
             };
-            let pin = self.snapshots.pins.get_mut(&id).expect("`pin_for` has just found it");
             pin.is_sent = true;
             pin.until = now.monotonic.after(SEND_LIMIT);
             if let Some(mark) = message.snapshot() {
@@ -264,7 +263,7 @@ impl Server {
         Output::LogLine(LogLine::info(text).with("from", self.id()).with("to", to))
     }
 
-    fn pin(&mut self, to: MemberId, now: Now, out: &mut Outputs) {
+    fn pin_for_peer(&mut self, to: MemberId, now: Now, out: &mut Outputs) {
         let id = self.pin_applied(out);
         let until = now.monotonic.after(OFFER_LIMIT);
         let membership = self.state.membership.clone();
@@ -308,7 +307,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let sent = self.snapshots.pins.iter().find(|(_, pin)| pin.to == peer && pin.is_sent);
-        if let Some(id) = sent.map(|(id, _)| *id) {
+        if let Some((&id, _)) = sent {
             self.unpin(id, out);
             if delivered {
                 out.push(self.transfer_line("sent merged snapshot", peer));
@@ -398,16 +397,17 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let log_line = |text: &str, snapshots: &Snapshots, applied: u64| {
+        let saved = self.snapshots.saved;
+        let applied = self.applied.index();
+        let log_line = |text: &str| {
             LogLine::info(text)
-                .with("current-snapshot-index", snapshots.saved)
+                .with("current-snapshot-index", saved)
                 .with("current-applied-index", applied)
                 .with("incoming-leader-snapshot-index", mark.index)
                 .with("incoming-leader-snapshot-term", mark.term)
         };
-        let applied = self.applied.index();
         out.log(LogLine::info("applied incoming Raft snapshot").with("snapshot-index", mark.index));
-        out.log(log_line("applying snapshot", &self.snapshots, applied));
+        out.log(log_line("applying snapshot"));
         out.log(
             LogLine::info("restored mvcc store").with("consistent-index", recovered.mark.index),
         );
@@ -421,11 +421,11 @@ impl Server {
             recovered.state.alarms = self.state.alarms.clone();
         }
         self.adopt(recovered, now, out);
-        out.log(log_line("applied snapshot", &self.snapshots, applied));
+        out.log(log_line("applied snapshot"));
         self.snapshots.saved = mark.index;
         self.snapshots.compacted_at = mark.index;
         let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);
-        self.read_actions(actions, now, out);
+        self.perform_read_actions(actions, now, out);
     }
 
     /// Adopts the state loaded from a database, at startup or from a snapshot. The state is

@@ -55,13 +55,14 @@ pub struct Start {
 }
 
 impl Start {
-    /// Reads the database.
+    /// Reads the database. Fails if it is damaged, or older than the snapshot that the log follows.
     pub fn recover(&self, config: &Config) -> Result<Recovered, Stop> {
         let recovered = Recovered::load(&self.database.image, config).map_err(|error| {
             exit::panic(format!("failed to recover from the database: {error}"))
         })?;
         let found = recovered.mark.index;
         let needed = self.snapshot.index;
+        // As in etcd, a database that has never recorded an index is accepted.
         if found < needed && found > 0 {
             let reason = format!(
                 "database file (index {found}) does not match with snapshot (index {needed})"
@@ -71,7 +72,8 @@ impl Start {
         Ok(recovered)
     }
 
-    fn consensus(
+    /// Starts raft, which takes the entries.
+    fn start_raft(
         &mut self,
         config: &Config,
         recovered: &Recovered,
@@ -110,7 +112,7 @@ impl Server {
             out.log(LogLine::fatal("discovery failed").with("error", &*reason));
             return Err(exit::fatal(reason));
         }
-        let consensus = start.consensus(&config, &recovered, timeouts, now.monotonic)?;
+        let consensus = start.start_raft(&config, &recovered, timeouts, now.monotonic)?;
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
         let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);
         let repeats_ids = config.planted.is(Defect::LeaseIdsRepeat);
@@ -171,6 +173,7 @@ impl Server {
             && self.state.membership.get(self.identity.member).is_some()
         {
             let text = "started as single-node; fast-forwarding election ticks";
+            // As in etcd, one tick of the shortest timeout is left.
             let ticks = self.consensus.election_ticks - 1;
             out.log(self.fast_forward_line(text, ticks));
             self.consensus.fast_forward(ticks);
@@ -178,7 +181,7 @@ impl Server {
         }
     }
 
-    /// Replaces the random seed.
+    /// Replaces the random streams. That of request IDs was used only at the start.
     pub fn reseed(&mut self, seed: [u8; 32]) {
         let [timeouts, jitter, logins, _] = entropy(seed);
         self.consensus.reseed(timeouts);

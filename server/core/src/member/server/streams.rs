@@ -33,7 +33,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        if let Err(error) = self.may_open(kind, options, now, out) {
+        if let Err(error) = self.admit_stream(kind, options, now, out) {
             return out.push(Output::StreamEnd { id, result: Err(error.into()) });
         }
         match kind {
@@ -63,7 +63,7 @@ impl Server {
         let kept = self.hub.counts().streams
             + self.maintenance.exports.stream_count()
             + self.concurrency.observers.len()
-            + self.waiting.range_streams.stream_count()
+            + self.waiting.range_streams.len()
             + self.leases.stream_count();
         kept.max(self.streams.open.len())
     }
@@ -104,8 +104,8 @@ impl Server {
     }
 
     /// Checks that the member can serve a new stream. A snapshot stream requires root, and other
-    /// streams are authorized per message.
-    fn may_open(
+    /// streams are authorized per message. The attempt counts as a use of the client's token.
+    fn admit_stream(
         &mut self,
         kind: StreamKind,
         options: &CallOptions,
@@ -171,7 +171,7 @@ impl Server {
                 }
             }
             (StreamKind::Range, StreamMessage::Range(request)) => {
-                self.range_ask(id, request, now, out);
+                self.range_request_arrived(id, request, now, out);
             }
             // A message of another method cannot arrive on this one.
             _ => {}

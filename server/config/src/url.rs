@@ -67,11 +67,12 @@ pub struct Url {
 }
 
 impl Url {
-    /// Parses a URL of any scheme, accepting what Go accepts.
+    /// Parses a URL of any scheme, as Go does. Unlike Go, this keeps escapes as they are written,
+    /// and does not check those in the user or the fragment.
     ///
     /// # Errors
     ///
-    /// If Go's `url.Parse` would refuse the text.
+    /// If the text is malformed. The message is that of Go's `url.Parse`.
     pub fn parse(text: &str) -> Result<Url, UrlError> {
         let (body, fragment) = text.split_once('#').unwrap_or((text, ""));
         let fail = |cause| UrlError::Parse { url: body.to_owned(), cause };
@@ -227,7 +228,7 @@ fn parse_body(text: &str) -> Result<Url, String> {
             rest
         }
     };
-    check_escapes(path)?;
+    check_escapes(path, 0)?;
     url.path = path.to_owned();
     Ok(url)
 }
@@ -269,34 +270,29 @@ fn check_host(host: &str) -> Result<(), String> {
     if !port.is_empty() && !port.strip_prefix(':').is_some_and(is_number) {
         return Err(format!("invalid port {} after host", quote(port)));
     }
-    // Only the zone of an IPv6 address is escaped.
+    // A host may escape only the `%` before an IPv6 zone, and bytes that are not ASCII.
     let host = if host.starts_with('[') { &host.replacen("%25", "", 1) } else { host };
-    if let Some(at) = host.find('%') {
-        return Err(invalid_escape(&host[at..]));
-    }
+    check_escapes(host, 0x80)?;
     match host.chars().find(|c| c.is_ascii() && !is_host_byte(*c as u8)) {
         Some(bad) => Err(format!("invalid character {} in host name", quote(&bad.to_string()))),
         None => Ok(()),
     }
 }
 
-fn check_escapes(path: &str) -> Result<(), String> {
-    for (at, _) in path.match_indices('%') {
-        let digits = path.as_bytes().get(at + 1..at + 3);
-        if !digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)) {
-            return Err(invalid_escape(&path[at..]));
+/// Checks that each `%` is followed by two hexadecimal digits, which encode at least `byte_min`.
+fn check_escapes(text: &str, byte_min: u32) -> Result<(), String> {
+    for (at, _) in text.match_indices('%') {
+        let escape: String = text[at..].chars().take(3).collect();
+        let digits = Vec::from_iter(escape.chars().filter_map(|c| c.to_digit(16)));
+        if !matches!(digits[..], [high, low] if high * 16 + low >= byte_min) {
+            return Err(format!("invalid URL escape {}", quote(&escape)));
         }
     }
     Ok(())
 }
 
-/// The error for the escape at the start of `text`: a percent sign and two more characters.
-fn invalid_escape(text: &str) -> String {
-    format!("invalid URL escape {}", quote(&text.chars().take(3).collect::<String>()))
-}
-
 fn is_host_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:[]<>\"".contains(&byte)
+    byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:[]<>\"%".contains(&byte)
 }
 
 fn is_user_byte(byte: u8) -> bool {

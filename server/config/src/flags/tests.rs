@@ -545,3 +545,9 @@ fn the_listed_default_version_is_the_one_in_effect() {
     let config = good("");
     assert_eq!(config.flags.text("compat-version"), config.compat.name());
 }
+
+#[test]
+fn a_host_that_is_not_ascii_can_be_advertised() {
+    let config = good("advertise-client-urls=http://h\u{e9}:2379");
+    assert_eq!(config.advertise_client_urls, ["http://h%C3%A9:2379"]);
+}

@@ -28,6 +28,7 @@ fn printing_normalises_the_scheme_and_keeps_host_and_port() {
         ("http://u:p@h:1?a=b#c", "http://u:p@h:1?a=b#c"),
         ("http://h:1?", "http://h:1?"),
         ("http://h\u{e9}:1", "http://h%C3%A9:1"),
+        ("http://h%C3%A9:1", "http://h%C3%A9:1"),
         ("unix:///run/a b", "unix:///run/a%20b"),
     ] {
         assert_eq!(set(text).unwrap(), [printed], "{text}");
@@ -60,6 +61,7 @@ fn invalid_member_urls_are_rejected_with_etcds_messages() {
         ("http://[::1:2380", "parse \"http://[::1:2380\": missing ']' in host"),
         ("http://a b:1", "parse \"http://a b:1\": invalid character \" \" in host name"),
         ("http://h%zz:1", "parse \"http://h%zz:1\": invalid URL escape \"%zz\""),
+        ("http://h%41:1", "parse \"http://h%41:1\": invalid URL escape \"%41\""),
         ("unix:///a%g", "parse \"unix:///a%g\": invalid URL escape \"%g\""),
         ("http://a\u{1}:1", "parse \"http://a\\x01:1\": net/url: invalid control character in URL"),
     ] {

@@ -34,7 +34,7 @@ pub use tracing::Tracing;
 
 use self::deprecated::deprecation;
 use self::start::Derived;
-use self::verify::{InvalidConfig, NO_ADVERTISED_CLIENT_URLS, verify};
+use self::verify::verify;
 use super::quote::quote;
 use super::value::{self, Value, ValueKind};
 use super::{CompatVersion, Config};
@@ -57,12 +57,15 @@ pub struct ConfigError {
 /// Finds the host's address on its default route. It is called only if the address is needed.
 pub type DefaultHost = fn() -> Option<IpAddr>;
 
+/// Where etcd fails, which determines its log lines and its exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FlagStage {
     /// Go's `flag` package rejects the command line.
     Parse,
     /// etcd's validation of the settings fails.
     Verify,
+    /// Like `Verify`, for missing advertised client URLs. etcd logs a second line about them.
+    Unadvertised,
     /// etcd panics on the setting.
     Panic,
     /// etcd fails only when it starts listening.
@@ -95,14 +98,15 @@ impl ConfigError {
         self
     }
 
-    /// The lines to log. Command-line parse errors are not logged: their text goes to standard
-    /// error, before the usage.
+    /// The lines to log. There are none for a command line that cannot be parsed, or on which etcd
+    /// panics: the caller prints `text` to standard error instead.
     pub fn lines(&self) -> Vec<LogLine> {
         let line = |level, text| {
             let mut line = LogLine::new(level, text).with("error", &self.text);
             line.fields.extend(self.origin.clone());
             line
         };
+        let unverified = line(Level::Warn, "failed to verify flags");
         match self.stage {
             FlagStage::Parse | FlagStage::Panic => Vec::new(),
             FlagStage::Shadowed => {
@@ -112,12 +116,9 @@ impl ConfigError {
                 vec![line.with("environment-variable", &self.text)]
             }
             FlagStage::Start => vec![line(Level::Fatal, "discovery failed")],
-            FlagStage::Verify => {
-                let mut lines = vec![line(Level::Warn, "failed to verify flags")];
-                if self.text == NO_ADVERTISED_CLIENT_URLS {
-                    lines.push(line(Level::Warn, "advertise client URLs are not set"));
-                }
-                lines
+            FlagStage::Verify => vec![unverified],
+            FlagStage::Unadvertised => {
+                vec![unverified, line(Level::Warn, "advertise client URLs are not set")]
             }
         }
     }
@@ -179,13 +180,8 @@ fn configure(
     if compat > CompatVersion::V3_5 {
         settings.store("feature-gates", Value::Text(features.to_string()));
     }
-    let advertised = derived.advertise_client_urls.as_deref();
-    verify(&settings, &features, &derived.initial_cluster, advertised, compat).map_err(
-        |wrong| match wrong {
-            InvalidConfig::Text(text) => ConfigError::new(FlagStage::Verify, text),
-            InvalidConfig::Panic(text) => ConfigError::new(FlagStage::Panic, text),
-        },
-    )?;
+    verify(&settings, &features, &derived, compat)
+        .map_err(|invalid| ConfigError::new(invalid.stage, invalid.text))?;
     derived.fill_in(&settings, default_host);
     start::clear_unused_certificates(&mut settings);
     let compaction = start::check_and_parse_compaction(&settings)

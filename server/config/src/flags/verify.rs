@@ -1,24 +1,22 @@
 //! Validation across flags, in etcd's order and with its messages. Source: contract-cluster.md,
 //! section 1.4, and each version's source code where they differ.
 
-use super::Tracing;
-use super::features::Features;
-use super::settings::Settings;
+use super::start::Derived;
+use super::{Features, FlagStage, Settings, Tracing};
 use crate::CompatVersion::{self, V3_5, V3_6, V3_7};
 use crate::quote::{duration, quote};
 use crate::rotation::Rotation;
 use crate::url::{Url, parse_ip};
 
-/// A validation error, and whether etcd panics on it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum InvalidConfig {
-    Text(String),
-    Panic(String),
+/// A validation error, with the way in which etcd reports it.
+pub(super) struct InvalidConfig {
+    pub stage: FlagStage,
+    pub text: String,
 }
 
 impl<T: Into<String>> From<T> for InvalidConfig {
     fn from(text: T) -> InvalidConfig {
-        InvalidConfig::Text(text.into())
+        InvalidConfig { stage: FlagStage::Verify, text: text.into() }
     }
 }
 
@@ -28,16 +26,12 @@ const ELECTION_MAX_MS: u64 = 50_000;
 /// The election timeout must be at least this many heartbeat intervals.
 const ELECTION_HEARTBEATS_MIN: u64 = 5;
 
-pub(super) const NO_ADVERTISED_CLIENT_URLS: &str =
-    "--advertise-client-urls is required when --listen-client-urls is set explicitly";
-
-/// Verifies all settings. `initial_cluster` and `advertise_client_urls` are the values after
-/// clearing the defaults that other flags rule out.
+/// Verifies all settings. In `derived`, the defaults that other flags rule out must be cleared, and
+/// nothing must be filled in yet.
 pub(super) fn verify(
     settings: &Settings,
     features: &Features,
-    initial_cluster: &str,
-    advertise_client_urls: Option<&[String]>,
+    derived: &Derived,
     compat: CompatVersion,
 ) -> Result<(), InvalidConfig> {
     let slow = ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
@@ -57,26 +51,29 @@ pub(super) fn verify(
             .into());
         }
     }
-    logging(settings, compat)?;
+    verify_logging(settings, compat)?;
     for name in
         ["listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"]
     {
-        bindable(settings.list(name))?;
+        verify_bindable(settings.list(name))?;
     }
     let peers = settings.list("initial-advertise-peer-urls");
     let form = "\"host:port\"";
-    reachable("initial-advertise-peer-urls", form, peers, compat)?;
+    verify_reachable("initial-advertise-peer-urls", form, peers, compat)?;
     let form = match compat {
         V3_5 | V3_6 => form,
         V3_7 => {
             "in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\""
         }
     };
-    reachable("advertise-client-urls", form, advertise_client_urls.unwrap_or(&[]), compat)?;
-    bootstrap(settings, initial_cluster, compat)?;
-    timing(settings)?;
-    if advertise_client_urls.is_none() {
-        return Err(NO_ADVERTISED_CLIENT_URLS.into());
+    let clients = derived.advertise_client_urls.as_deref();
+    verify_reachable("advertise-client-urls", form, clients.unwrap_or(&[]), compat)?;
+    verify_bootstrap(settings, &derived.initial_cluster, compat)?;
+    verify_timing(settings)?;
+    if clients.is_none() {
+        let text =
+            "--advertise-client-urls is required when --listen-client-urls is set explicitly";
+        return Err(InvalidConfig { stage: FlagStage::Unadvertised, text: text.to_owned() });
     }
     match settings.text("auto-compaction-mode") {
         "periodic" | "revision" => {}
@@ -86,17 +83,17 @@ pub(super) fn verify(
     }
     // 3.5 checks the tracing flags last, and later versions check them here.
     if compat > V3_5 {
-        tracing(settings)?;
+        verify_tracing(settings)?;
     }
-    checkpoints_and_hash_checks(settings, features, compat)?;
-    tls(settings)?;
+    verify_checkpoints_and_hash_checks(settings, features, compat)?;
+    verify_tls(settings)?;
     if compat == V3_5 {
-        tracing(settings)?;
+        verify_tracing(settings)?;
     }
     Ok(())
 }
 
-fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConfig> {
+fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConfig> {
     match settings.text("logger") {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".into()),
@@ -124,7 +121,8 @@ fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConf
     let levels = ["", "debug", "info", "warn", "error", "dpanic", "panic", "fatal"];
     let lower = level.to_ascii_lowercase();
     if !levels.contains(&&*lower) && (lower != "warning" || compat < V3_7) {
-        return Err(InvalidConfig::Panic(format!("unrecognized level: {}", quote(level))));
+        let text = format!("unrecognized level: {}", quote(level));
+        return Err(InvalidConfig { stage: FlagStage::Panic, text });
     }
     let format = settings.text("log-format");
     if compat > V3_5 && !["", "json", "console"].contains(&format) {
@@ -134,7 +132,7 @@ fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConf
 }
 
 /// A listen URL needs an IP address or `localhost`; names are not resolved.
-fn bindable(urls: &[String]) -> Result<(), InvalidConfig> {
+fn verify_bindable(urls: &[String]) -> Result<(), String> {
     for text in urls {
         let url = parsed(text);
         if url.is_unix() {
@@ -142,19 +140,19 @@ fn bindable(urls: &[String]) -> Result<(), InvalidConfig> {
         }
         let (host, _) = host_port(&url)?;
         if host != "localhost" && parse_ip(host).is_none() {
-            return Err(format!("expected IP in URL for binding ({text})").into());
+            return Err(format!("expected IP in URL for binding ({text})"));
         }
     }
     Ok(())
 }
 
 /// An advertised URL needs a host and a port. `form` is how the error message describes that.
-fn reachable(
+fn verify_reachable(
     name: &str,
     form: &str,
     urls: &[String],
     compat: CompatVersion,
-) -> Result<(), InvalidConfig> {
+) -> Result<(), String> {
     for text in urls {
         let url = parsed(text);
         if url.is_unix() && compat == V3_7 {
@@ -166,7 +164,7 @@ fn reachable(
             Err(why) => why,
         };
         let all = quote(&urls.join(","));
-        return Err(format!("--{name} {all} must be {form} ({why})").into());
+        return Err(format!("--{name} {all} must be {form} ({why})"));
     }
     Ok(())
 }
@@ -184,11 +182,11 @@ fn host_port(url: &Url) -> Result<(&str, &str), String> {
     url.host_port().ok_or_else(missing)
 }
 
-fn bootstrap(
+fn verify_bootstrap(
     settings: &Settings,
     initial_cluster: &str,
     compat: CompatVersion,
-) -> Result<(), InvalidConfig> {
+) -> Result<(), String> {
     let endpoints = settings.list("discovery-endpoints");
     let ways = [
         !settings.text("discovery").is_empty(),
@@ -206,8 +204,7 @@ fn bootstrap(
         };
         return Err(format!(
             "multiple discovery or bootstrap flags are set. Choose one of {choice}"
-        )
-        .into());
+        ));
     }
     let v3_flags = ["token", "cert", "key", "cacert", "user", "password"];
     let uses_v3 = !endpoints.is_empty()
@@ -227,7 +224,7 @@ fn bootstrap(
     Ok(())
 }
 
-fn timing(settings: &Settings) -> Result<(), InvalidConfig> {
+fn verify_timing(settings: &Settings) -> Result<(), String> {
     let heartbeat = settings.uint("heartbeat-interval");
     let election = settings.uint("election-timeout");
     if heartbeat == 0 {
@@ -240,20 +237,18 @@ fn timing(settings: &Settings) -> Result<(), InvalidConfig> {
         return Err(format!(
             "--election-timeout[{election}ms] should be at least as \
              {ELECTION_HEARTBEATS_MIN} times as --heartbeat-interval[{heartbeat}ms]"
-        )
-        .into());
+        ));
     }
     if election > ELECTION_MAX_MS {
         return Err(format!(
             "--election-timeout[{election}ms] is too long, and should be set less than \
              {ELECTION_MAX_MS}ms"
-        )
-        .into());
+        ));
     }
     Ok(())
 }
 
-fn tracing(settings: &Settings) -> Result<(), InvalidConfig> {
+fn verify_tracing(settings: &Settings) -> Result<(), String> {
     let Some(tracing) = Tracing::of(settings) else { return Ok(()) };
     let why = match tracing.rate {
         0..=1_000_000 => return Ok(()),
@@ -261,14 +256,14 @@ fn tracing(settings: &Settings) -> Result<(), InvalidConfig> {
         _ => "tracing sampling rate must be less than 1000000",
     };
     // The misspelling is etcd's.
-    Err(format!("distributed tracing configurition is not valid: ({why})").into())
+    Err(format!("distributed tracing configurition is not valid: ({why})"))
 }
 
-fn checkpoints_and_hash_checks(
+fn verify_checkpoints_and_hash_checks(
     settings: &Settings,
     features: &Features,
     compat: CompatVersion,
-) -> Result<(), InvalidConfig> {
+) -> Result<(), String> {
     if features.is_on("LeaseCheckpointPersist") && !features.is_on("LeaseCheckpoint") {
         return Err(match compat {
             V3_5 => {
@@ -288,13 +283,13 @@ fn checkpoints_and_hash_checks(
         }
         let nanos = settings.nanos(name);
         if nanos <= 0 {
-            return Err(format!("--{name} must be >0 (set to {})", duration(nanos)).into());
+            return Err(format!("--{name} must be >0 (set to {})", duration(nanos)));
         }
     }
     Ok(())
 }
 
-fn tls(settings: &Settings) -> Result<(), InvalidConfig> {
+fn verify_tls(settings: &Settings) -> Result<(), String> {
     let lowest = settings.text("tls-min-version");
     let highest = settings.text("tls-max-version");
     for version in [lowest, highest] {
@@ -302,15 +297,12 @@ fn tls(settings: &Settings) -> Result<(), InvalidConfig> {
             return Err(format!(
                 "unexpected TLS version {} (must be one of: TLS1.2, TLS1.3)",
                 quote(version)
-            )
-            .into());
+            ));
         }
     }
     // The names of the versions sort in their order.
     if !highest.is_empty() && lowest > highest {
-        return Err(
-            format!("min version ({lowest}) is greater than max version ({highest})").into()
-        );
+        return Err(format!("min version ({lowest}) is greater than max version ({highest})"));
     }
     if lowest == "TLS1.3" && !settings.list("cipher-suites").is_empty() {
         return Err("cipher suites cannot be configured when only TLS1.3 is enabled".into());

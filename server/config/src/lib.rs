@@ -68,6 +68,14 @@ pub const TOO_MANY_LEARNERS: &str = "membership: too many learner members in clu
 /// The default of `Config::step_keys_max`.
 pub const STEP_KEYS_MAX: usize = 5_000;
 
+/// The default of `--initial-cluster-token`.
+pub const DEFAULT_CLUSTER_TOKEN: &str = "etcd-cluster";
+
+const DEFAULT_NAME: &str = "default";
+const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
+
 /// etcd's quota if `--quota-backend-bytes` is 0.
 const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 
@@ -195,19 +203,21 @@ pub struct Config {
     pub planted: Planted,
 }
 
+/// What an empty command line gives, except for `data_dir` and `flags`. A test keeps these values
+/// in step with the defaults of `flags::TABLE`.
 impl Default for Config {
     fn default() -> Config {
         Config {
-            name: "default".to_owned(),
+            name: DEFAULT_NAME.to_owned(),
             data_dir: String::new(),
             wal_dir: String::new(),
-            initial_cluster: "default=http://localhost:2380".to_owned(),
+            initial_cluster: DEFAULT_CLUSTER.to_owned(),
             initial_cluster_state: ClusterState::New,
-            initial_cluster_token: "etcd-cluster".to_owned(),
-            initial_advertise_peer_urls: vec!["http://localhost:2380".to_owned()],
-            listen_peer_urls: vec!["http://localhost:2380".to_owned()],
-            advertise_client_urls: vec!["http://localhost:2379".to_owned()],
-            listen_client_urls: vec!["http://localhost:2379".to_owned()],
+            initial_cluster_token: DEFAULT_CLUSTER_TOKEN.to_owned(),
+            initial_advertise_peer_urls: vec![DEFAULT_PEER_URL.to_owned()],
+            listen_peer_urls: vec![DEFAULT_PEER_URL.to_owned()],
+            advertise_client_urls: vec![DEFAULT_CLIENT_URL.to_owned()],
+            listen_client_urls: vec![DEFAULT_CLIENT_URL.to_owned()],
             discovery: String::new(),
             discovery_endpoints: Vec::new(),
             discovery_token: String::new(),
@@ -276,8 +286,9 @@ impl Config {
         !self.discovery.is_empty() || !self.discovery_endpoints.is_empty()
     }
 
-    /// Records the result of discovery: the initial members in `initial_cluster` syntax, or an
-    /// error. The shared discovery token or URL becomes the cluster token.
+    /// Records the result of discovery: the initial members in `initial_cluster` syntax, or the
+    /// reason why the SRV lookup failed. The shared discovery token or URL becomes the cluster
+    /// token.
     pub fn discovered(&mut self, founders: Result<String, String>) {
         match founders {
             Ok(founders) => self.initial_cluster = founders,

@@ -5,7 +5,6 @@
 //! Source: contract-cluster.md, sections 1.1 to 1.4.
 
 mod arguments;
-mod deprecated;
 mod environment;
 mod features;
 mod file;
@@ -19,6 +18,7 @@ mod tests;
 mod tracing;
 mod unserved;
 mod verify;
+mod warnings;
 
 use std::net::IpAddr;
 
@@ -31,14 +31,13 @@ pub use keys::{Effect, Key, Shape, file_keys};
 pub use settings::{Settings, find};
 pub use table::{Flag, TABLE};
 pub use tracing::Tracing;
+pub use warnings::warnings;
 
-use self::deprecated::deprecation;
 use self::start::Derived;
 use self::verify::verify;
 use super::quote::quote;
 use super::value::{self, Value, ValueKind};
 use super::{CompatVersion, Config};
-use crate::json::list;
 use crate::report::{Level, LogLine};
 
 /// A configuration error that prevents the server from starting.
@@ -241,50 +240,4 @@ fn invalid(name: &str, kind: ValueKind, text: &str, cause: &str) -> String {
         return format!("invalid boolean value {text} for -{name}: {cause}");
     }
     format!("invalid value {text} for flag -{name}: {cause}")
-}
-
-/// The warnings and notes that etcd logs at startup for this configuration.
-pub fn warnings(config: &Config) -> Vec<LogLine> {
-    let deprecated = config.flags.explicit().filter_map(|flag| deprecation(flag, config.compat));
-    let mut lines: Vec<LogLine> = deprecated.map(|text| LogLine::warn(text)).collect();
-    if config.flags.list("listen-client-http-urls").is_empty() {
-        lines.push(LogLine::warn(
-            "Running http and grpc server on single port. \
-             This is not recommended for production.",
-        ));
-    }
-    if config.lease_checkpoint && !config.lease_checkpoint_persist {
-        let what = match config.compat {
-            CompatVersion::V3_5 => "experimental-enable-lease-checkpoint-persist",
-            CompatVersion::V3_6 | CompatVersion::V3_7 => "feature gate LeaseCheckpointPersist",
-        };
-        lines.push(LogLine::warn(format!(
-            "Detected that checkpointing is enabled without persistence. Consider enabling {what}"
-        )));
-    }
-    if config.name == "default" && config.compat > CompatVersion::V3_5 {
-        lines.push(
-            LogLine::warn(
-                "it isn't recommended to use default name, please set a value for --name. Note \
-                 that etcd might run into issue when multiple members have the same default name",
-            )
-            .with("name", "default"),
-        );
-    }
-    if config.set_member_local_addr {
-        lines.push(match config.local_address() {
-            Some(address) => {
-                LogLine::info("setting member local address").with("LocalAddr", address)
-            }
-            None => LogLine::warn(
-                "unable to set a member local address due to lack of suitable local addresses",
-            )
-            .with("advertise-peer-urls", list(&config.initial_advertise_peer_urls)),
-        });
-    }
-    if config.flags.text("data-dir").is_empty() {
-        let line = LogLine::warn("'data-dir' was empty; using default");
-        lines.push(line.with("data-dir", &config.data_dir));
-    }
-    lines
 }

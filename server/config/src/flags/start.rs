@@ -9,12 +9,10 @@ use super::settings::Settings;
 use crate::quote::quote;
 use crate::url::{Url, is_secure, strip_scheme};
 use crate::value::{Value, parse_duration};
-use crate::{AutoCompaction, ClusterState, CompatVersion, Config};
-
-const DEFAULT_NAME: &str = "default";
-const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
-const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
+use crate::{
+    AutoCompaction, ClusterState, CompatVersion, Config, DEFAULT_CLIENT_URL, DEFAULT_CLUSTER,
+    DEFAULT_NAME, DEFAULT_PEER_URL,
+};
 
 /// The largest message that gRPC can frame. A higher `--max-request-bytes` means the same.
 const REQUEST_BYTES_MAX: u64 = u32::MAX as u64;

@@ -1,8 +1,14 @@
 //! Every server flag, with its type, its default and the etcd versions that have it. Source:
 //! contract-cluster.md, sections 1.1 to 1.3.
 
-use crate::CompatVersion;
-use crate::value::ValueKind;
+use crate::CompatVersion::{self, V3_5, V3_6, V3_7};
+use crate::value::ValueKind::{
+    self, Bool, Choice, Choices, Duration, Gates, Ignored, Int, List, Set, Text, Uint, Uint32,
+    Urls, UrlsOrAll,
+};
+use crate::{
+    DEFAULT_CLIENT_URL, DEFAULT_CLUSTER, DEFAULT_CLUSTER_TOKEN, DEFAULT_NAME, DEFAULT_PEER_URL,
+};
 
 /// A flag.
 #[derive(Clone, Copy, Debug)]
@@ -36,12 +42,6 @@ const fn flag(name: &'static str, kind: ValueKind, default: &'static str) -> Fla
     Flag { name, kind, default, first: V3_5, last: V3_7 }
 }
 
-use CompatVersion::{V3_5, V3_6, V3_7};
-use ValueKind::{
-    Bool, Choice, Choices, Duration, Gates, Ignored, Int, List, Set, Text, Uint, Uint32, Urls,
-    UrlsOrAll,
-};
-
 const FALLBACK: ValueKind = Choice(&["exit", "proxy"]);
 const ROTATION: &str = concat!(
     r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "#,
@@ -54,7 +54,7 @@ const V2_STAGES: &[&str] =
 
 /// All flags, sorted by name. A flag whose default changed has one row per default.
 pub const TABLE: &[Flag] = &[
-    flag("advertise-client-urls", Urls, "http://localhost:2379"),
+    flag("advertise-client-urls", Urls, DEFAULT_CLIENT_URL),
     flag("auth-token", Text, "simple"),
     flag("auth-token-ttl", Uint, "300"),
     flag("auto-compaction-mode", Text, "periodic"),
@@ -146,16 +146,16 @@ pub const TABLE: &[Flag] = &[
     flag("grpc-keepalive-timeout", Duration, "20s"),
     flag("heartbeat-interval", Uint, "100"),
     flag("host-whitelist", Set, "*"),
-    flag("initial-advertise-peer-urls", Urls, "http://localhost:2380"),
-    flag("initial-cluster", Text, "default=http://localhost:2380"),
+    flag("initial-advertise-peer-urls", Urls, DEFAULT_PEER_URL),
+    flag("initial-cluster", Text, DEFAULT_CLUSTER),
     flag("initial-cluster-state", Choice(&["new", "existing"]), "new"),
-    flag("initial-cluster-token", Text, "etcd-cluster"),
+    flag("initial-cluster-token", Text, DEFAULT_CLUSTER_TOKEN),
     flag("initial-election-tick-advance", Bool, "true"),
     flag("key-file", Text, ""),
     flag("listen-client-http-urls", Urls, ""),
-    flag("listen-client-urls", Urls, "http://localhost:2379"),
+    flag("listen-client-urls", Urls, DEFAULT_CLIENT_URL),
     flag("listen-metrics-urls", Urls, ""),
-    flag("listen-peer-urls", Urls, "http://localhost:2380"),
+    flag("listen-peer-urls", Urls, DEFAULT_PEER_URL),
     flag("log-format", Text, "json").since(V3_6),
     flag("log-level", Text, "info"),
     flag("log-outputs", Set, "default"),
@@ -171,7 +171,7 @@ pub const TABLE: &[Flag] = &[
     flag("max-wals", Uint, "5"),
     flag("memory-mlock", Bool, "false").since(V3_6),
     flag("metrics", Text, "basic"),
-    flag("name", Text, "default"),
+    flag("name", Text, DEFAULT_NAME),
     flag("peer-auto-tls", Bool, "false"),
     flag("peer-cert-allowed-cn", List, ""),
     flag("peer-cert-allowed-hostname", List, ""),

@@ -21,8 +21,8 @@ pub enum Command {
     Version(CompatVersion),
 }
 
-/// Parses the arguments after the program name, and the environment. Returns the first error, and
-/// appends other messages to `lines`.
+/// Parses the arguments after the program name, and the environment. Messages about the
+/// environment are appended to `lines`.
 ///
 /// # Errors
 ///
@@ -35,21 +35,14 @@ pub fn parse_arguments(
     lines: &mut Vec<LogLine>,
 ) -> Result<Command, ConfigError> {
     let compat = requested_version(arguments, environment);
-    let mut words = arguments.iter();
     let mut pairs = Vec::new();
-    // An invalid value takes precedence over errors in later arguments.
-    let left_over = loop {
-        match next_flag(&mut words, compat) {
-            Ok(Next::Flag(name, value)) => pairs.push((name, value)),
-            Ok(Next::End(left_over)) => break left_over,
-            Ok(Next::Help) => return read_all(&pairs, compat).and(Ok(Command::Help)),
-            Err(text) => {
-                read_all(&pairs, compat)?;
-                return Err(ConfigError::new(FlagStage::Parse, text));
-            }
-        }
-    };
+    let ending = take_flags(arguments, compat, &mut pairs);
+    // An invalid value takes precedence over whatever later arguments ask for or get wrong.
     read_all(&pairs, compat)?;
+    let left_over = match ending.map_err(|text| ConfigError::new(FlagStage::Parse, text))? {
+        Ending::Help => return Ok(Command::Help),
+        Ending::Rest(rest) => rest.first(),
+    };
     if let Some(word) = left_over {
         let word = if compat == CompatVersion::V3_5 { format!("'{word}'") } else { quote(word) };
         return Err(ConfigError::new(FlagStage::Verify, format!("{word} is not a valid flag")));
@@ -76,48 +69,57 @@ fn last(pairs: &[(String, String)], sought: &str) -> Option<String> {
     last.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
 }
 
-enum Next<'a> {
-    Flag(String, String),
+/// Why the reading of flags has stopped.
+enum Ending<'a> {
     Help,
-    /// The end of the flags, with the first remaining argument.
-    End(Option<&'a String>),
+    /// The flags have ended, and these arguments remain.
+    Rest(&'a [String]),
 }
 
-/// Takes the next flag with its value. The error is the message of Go's `flag` package.
-fn next_flag<'a>(
-    words: &mut std::slice::Iter<'a, String>,
+/// Appends the name and value of each flag to `pairs`, without parsing the value. The error is the
+/// message of Go's `flag` package, and leaves the earlier flags in `pairs`.
+fn take_flags<'a>(
+    mut arguments: &'a [String],
     compat: CompatVersion,
-) -> Result<Next<'a>, String> {
-    let Some(word) = words.next() else { return Ok(Next::End(None)) };
-    let Some(rest) = word.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
-        return Ok(Next::End(Some(word)));
-    };
-    let rest = rest.strip_prefix('-').unwrap_or(rest);
-    if rest.is_empty() {
-        return Ok(Next::End(words.next()));
-    }
-    if rest.starts_with(['-', '=']) {
-        return Err(format!("bad flag syntax: {word}"));
-    }
-    let (name, value) = match rest.split_once('=') {
-        Some((name, value)) => (name, Some(value.to_owned())),
-        None => (rest, None),
-    };
-    let Some(flag) = find(name, compat) else {
-        return match name {
-            "help" | "h" => Ok(Next::Help),
-            _ => Err(format!("flag provided but not defined: -{name}")),
+    pairs: &mut Vec<(String, String)>,
+) -> Result<Ending<'a>, String> {
+    while let [word, later @ ..] = arguments
+        && let Some(rest) = word.strip_prefix('-').filter(|rest| !rest.is_empty())
+    {
+        arguments = later;
+        let rest = rest.strip_prefix('-').unwrap_or(rest);
+        if rest.is_empty() {
+            break;
+        }
+        if rest.starts_with(['-', '=']) {
+            return Err(format!("bad flag syntax: {word}"));
+        }
+        let (name, value) = match rest.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (rest, None),
         };
-    };
-    let value = match value {
-        Some(value) => value,
-        None if flag.kind.is_bool() => "true".to_owned(),
-        None => words.next().cloned().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
-    };
-    Ok(Next::Flag(name.to_owned(), value))
+        let Some(flag) = find(name, compat) else {
+            return match name {
+                "help" | "h" => Ok(Ending::Help),
+                _ => Err(format!("flag provided but not defined: -{name}")),
+            };
+        };
+        let value = match (value, later) {
+            (Some(value), _) => value,
+            _ if flag.kind.is_bool() => "true",
+            (None, [value, after_value @ ..]) => {
+                arguments = after_value;
+                value
+            }
+            (None, []) => return Err(format!("flag needs an argument: -{name}")),
+        };
+        pairs.push((name.to_owned(), value.to_owned()));
+    }
+    Ok(Ending::Rest(arguments))
 }
 
-/// Scans for `--compat-version` or its variable, which determines the set of valid flags.
+/// Scans for `--compat-version` or its variable, which determines the set of valid flags. Without
+/// that set, the scan cannot tell flags from values, so a value that looks like this flag counts.
 fn requested_version(arguments: &[String], environment: &[(String, String)]) -> CompatVersion {
     let mut requested = last(environment, "ETCD_COMPAT_VERSION");
     for (at, word) in arguments.iter().enumerate().filter(|(_, word)| word.starts_with('-')) {

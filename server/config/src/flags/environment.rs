@@ -1,9 +1,8 @@
 //! Flags from the environment: `ETCD_` and the flag's name in capitals.
 //! Source: contract-cluster.md, section 1.1.
 
-use super::{ConfigError, Features, FlagStage, Settings};
+use super::{ConfigError, Features, FlagStage, Settings, TABLE, store_flag};
 use crate::CompatVersion;
-use crate::flags::table::TABLE;
 use crate::quote::quote;
 use crate::report::LogLine;
 
@@ -40,10 +39,11 @@ pub(super) fn add_from_environment(
             lines.push(line.with("environment-variable", format!("{name}={value}")));
             continue;
         };
-        super::adopt(flag, value, &mut settings, &mut features).map_err(|cause| {
+        store_flag(flag, value, &mut settings, &mut features).map_err(|cause| {
             let text = format!("invalid value {} for {name}: {cause}", quote(value));
             ConfigError::new(FlagStage::Verify, text)
         })?;
+        // Like etcd, this logs every value, even that of `ETCD_DISCOVERY_PASSWORD`.
         let text = "recognized and used environment variable";
         let line = LogLine::info(text).with("variable-name", name.as_str());
         lines.push(line.with("variable-value", value.as_str()));

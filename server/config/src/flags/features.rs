@@ -11,33 +11,50 @@ use crate::Config;
 use crate::url::{Url, parse_ip};
 use crate::value::parse_bool;
 
+/// How mature a feature is.
+#[derive(Clone, Copy)]
+struct Stage {
+    name: &'static str,
+    /// The special gate that sets every gate of this stage that is not set yet.
+    all: &'static str,
+    is_on_by_default: bool,
+}
+
+const ALPHA: Stage = Stage { name: "ALPHA", all: "AllAlpha", is_on_by_default: false };
+const BETA: Stage = Stage { name: "BETA", all: "AllBeta", is_on_by_default: true };
+
 struct Gate {
     name: &'static str,
-    is_alpha: bool,
-    default: bool,
+    stage: Stage,
     first: CompatVersion,
     /// The `experimental-` flag that this gate replaces; empty if there is none.
     forerunner: &'static str,
 }
 
-const fn alpha(name: &'static str, first: CompatVersion, forerunner: &'static str) -> Gate {
-    Gate { name, is_alpha: true, default: false, first, forerunner }
-}
-
-const fn beta(name: &'static str, first: CompatVersion, forerunner: &'static str) -> Gate {
-    Gate { name, is_alpha: false, default: true, first, forerunner }
+const fn gate(
+    name: &'static str,
+    stage: Stage,
+    first: CompatVersion,
+    forerunner: &'static str,
+) -> Gate {
+    Gate { name, stage, first, forerunner }
 }
 
 const GATES: [Gate; 9] = [
-    alpha("CompactHashCheck", V3_6, "experimental-compact-hash-check-enabled"),
-    beta("FastLeaseKeepAlive", V3_7, ""),
-    alpha("InitialCorruptCheck", V3_6, "experimental-initial-corrupt-check"),
-    alpha("LeaseCheckpoint", V3_6, "experimental-enable-lease-checkpoint"),
-    alpha("LeaseCheckpointPersist", V3_6, "experimental-enable-lease-checkpoint-persist"),
-    alpha("PriorityRequest", V3_7, ""),
-    alpha("SetMemberLocalAddr", V3_6, ""),
-    alpha("StopGRPCServiceOnDefrag", V3_6, "experimental-stop-grpc-service-on-defrag"),
-    beta("TxnModeWriteWithSharedBuffer", V3_6, "experimental-txn-mode-write-with-shared-buffer"),
+    gate("CompactHashCheck", ALPHA, V3_6, "experimental-compact-hash-check-enabled"),
+    gate("FastLeaseKeepAlive", BETA, V3_7, ""),
+    gate("InitialCorruptCheck", ALPHA, V3_6, "experimental-initial-corrupt-check"),
+    gate("LeaseCheckpoint", ALPHA, V3_6, "experimental-enable-lease-checkpoint"),
+    gate("LeaseCheckpointPersist", ALPHA, V3_6, "experimental-enable-lease-checkpoint-persist"),
+    gate("PriorityRequest", ALPHA, V3_7, ""),
+    gate("SetMemberLocalAddr", ALPHA, V3_6, ""),
+    gate("StopGRPCServiceOnDefrag", ALPHA, V3_6, "experimental-stop-grpc-service-on-defrag"),
+    gate(
+        "TxnModeWriteWithSharedBuffer",
+        BETA,
+        V3_6,
+        "experimental-txn-mode-write-with-shared-buffer",
+    ),
 ];
 
 /// The gate that replaces a flag.
@@ -49,8 +66,8 @@ impl Config {
     /// The feature gates of the configured version, as (name, stage, enabled).
     pub fn feature_gates(&self) -> impl Iterator<Item = (&str, &str, bool)> {
         GATES.iter().filter(|gate| gate.first <= self.compat).map(|gate| {
-            let stage = if gate.is_alpha { "ALPHA" } else { "BETA" };
-            (gate.name, stage, gate.default != self.flags.switched.contains(&gate.name))
+            let is_on = gate.stage.is_on_by_default != self.flags.switched.contains(&gate.name);
+            (gate.name, gate.stage.name, is_on)
         })
     }
 
@@ -91,14 +108,19 @@ impl Features {
     }
 
     /// Whether a feature is on.
+    ///
+    /// # Panics
+    ///
+    /// If no etcd version has a gate of this name.
     pub fn is_on(&self, name: &str) -> bool {
-        let gate = GATES.iter().find(|gate| gate.name == name).expect("a known gate");
-        self.given.get(name).copied().unwrap_or(gate.default)
+        let gate = GATES.iter().find(|gate| gate.name == name).expect("callers name known gates");
+        self.given.get(name).copied().unwrap_or(gate.stage.is_on_by_default)
     }
 
     /// The gates that differ from their defaults.
     pub(super) fn switched(&self) -> Vec<&'static str> {
-        let switched = GATES.iter().filter(|gate| self.is_on(gate.name) != gate.default);
+        let switched =
+            GATES.iter().filter(|gate| self.is_on(gate.name) != gate.stage.is_on_by_default);
         switched.map(|gate| gate.name).collect()
     }
 
@@ -117,22 +139,24 @@ impl Features {
             })?;
             requested.insert(name, on);
         }
-        let known = GATES.iter().filter(|gate| gate.first <= self.compat);
         for (name, on) in requested {
-            let mut names = known.clone().map(|gate| gate.name).chain(["AllAlpha", "AllBeta"]);
-            let unknown = || format!("unrecognized feature gate: {name}");
-            self.given.insert(names.find(|known| *known == name).ok_or_else(unknown)?, on);
-            // `AllAlpha` and `AllBeta` set every gate of that stage that is not set yet.
-            let stage = |gate: &&Gate| name == if gate.is_alpha { "AllAlpha" } else { "AllBeta" };
-            for gate in known.clone().filter(stage) {
-                self.given.entry(gate.name).or_insert(on);
+            for gate in GATES.iter().filter(|gate| gate.first <= self.compat) {
+                if name == gate.name {
+                    self.given.insert(gate.name, on);
+                } else if name == gate.stage.all {
+                    self.given.insert(gate.stage.all, on);
+                    self.given.entry(gate.name).or_insert(on);
+                }
+            }
+            if !self.given.contains_key(name) {
+                return Err(format!("unrecognized feature gate: {name}"));
             }
         }
         Ok(())
     }
 
     /// Applies the `experimental-` flags. Setting both a gate and its flag is an error.
-    pub(super) fn adopt(&mut self, settings: &Settings) -> Result<(), String> {
+    pub(super) fn apply_experimental_flags(&mut self, settings: &Settings) -> Result<(), String> {
         let gates = settings.text("feature-gates");
         for Gate { name, forerunner, .. } in &GATES {
             // 3.5 has no `--feature-gates`, so there even the flag's default applies.

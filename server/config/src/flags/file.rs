@@ -55,17 +55,20 @@ pub fn parse_file(
     }
     read.map_err(|text| ConfigError::new(FlagStage::Verify, text).in_file(path, &[]))?;
     let entries: Vec<Entry<'_>> = reader.entries.into_values().collect();
-    config(&entries, compat, default_host).map_err(|error| {
-        // etcd's messages often name no key. So blame each key whose removal changes the outcome.
-        let matters = |entry: &&Entry<'_>| {
-            let others = entries.iter().filter(|other| other.key.path != entry.key.path);
-            let others: Vec<Entry<'_>> = others.copied().collect();
-            config(&others, compat, default_host).err().as_ref() != Some(&error)
-        };
-        let blamed: Vec<&str> =
-            entries.iter().filter(matters).map(|entry| &*entry.key.path).collect();
-        error.in_file(path, &blamed)
-    })
+    let error = match config(&entries, compat, default_host) {
+        Ok(config) => return Ok(config),
+        Err(error) => error,
+    };
+    // etcd's messages often name no key. So blame each key whose removal changes the outcome.
+    let mut blamed: Vec<&str> = Vec::new();
+    for (at, entry) in entries.iter().enumerate() {
+        let mut others = entries.clone();
+        others.remove(at);
+        if config(&others, compat, default_host).err().as_ref() != Some(&error) {
+            blamed.push(&entry.key.path);
+        }
+    }
+    Err(error.in_file(path, &blamed))
 }
 
 /// Matches the names in a file with the known keys.
@@ -90,7 +93,7 @@ impl<'a> Reader<'a> {
                 continue;
             };
             let key = &self.keys[at];
-            check(key.shape, value)
+            check_shape(key.shape, value)
                 .map_err(|expected| format!("{path} is {value}: expected {expected}"))?;
             if let (Shape::Section, Json::Object(section)) = (key.shape, value) {
                 self.section(&format!("{}.", key.path), section)?;
@@ -106,7 +109,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Checks the type of a value. The error says what is expected.
-fn check(shape: Shape, value: &Json) -> Result<(), String> {
+fn check_shape(shape: Shape, value: &Json) -> Result<(), String> {
     let each = |fits: fn(&Json) -> bool| {
         value.as_array().is_some_and(|all| all.iter().all(|one| one.is_null() || fits(one)))
     };
@@ -143,7 +146,7 @@ fn config(
     }
     let mut features = Features::defaults(compat);
     for entry in entries {
-        adopt(entry, compat, &mut settings, &mut features).map_err(|cause| {
+        store_entry(entry, compat, &mut settings, &mut features).map_err(|cause| {
             let text = format!("{} is {}: {cause}", entry.key.path, entry.value);
             ConfigError::new(FlagStage::Verify, text)
         })?;
@@ -153,7 +156,7 @@ fn config(
 }
 
 /// Stores the value of a key. The error is only the cause.
-fn adopt(
+fn store_entry(
     entry: &Entry<'_>,
     compat: CompatVersion,
     settings: &mut Settings,
@@ -172,32 +175,33 @@ fn adopt(
     };
     // Settings that have no flag are lists and booleans.
     let kind = find(name, compat).map_or(ValueKind::List, |flag| flag.kind);
-    if let Some(value) = setting(name, kind, key.shape, value)? {
+    if let Some(value) = convert(name, kind, key.shape, value)? {
         if let (ValueKind::Gates, Value::Text(text)) = (kind, &value) {
             features.set(text)?;
         }
         settings.store(name, value);
     }
     if is_exact && settings.get(name).is_some() {
-        settings.set(name, None);
+        settings.mark_explicit(name);
     }
     Ok(())
 }
 
 /// Converts a value of the right shape. `None` leaves the default.
-fn setting(
+fn convert(
     name: &str,
     kind: ValueKind,
     shape: Shape,
     value: &Json,
 ) -> Result<Option<Value>, String> {
-    // `check` has left only strings and nulls, and Go reads a null in a list as an empty string.
+    // `check_shape` has left only strings and nulls. Go reads a null in a list as an empty string.
     let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
     Ok(match (shape, value) {
         (Shape::Any, _) | (_, Json::Null) => None,
         (Shape::Bool, _) => value.as_bool().map(Value::Bool),
         (Shape::Int, _) => value.as_i64().map(Value::Int),
         (Shape::Nanos, _) => value.as_i64().map(Value::Duration),
+        // etcd replaces a validity of zero years by the default, but only in a file.
         (Shape::Uint(_), _) if name == "self-signed-cert-validity" && is_zero(value) => None,
         (Shape::Uint(_), _) => value.as_u64().map(Value::Uint),
         (_, Json::String(text)) if kind == ValueKind::Text => Some(Value::Text(text.clone())),

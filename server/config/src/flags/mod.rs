@@ -175,7 +175,9 @@ fn configure(
     compat: CompatVersion,
     default_host: DefaultHost,
 ) -> Result<Config, ConfigError> {
-    features.adopt(&settings).map_err(|text| ConfigError::new(FlagStage::Verify, text))?;
+    features
+        .apply_experimental_flags(&settings)
+        .map_err(|text| ConfigError::new(FlagStage::Verify, text))?;
     if compat > CompatVersion::V3_5 {
         settings.store("feature-gates", Value::Text(features.to_string()));
     }
@@ -208,11 +210,12 @@ fn read(
 ) -> Result<(), String> {
     let flag = find(name, compat);
     let flag = flag.ok_or_else(|| format!("flag provided but not defined: -{name}"))?;
-    adopt(flag, text, settings, features).map_err(|cause| invalid(name, flag.kind, text, &cause))
+    store_flag(flag, text, settings, features)
+        .map_err(|cause| invalid(name, flag.kind, text, &cause))
 }
 
 /// Parses and stores a flag's value. The error is only the cause, without the flag's name.
-fn adopt(
+fn store_flag(
     flag: &Flag,
     text: &str,
     settings: &mut Settings,
@@ -224,12 +227,18 @@ fn adopt(
     }
     let is_listed = |name| settings.list(name).iter().any(|url| url == text);
     let value = match flag.kind {
-        ValueKind::Gates => features.set(text).map(|()| Some(Value::Text(features.to_string())))?,
+        ValueKind::Gates => {
+            features.set(text)?;
+            Some(Value::Text(features.to_string()))
+        }
         // Naming one URL of the list again leaves the others in place.
         ValueKind::Urls | ValueKind::UrlsOrAll if is_listed(flag.name) => None,
         kind => value::parse(kind, text).map_err(|error| error.to_string())?,
     };
-    settings.set(flag.name, value);
+    if let Some(value) = value {
+        settings.store(flag.name, value);
+    }
+    settings.mark_explicit(flag.name);
     Ok(())
 }
 

@@ -42,11 +42,8 @@ impl Settings {
         Settings { values, ..Settings::default() }
     }
 
-    /// Marks a flag as explicitly set, and stores its value, if any.
-    pub(super) fn set(&mut self, name: &'static str, value: Option<Value>) {
-        if let Some(value) = value {
-            self.values.insert(name, value);
-        }
+    /// Marks a flag as explicitly set.
+    pub(super) fn mark_explicit(&mut self, name: &'static str) {
         self.explicit.insert(name);
     }
 

@@ -3,6 +3,10 @@
 //!
 //! Source: `embed.Config` of each version. The process tests compare this list with the binaries.
 
+use self::Effect::{Sets, Unsupported, Unused};
+use self::Shape::{
+    Any, Bool, Function, Int, List, Map, Nanos, Section, Text, Texts, Uint, UrlParts,
+};
 use super::table::TABLE;
 use crate::CompatVersion::{self, V3_5, V3_6};
 use crate::value::ValueKind;
@@ -58,9 +62,6 @@ pub enum Effect {
     /// accepted.
     Unsupported,
 }
-
-use Effect::{Sets, Unsupported, Unused};
-use Shape::{Any, Bool, Function, Int, List, Map, Nanos, Section, Text, Texts, Uint, UrlParts};
 
 /// Flags that are not keys at the top of the file, besides those that sections set.
 const NOT_AT_THE_TOP: [&str; 6] = [
@@ -188,17 +189,19 @@ pub fn file_keys(compat: CompatVersion) -> Vec<Key> {
         add("discovery-config", &Vec::from_iter(DISCOVERY.into_iter().chain(token)));
     }
     // Every other flag is a key of its own name at the top.
-    let is_nested =
-        |name| keys.iter().any(|key| key.effect == Sets(name) && key.path.contains('.'));
-    let flags = TABLE.iter().filter(|flag| flag.is_in(compat) && !is_nested(flag.name));
-    let flags = flags.filter(|flag| !NOT_AT_THE_TOP.contains(&flag.name));
-    let flags = flags.filter(|flag| flag.name != "discovery-fallback" || compat == V3_5);
-    let top = flags.filter_map(|flag| {
-        let shape = shape_of(flag.name, flag.kind)?;
-        Some(Key { path: flag.name.to_owned(), shape, effect: Sets(flag.name) })
-    });
-    let top: Vec<Key> = top.collect();
-    [keys, top].concat()
+    for flag in TABLE.iter().filter(|flag| flag.is_in(compat)) {
+        let effect = Sets(flag.name);
+        let is_nested = keys.iter().any(|key| key.effect == effect && key.path.contains('.'));
+        let is_only_flag = NOT_AT_THE_TOP.contains(&flag.name)
+            || flag.name == "discovery-fallback" && compat > V3_5;
+        if !is_nested
+            && !is_only_flag
+            && let Some(shape) = shape_of(flag.name, flag.kind)
+        {
+            keys.push(Key { path: flag.name.to_owned(), shape, effect });
+        }
+    }
+    keys
 }
 
 /// The top-level keys that only some etcd versions have, and that are not named after a flag.

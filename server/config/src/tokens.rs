@@ -62,17 +62,6 @@ impl PartialEq for Signer {
     }
 }
 
-/// The token type.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TokenKind {
-    /// Random strings, replicated through the log.
-    Simple,
-    /// JSON web tokens.
-    Signed(SigningOptions),
-    /// None, if the flag is empty. Clients can then authenticate only by certificate.
-    Disabled,
-}
-
 /// The signatures of `Signer::disabled`.
 struct NoSignatures;
 
@@ -90,8 +79,21 @@ impl Signatures for NoSignatures {
     }
 }
 
-/// How tokens are to be signed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The token type.
+#[derive(Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
+pub enum TokenKind {
+    /// Random strings, replicated through the log.
+    Simple,
+    /// JSON web tokens.
+    Signed(SigningOptions),
+    /// None, if the flag is empty. Clients can then authenticate only by certificate.
+    Disabled,
+}
+
+/// How tokens are to be signed. Only tests have `Debug`, because it prints the signing key.
+#[derive(Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
 pub struct SigningOptions {
     /// A signing method that etcd supports.
     pub method: String,
@@ -142,10 +144,13 @@ pub fn parse(
             Ok(TokenKind::Simple)
         }
         "" => Ok(TokenKind::Disabled),
-        "jwt" => signing(&options, read, lines).map(TokenKind::Signed).map_err(|error| {
-            lines.push(LogLine::error("problem loading JWT options").with("error", error));
-            InvalidAuthOptions
-        }),
+        "jwt" => match signing_options(&options, read, lines) {
+            Ok(options) => Ok(TokenKind::Signed(options)),
+            Err(error) => {
+                lines.push(LogLine::error("problem loading JWT options").with("error", error));
+                Err(InvalidAuthOptions)
+            }
+        },
         other => {
             let line = LogLine::warn("unknown token type");
             lines.push(line.with("type", other).with("error", InvalidAuthOptions));
@@ -156,7 +161,7 @@ pub fn parse(
 
 /// Reads the options of `jwt`, in the order in which etcd reports their errors. An empty option
 /// counts as missing.
-fn signing(
+fn signing_options(
     options: &[(&str, &str)],
     read: impl Fn(&str) -> Result<Vec<u8>, String>,
     lines: &mut Vec<LogLine>,

@@ -52,8 +52,7 @@ pub enum TokenError {
 }
 
 /// Issues and verifies tokens. Verified tokens are cached, because checking a signature costs more
-/// than serving the request.
-#[derive(Debug)]
+/// than serving the request. This type has no `Debug`, because that would print the live tokens.
 pub struct SignedTokens {
     signer: Signer,
     checked: BTreeMap<Vec<u8>, Claims>,
@@ -64,7 +63,6 @@ pub struct SignedTokens {
 }
 
 /// A token's claims.
-#[derive(Clone, Debug)]
 struct Claims {
     caller: Caller,
     /// The claim `nbf`, in seconds since the epoch.
@@ -227,7 +225,7 @@ pub(crate) mod tests {
     /// A signer whose tokens are valid for one minute.
     pub fn signer(secret: &'static str, can_sign: bool) -> Signer {
         let options = parse("jwt,sign-method=HS256,ttl=1m", |_| Ok(Vec::new()), &mut Vec::new());
-        let Ok(TokenKind::Signed(options)) = options else { panic!("{options:?}") };
+        let Ok(TokenKind::Signed(options)) = options else { panic!("the flag is valid") };
         options.signer(Arc::new(Secret(secret, can_sign)))
     }
 

@@ -12,8 +12,7 @@ use crate::time::Monotonic;
 /// margin, which trades a little memory for fewer sweeps.
 const KEPT_MIN: usize = 1_024;
 
-/// The tokens that a member accepts.
-#[derive(Debug)]
+/// The tokens that a member accepts. This type has no `Debug`, because that would print them.
 pub struct Tokens {
     lifetime: Duration,
     known: BTreeMap<String, Login>,
@@ -21,7 +20,6 @@ pub struct Tokens {
     limit: usize,
 }
 
-#[derive(Debug)]
 struct Login {
     user: String,
     until: Monotonic,

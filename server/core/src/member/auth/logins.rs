@@ -21,7 +21,6 @@ use crate::state::Command;
 use crate::time::{Monotonic, Now};
 
 /// The token state with which a member authenticates callers.
-#[derive(Debug)]
 pub struct Logins {
     /// Simple tokens; empty if tokens are signed.
     tokens: Tokens,

@@ -25,7 +25,7 @@ impl Signatures for Unchecked {
 
 fn signed() -> SignedTokens {
     let kind = parse("jwt,sign-method=HS256", |_| Ok(Vec::new()), &mut Vec::new());
-    let Ok(TokenKind::Signed(options)) = kind else { panic!("{kind:?}") };
+    let Ok(TokenKind::Signed(options)) = kind else { panic!("the flag is valid") };
     SignedTokens::new(options.signer(Arc::new(Unchecked)))
 }
 

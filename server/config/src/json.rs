@@ -10,7 +10,11 @@ pub fn list(texts: &[String]) -> String {
     to_json(&texts)
 }
 
-/// Any value as Go's encoder writes it.
+/// Serializes a value with Go's escapes for HTML. Numbers are formatted as in `serde_json`.
+///
+/// # Panics
+///
+/// If the value has no JSON form, as when the keys of a map are lists.
 pub fn to_json(value: &impl Serialize) -> String {
     let mut bytes = Vec::new();
     let mut serializer = Serializer::with_formatter(&mut bytes, GoEscapes);

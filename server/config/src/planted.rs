@@ -296,6 +296,8 @@ impl Planted {
     }
 }
 
+/// Without the `planted` feature this drops the defects. A caller that must not ignore them checks
+/// `IS_BUILT_IN`.
 impl FromIterator<Defect> for Planted {
     fn from_iter<I: IntoIterator<Item = Defect>>(defects: I) -> Planted {
         let mut planted = Planted::NONE;
@@ -308,6 +310,7 @@ impl FromIterator<Defect> for Planted {
     }
 }
 
+/// Parses names that are separated by commas.
 impl FromStr for Planted {
     type Err = UnknownDefect;
 

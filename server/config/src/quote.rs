@@ -1,5 +1,5 @@
-//! Go's formatting of quoted strings (`%q`), durations (`%v`), numbers and sizes, as used in etcd's
-//! error messages.
+//! Go's formatting of quoted strings (`%q`), durations (`%v`) and sizes, as used in etcd's
+//! messages.
 
 /// A text in double quotes with Go's escapes.
 pub fn quote(text: &str) -> String {
@@ -27,7 +27,7 @@ pub fn quote(text: &str) -> String {
 }
 
 /// Non-ASCII whitespace and non-graphic characters are not printable. Rust exposes its table of the
-/// latter only through `escape_debug`.
+/// latter only through `escape_debug`, which also escapes combining marks. Go prints those.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return true;
@@ -77,7 +77,7 @@ pub fn span(time: std::time::Duration) -> String {
     duration(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// Formats a size in SI units with two or three digits, rounding half to even.
+/// Formats a size in SI units with two or three digits, as etcd does.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {

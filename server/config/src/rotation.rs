@@ -35,7 +35,8 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// Parses the flag. As in Go, keys are case-insensitive and unknown keys are ignored.
+    /// Parses the flag. As in Go, keys are case-insensitive and unknown keys are ignored. A
+    /// missing key, a null and a negative number count as zero or false.
     ///
     /// # Errors
     ///
@@ -51,13 +52,12 @@ impl Rotation {
         };
         let number = |name| match field(name) {
             None => Ok(0),
-            // A negative number counts as zero.
             Some(value) => match value.as_i64() {
                 Some(number) => Ok(number.max(0).unsigned_abs()),
                 None => Err(invalid(name, "a whole number")),
             },
         };
-        let truth = |name| match field(name) {
+        let boolean = |name| match field(name) {
             None => Ok(false),
             Some(value) => value.as_bool().ok_or_else(|| invalid(name, "true or false")),
         };
@@ -69,8 +69,8 @@ impl Rotation {
             bytes_max: megabytes.saturating_mul(MEGABYTE),
             days_max: number("maxage")?,
             files_max: number("maxbackups")?,
-            is_local: truth("localtime")?,
-            is_compressed: truth("compress")?,
+            is_local: boolean("localtime")?,
+            is_compressed: boolean("compress")?,
         })
     }
 }

@@ -257,7 +257,8 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// Truncated to whole nanoseconds; more than eighteen digits cannot matter.
+/// The fraction of a unit, truncated to whole nanoseconds. Digits after the eighteenth are ignored:
+/// together they are worth less than a nanosecond, and they could overflow the product.
 fn fraction_nanos(digits: &str, unit: u128) -> u128 {
     let digits = &digits[..digits.len().min(18)];
     // The only text of digits that does not parse is the empty one.

@@ -15,7 +15,8 @@ pub enum VersionError {
     NotANumber(String),
 }
 
-/// A version. Ordered by its numbers; a pre-release comes before its release.
+/// A version. Ordered by its numbers; a pre-release comes before its release. Unlike in
+/// semantic versioning, the build breaks ties, so that the order agrees with equality.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     /// The major version.
@@ -80,7 +81,7 @@ impl Version {
     }
 
     /// The main sort key. The last field puts a release after its pre-releases.
-    fn numbers(&self) -> (i64, i64, i64, bool) {
+    fn sort_key(&self) -> (i64, i64, i64, bool) {
         (self.major, self.minor, self.patch, self.pre_release.is_empty())
     }
 
@@ -101,8 +102,8 @@ impl PartialOrd for Version {
 
 impl Ord for Version {
     fn cmp(&self, other: &Version) -> std::cmp::Ordering {
-        self.numbers()
-            .cmp(&other.numbers())
+        self.sort_key()
+            .cmp(&other.sort_key())
             .then_with(|| self.pre_release_identifiers().cmp(other.pre_release_identifiers()))
             .then_with(|| self.build.cmp(&other.build))
     }

@@ -232,7 +232,7 @@ pub(super) fn config(
     auto_compaction: AutoCompaction,
     compat: CompatVersion,
 ) -> Config {
-    let mut config = Config { auto_compaction, compat, ..cluster(&settings, derived) };
+    let mut config = Config { auto_compaction, compat, ..base_config(&settings, derived) };
     set_limits(&mut config, &settings);
     set_intervals(&mut config, &settings);
     config.fast_lease_keep_alive = features.is_on("FastLeaseKeepAlive");
@@ -247,8 +247,9 @@ pub(super) fn config(
     config
 }
 
-/// The member's identity, URLs and bootstrap settings.
-fn cluster(settings: &Settings, derived: Derived) -> Config {
+/// A configuration with the member's identity, URLs, bootstrap, election and auth settings, and
+/// with defaults for the rest.
+fn base_config(settings: &Settings, derived: Derived) -> Config {
     let name = settings.text("name").to_owned();
     let data_dir = match settings.text("data-dir") {
         "" => format!("{name}.etcd"),
@@ -327,7 +328,7 @@ fn set_limits(config: &mut Config, settings: &Settings) {
 
 /// Sets the intervals of periodic tasks.
 fn set_intervals(config: &mut Config, settings: &Settings) {
-    let span = |name| positive(settings.nanos(settings.effective_flag(name)));
+    let span = |name| non_negative(settings.nanos(settings.effective_flag(name)));
     // Zero keeps the default.
     for (name, interval) in [
         ("watch-progress-notify-interval", &mut config.watch_progress_notify_interval),
@@ -349,12 +350,12 @@ fn set_intervals(config: &mut Config, settings: &Settings) {
     // neither flag.
     for name in ["warning-unary-request-duration", "experimental-warning-unary-request-duration"] {
         if settings.get(name).is_some() && settings.nanos(name) != 0 {
-            config.warning_unary_request_duration = positive(settings.nanos(name));
+            config.warning_unary_request_duration = non_negative(settings.nanos(name));
         }
     }
 }
 
 /// Clamps a negative duration to zero.
-fn positive(nanos: i64) -> Duration {
+fn non_negative(nanos: i64) -> Duration {
     Duration::from_nanos(nanos.max(0).unsigned_abs())
 }

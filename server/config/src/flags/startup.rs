@@ -46,6 +46,10 @@ const AS_GIVEN: [&str; 31] = [
 
 impl Config {
     /// The line that etcd logs once it listens.
+    ///
+    /// # Panics
+    ///
+    /// If the configuration was not built from flags or a file, and so has no `flags`.
     pub fn startup_line(&self) -> LogLine {
         let mut line = LogLine::info("starting an etcd server")
             .with("etcd-version", self.compat.server_version());

@@ -22,6 +22,10 @@ pub use tokens::Tokens;
 /// The name of the user and the role that have all permissions.
 pub const ROOT: &str = "root";
 
+/// Expired tokens are not swept while a member keeps fewer than this. The value is a chosen
+/// margin, which trades a little memory for fewer sweeps.
+const KEPT_MIN: usize = 1_024;
+
 /// The identity behind a request, as recorded in its log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Caller {

@@ -2,7 +2,12 @@
 //! with the same keys accepts it, even after a restart (contract-api.md, section 6.4).
 //!
 //! Each token carries the auth revision at which it was issued. A client that reads or writes with
-//! an outdated revision must authenticate again. A password change invalidates earlier tokens.
+//! an outdated revision must authenticate again.
+//! Calls that need the root role do not check the revision, as in etcd.
+//!
+//! Unlike etcd, a member also refuses a user's earlier tokens after a password change, but it keeps
+//! that fact only in memory. After a restart, root's earlier tokens can serve for those calls
+//! again until they expire.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +15,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
 
-use super::Caller;
+use super::{Caller, KEPT_MIN};
 use crate::api::ApiError;
 use crate::config::tokens::Signer;
 use crate::time::Wall;
-
-/// Expired tokens are not swept while the cache is smaller than this. The value is a chosen
-/// margin, which trades a little memory for fewer sweeps.
-const KEPT_MIN: usize = 1_024;
 
 /// Why a signed token is rejected. The text goes to the log; the client is not told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,18 +67,18 @@ pub struct SignedTokens {
 struct Claims {
     caller: Caller,
     /// The claim `nbf`, in seconds since the epoch.
-    from: Option<i64>,
+    not_before: Option<i64>,
     /// The claim `exp`, in seconds since the epoch.
-    until: Option<i64>,
+    expires: Option<i64>,
 }
 
 impl Claims {
     fn check(&self, now: Wall) -> Result<(), TokenError> {
         let now = now.unix_seconds();
-        if self.until.is_some_and(|until| until <= now) {
+        if self.expires.is_some_and(|expires| expires <= now) {
             return Err(TokenError::Expired);
         }
-        if self.from.is_some_and(|from| from > now) {
+        if self.not_before.is_some_and(|start| start > now) {
             return Err(TokenError::NotYetValid);
         }
         Ok(())
@@ -121,7 +122,7 @@ impl SignedTokens {
     ///
     /// If the token is malformed, is not signed with the configured method and key, or is not valid
     /// at `now`.
-    pub fn touch(&mut self, token: &[u8], now: Wall) -> Result<(), TokenError> {
+    pub fn verify(&mut self, token: &[u8], now: Wall) -> Result<(), TokenError> {
         if let Some(claims) = self.checked.get(token) {
             let checked = claims.check(now);
             if checked.is_err() {
@@ -143,7 +144,7 @@ impl SignedTokens {
     ///
     /// # Errors
     ///
-    /// If the token was invalid at the last `touch`, or is revoked.
+    /// If the token was invalid at the last `verify`, or is revoked.
     pub fn caller(&self, token: &[u8]) -> Result<Caller, ApiError> {
         let caller = &self.checked.get(token).ok_or(ApiError::InvalidAuthToken)?.caller;
         if self.revision_min.get(&caller.user).is_some_and(|min| caller.revision < *min) {
@@ -152,7 +153,8 @@ impl SignedTokens {
         Ok(caller.clone())
     }
 
-    /// Revokes the tokens that a user was issued before this auth revision.
+    /// Revokes the tokens that a user was issued before this auth revision. The revocation is not
+    /// persisted.
     pub fn revoke(&mut self, user: &str, revision: u64) {
         self.revision_min.insert(user.to_owned(), revision);
     }
@@ -163,9 +165,9 @@ impl SignedTokens {
         let [header, claims, signature] = parts[..] else {
             return Err(TokenError::Segments);
         };
-        let read = |part| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
-        let header = read(header).ok_or(TokenError::Header)?;
-        let claims = read(claims).ok_or(TokenError::Claims)?;
+        let decode = |part| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
+        let header = decode(header).ok_or(TokenError::Header)?;
+        let claims = decode(claims).ok_or(TokenError::Claims)?;
         // The configuration determines the algorithm; the client must not choose it.
         if header["alg"] != self.signer.signatures.method() {
             return Err(TokenError::Method);
@@ -182,7 +184,11 @@ impl SignedTokens {
             return Err(TokenError::NoCaller);
         };
         let caller = Caller { user: user.to_owned(), revision: revision as u64 };
-        Ok(Claims { caller, from: seconds(&claims["nbf"])?, until: seconds(&claims["exp"])? })
+        Ok(Claims {
+            caller,
+            not_before: seconds(&claims["nbf"])?,
+            expires: seconds(&claims["exp"])?,
+        })
     }
 }
 
@@ -247,15 +253,15 @@ pub(crate) mod tests {
         let token = token.as_bytes();
         for mut other in [tokens("a", true), tokens("a", false)] {
             assert_eq!(other.caller(token).ok(), None, "nobody has brought it");
-            assert_eq!(other.touch(token, at(159)), Ok(()));
+            assert_eq!(other.verify(token, at(159)), Ok(()));
             assert_eq!(other.caller(token).ok(), Some(anna()));
             let expired = Err(TokenError::Expired);
-            assert_eq!(other.touch(token, at(160)), expired, "use does not make it last longer");
-            assert_eq!(other.touch(token, at(161)), expired);
+            assert_eq!(other.verify(token, at(160)), expired, "use does not make it last longer");
+            assert_eq!(other.verify(token, at(161)), expired);
             assert_eq!(other.caller(token).ok(), None);
         }
         let mut stranger = tokens("b", true);
-        assert_eq!(stranger.touch(token, at(100)), Err(TokenError::Signature));
+        assert_eq!(stranger.verify(token, at(100)), Err(TokenError::Signature));
         assert_eq!(tokens("a", false).issue(&anna(), at(100)), Err(ApiError::VerifyOnly));
     }
 
@@ -266,7 +272,7 @@ pub(crate) mod tests {
             let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
             let signature = BASE64.encode(Secret("a", true).sign(message.as_bytes()).unwrap());
             let token = format!("{message}.{signature}");
-            assert_eq!(tokens.touch(token.as_bytes(), at(100)), expected, "{header}{claims}");
+            assert_eq!(tokens.verify(token.as_bytes(), at(100)), expected, "{header}{claims}");
             tokens.caller(token.as_bytes()).ok()
         };
         let header = r#"{"alg":"HS256"}"#;
@@ -281,8 +287,22 @@ pub(crate) mod tests {
         let odd = r#"{"username":"anna","revision":7,"exp":"101"}"#;
         check(header, odd, Err(TokenError::Date));
         let segments = TokenError::Segments;
-        assert_eq!(tokens.touch(b"word.17", at(0)), Err(segments));
-        assert_eq!(tokens.touch(b"\xff", at(0)), Err(segments));
+        assert_eq!(tokens.verify(b"word.17", at(0)), Err(segments));
+        assert_eq!(tokens.verify(b"\xff", at(0)), Err(segments));
+    }
+
+    #[test]
+    fn a_revocation_covers_only_the_earlier_tokens_of_its_user() {
+        let mut tokens = tokens("a", true);
+        tokens.revoke("anna", 8);
+        let mut present = |user: &str, revision| {
+            let token = tokens.issue(&Caller { user: user.to_owned(), revision }, at(0)).unwrap();
+            tokens.verify(token.as_bytes(), at(0)).unwrap();
+            tokens.caller(token.as_bytes()).err()
+        };
+        assert_eq!(present("anna", 7), Some(ApiError::AuthRevisionOld));
+        assert_eq!(present("anna", 8), None);
+        assert_eq!(present("ben", 7), None);
     }
 
     #[test]
@@ -290,7 +310,7 @@ pub(crate) mod tests {
         let mut tokens = tokens("a", true);
         for second in 1..3_000 {
             let token = tokens.issue(&anna(), at(second)).unwrap();
-            tokens.touch(token.as_bytes(), at(second)).unwrap();
+            tokens.verify(token.as_bytes(), at(second)).unwrap();
         }
         assert!(tokens.checked.len() <= KEPT_MIN, "{}", tokens.checked.len());
     }

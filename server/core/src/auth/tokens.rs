@@ -6,11 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::KEPT_MIN;
 use crate::time::Monotonic;
-
-/// Expired tokens are not swept while there are fewer tokens than this. The value is a chosen
-/// margin, which trades a little memory for fewer sweeps.
-const KEPT_MIN: usize = 1_024;
 
 /// The tokens that a member accepts. This type has no `Debug`, because that would print them.
 pub struct Tokens {
@@ -22,7 +19,7 @@ pub struct Tokens {
 
 struct Login {
     user: String,
-    until: Monotonic,
+    expires: Monotonic,
 }
 
 impl Tokens {
@@ -46,17 +43,17 @@ impl Tokens {
     /// Registers the token of a user who has logged in.
     pub fn add(&mut self, token: String, user: String, now: Monotonic) {
         if self.known.len() >= self.limit {
-            self.known.retain(|_, login| login.until > now);
+            self.known.retain(|_, login| login.expires > now);
             self.limit = KEPT_MIN.max(self.known.len() * 2);
         }
-        self.known.insert(token, Login { user, until: now.after(self.lifetime) });
+        self.known.insert(token, Login { user, expires: now.after(self.lifetime) });
     }
 
     /// Extends the lifetime of a token presented by a client, or removes it if it has expired.
     pub fn touch(&mut self, token: &[u8], now: Monotonic) {
         let Ok(token) = str::from_utf8(token) else { return };
         match self.known.get_mut(token) {
-            Some(login) if login.until > now => login.until = now.after(self.lifetime),
+            Some(login) if login.expires > now => login.expires = now.after(self.lifetime),
             _ => {
                 self.known.remove(token);
             }
@@ -69,12 +66,14 @@ impl Tokens {
         Some(&login.user)
     }
 
-    /// Invalidates a user's tokens, or all tokens if `user` is `None`.
-    pub fn forget(&mut self, user: Option<&str>) {
-        match user {
-            Some(user) => self.known.retain(|_, login| login.user != user),
-            None => self.known.clear(),
-        }
+    /// Invalidates a user's tokens.
+    pub fn forget_user(&mut self, user: &str) {
+        self.known.retain(|_, login| login.user != user);
+    }
+
+    /// Invalidates all tokens.
+    pub fn forget_all(&mut self) {
+        self.known.clear();
     }
 }
 
@@ -101,9 +100,9 @@ mod tests {
         assert_eq!(bring("b.6", 10), None, "it was not");
         assert_eq!(bring("d.8", 0), None, "nobody was given it");
         tokens.add("b.9".to_owned(), "ben".to_owned(), at(18));
-        tokens.forget(Some("anna"));
+        tokens.forget_user("anna");
         assert_eq!((tokens.user(b"a.5"), tokens.user(b"b.9")), (None, Some("ben")));
-        tokens.forget(None);
+        tokens.forget_all();
         assert_eq!(tokens.user(b"b.9"), None);
     }
 

@@ -51,7 +51,7 @@ impl Logins {
     ) {
         let Credentials::Token(token) = credentials else { return };
         let Some(signed) = &mut self.signed else { return self.tokens.touch(token, now.monotonic) };
-        if let Err(error) = signed.touch(token, now.wall)
+        if let Err(error) = signed.verify(token, now.wall)
             && auth.is_enabled()
         {
             out.log(LogLine::warn("failed to parse a JWT token").with("error", error));
@@ -69,7 +69,7 @@ impl Logins {
 
     /// Invalidates the tokens that a user was issued before this auth revision.
     pub fn log_out(&mut self, user: &str, revision: u64) {
-        self.tokens.forget(Some(user));
+        self.tokens.forget_user(user);
         if let Some(signed) = &mut self.signed {
             signed.revoke(user, revision);
         }
@@ -109,7 +109,7 @@ impl Logins {
 
     /// Forgets all simple tokens.
     pub fn log_out_all(&mut self) {
-        self.tokens.forget(None);
+        self.tokens.forget_all();
     }
 
     /// If the password matched, proposes the token so that all members learn it.

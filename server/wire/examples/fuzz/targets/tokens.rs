@@ -39,7 +39,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 /// Only an accepted token names a user, and none is of both kinds.
 pub fn token(bytes: &[u8]) {
     let mut tokens = signed();
-    let is_accepted = tokens.touch(bytes, Wall::from_unix_nanos(0)).is_ok();
+    let is_accepted = tokens.verify(bytes, Wall::from_unix_nanos(0)).is_ok();
     assert_eq!(tokens.caller(bytes).is_ok(), is_accepted);
     assert!(Tokens::index(bytes).is_none() || !is_accepted);
 }

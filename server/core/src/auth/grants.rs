@@ -36,18 +36,17 @@ impl<'a> FromIterator<(&'a Bytes, &'a Bytes)> for Grants {
         let mut spans: Vec<Span> =
             ranges.filter_map(|(key, range_end)| Span::of(key, range_end)).collect();
         spans.sort_by(|one, other| one.start.cmp(&other.start));
-        // Merge each span into the previous one if they overlap or touch.
-        spans.dedup_by(|next, span| {
-            let Some(end) = &span.end else { return true };
-            if next.start > *end {
-                return false;
+        let mut merged: Vec<Span> = Vec::new();
+        for span in spans {
+            match merged.last_mut() {
+                // The spans overlap or touch. If either is unbounded, so is their union.
+                Some(last) if last.end.as_ref().is_none_or(|end| span.start <= end) => {
+                    last.end = last.end.take().zip(span.end).map(|(one, other)| one.max(other));
+                }
+                _ => merged.push(span),
             }
-            if next.end.as_ref().is_none_or(|next| next > end) {
-                span.end = next.end.take();
-            }
-            true
-        });
-        Grants(spans)
+        }
+        Grants(merged)
     }
 }
 
@@ -68,11 +67,12 @@ impl Grants {
     pub fn cover_all(&self, keys: &BTreeSet<Bytes>) -> bool {
         let mut next = keys.first();
         while let Some(key) = next {
-            match self.last_from(key).map(|span| &span.end) {
-                Some(None) => break,
-                Some(Some(end)) if key < end => next = keys.range::<Bytes, _>(end..).next(),
-                _ => return false,
+            let Some(span) = self.last_from(key) else { return false };
+            let Some(end) = &span.end else { return true };
+            if key >= end {
+                return false;
             }
+            next = keys.range::<Bytes, _>(end..).next();
         }
         true
     }

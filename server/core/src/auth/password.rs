@@ -26,7 +26,7 @@ pub fn hash(password: &str, cost: u64, salt: [u8; 16]) -> Result<String, ApiErro
 }
 
 /// Whether the password matches the hash. Clients may supply hashes, and a malformed one matches no
-/// password.
+/// password. As in etcd, only the first `BYTES_MAX` bytes of the password count.
 pub fn verify(password: &str, hash: &[u8]) -> bool {
     let Ok(hash) = str::from_utf8(hash) else { return false };
     matches!(bcrypt::verify(password, hash), Ok(true))
@@ -44,8 +44,8 @@ mod tests {
         assert!(verify("secret", hash.as_bytes()));
         assert!(!verify("Secret", hash.as_bytes()));
         assert!(!verify("", b""));
-        let gos = b"$2a$04$JYBnql4ivbsQvHGXgtb6.OlyugkMq9p77N/3Bag8dK/eUAo8YfIwG";
-        assert!(verify("correct horse", gos));
+        let from_go = b"$2a$04$JYBnql4ivbsQvHGXgtb6.OlyugkMq9p77N/3Bag8dK/eUAo8YfIwG";
+        assert!(verify("correct horse", from_go));
     }
 
     #[test]

@@ -84,7 +84,13 @@ impl Account {
 
 impl Default for AuthStore {
     fn default() -> AuthStore {
-        AuthStore::from_parts(false, 1, [], [])
+        AuthStore {
+            is_enabled: false,
+            revision: 1,
+            users: BTreeMap::new(),
+            roles: BTreeMap::new(),
+            digest: 0,
+        }
     }
 }
 
@@ -96,13 +102,7 @@ impl AuthStore {
         users: impl IntoIterator<Item = User>,
         roles: impl IntoIterator<Item = Role>,
     ) -> AuthStore {
-        let mut store = AuthStore {
-            is_enabled,
-            revision,
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
-            digest: 0,
-        };
+        let mut store = AuthStore { is_enabled, revision, ..AuthStore::default() };
         // Roles come first, because a user's permissions are computed from them.
         for role in roles {
             store.put_role(role);
@@ -113,15 +113,15 @@ impl AuthStore {
         store
     }
 
-    /// Applies a planted defect.
+    /// Applies the planted defects that damage a store while it is loaded.
     #[must_use]
-    pub fn with_defect(mut self, defect: Planted) -> AuthStore {
-        if defect.is(Defect::AuthCacheBoot) {
+    pub fn with_defect(mut self, planted: Planted) -> AuthStore {
+        if planted.is(Defect::AuthCacheBoot) {
             for account in self.users.values_mut() {
                 (account.reads, account.writes) = Default::default();
             }
         }
-        if defect.is(Defect::AuthRevCheck) {
+        if planted.is(Defect::AuthRevCheck) {
             self.revision = 1;
         }
         self
@@ -256,12 +256,12 @@ impl AuthStore {
                 let roles = self.roles.keys().map(shown).collect();
                 AuthResponse::RoleList(pb::AuthRoleListResponse { header: None, roles })
             }
-            // `Status` is the only read that is left, because `apply` handles all changes.
-            _ => AuthResponse::Status(pb::AuthStatusResponse {
+            AuthRequest::Status(_) => AuthResponse::Status(pb::AuthStatusResponse {
                 header: None,
                 enabled: self.is_enabled,
                 auth_revision: self.revision,
             }),
+            _ => unreachable!("`apply` handles all changes"),
         })
     }
 
@@ -279,9 +279,10 @@ impl AuthStore {
     }
 
     fn disable(&mut self) -> Option<Changed> {
-        if !std::mem::take(&mut self.is_enabled) {
+        if !self.is_enabled {
             return None;
         }
+        self.is_enabled = false;
         let changed = self.record_change([Row::Enabled], "disabled authentication");
         Some(Changed { logged_out: Some(LoggedOut::All), ..changed })
     }

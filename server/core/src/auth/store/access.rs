@@ -21,7 +21,8 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Checks that the caller has the root role, if auth is enabled.
+    /// Checks that the caller has the root role, if auth is enabled. As in etcd, the caller's auth
+    /// revision is not checked.
     ///
     /// # Errors
     ///
@@ -73,7 +74,7 @@ impl AuthStore {
         self.check_permission(caller, |account| sets.all(|keys| account.reads.cover_all(keys)))
     }
 
-    /// Like `may_write`, for each of these keys.
+    /// Like `may_write`, for each of these keys. If there are none, any caller is allowed.
     ///
     /// # Errors
     ///

@@ -58,7 +58,7 @@ pub enum AuthRequest {
     RoleRevokePermission(pb::AuthRoleRevokePermissionRequest),
 }
 
-/// The response to the request of the same name.
+/// The response to the request of the same name. `Auth` also answers `Authenticate`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Response {
     Range(pb::RangeResponse),

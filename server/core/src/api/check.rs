@@ -29,7 +29,7 @@ const PUT_OVERHEAD: u64 = 256;
 ///
 /// If the key is empty, or the sort order or target is unknown.
 pub fn range(request: &pb::RangeRequest) -> Result<(), ApiError> {
-    required(&request.key)?;
+    require_key(&request.key)?;
     if SortOrder::try_from(request.sort_order).is_err()
         || SortTarget::try_from(request.sort_target).is_err()
     {
@@ -71,7 +71,7 @@ pub(crate) fn has_revision_filter(request: &pb::RangeRequest) -> bool {
 ///
 /// If the key is empty, or a value or a lease is given that the put also says to ignore.
 pub fn put(request: &pb::PutRequest) -> Result<(), ApiError> {
-    required(&request.key)?;
+    require_key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
         return Err(ApiError::ValueProvided);
     }
@@ -87,7 +87,7 @@ pub fn put(request: &pb::PutRequest) -> Result<(), ApiError> {
 ///
 /// If the key is empty.
 pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), ApiError> {
-    required(&request.key)
+    require_key(&request.key)
 }
 
 /// Checks a lease grant.
@@ -165,7 +165,7 @@ fn branches(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
     request.success.iter().chain(&request.failure)
 }
 
-fn required(key: &[u8]) -> Result<(), ApiError> {
+fn require_key(key: &[u8]) -> Result<(), ApiError> {
     if key.is_empty() { Err(ApiError::EmptyKey) } else { Ok(()) }
 }
 
@@ -181,7 +181,7 @@ fn txn_shape(request: &pb::TxnRequest, max_ops: usize, levels_left: usize) -> Re
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = max_ops.checked_sub(longest).ok_or(ApiError::TooManyOps)?;
     for compare in &request.compare {
-        required(&compare.key)?;
+        require_key(&compare.key)?;
     }
     for op in branches(request) {
         // etcd reports an empty operation as a missing key.
@@ -240,7 +240,8 @@ impl<'a> Changes<'a> {
         let count = self.puts.len() + puts.len();
         let is_deleted = self.deletes.cover_any(&puts);
         self.puts = union(take(&mut self.puts), puts);
-        if is_deleted || self.puts.len() < count {
+        let is_put_twice = self.puts.len() < count;
+        if is_deleted || is_put_twice {
             return Err(ApiError::DuplicateKey);
         }
         self.deletes.extend(success.deletes);

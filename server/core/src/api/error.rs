@@ -40,7 +40,8 @@ impl Code {
         ]
     };
 
-    /// The code with this number. As in gRPC's clients, any other number gives `Unknown`.
+    /// The code with this number. As in gRPC's clients, any other number gives `Unknown`, and so
+    /// does `None`, which stands for a number that is missing or malformed.
     pub fn of_number(number: Option<u64>) -> Code {
         Code::ALL.into_iter().find(|code| Some(*code as u64) == number).unwrap_or(Code::Unknown)
     }
@@ -189,7 +190,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// The API's own error, if it is one.
+    /// The API's own error, even if it is relayed.
     pub const fn api(&self) -> Option<ApiError> {
         match self {
             CallError::Api(error) | CallError::Relayed(error) => Some(*error),

@@ -5,6 +5,7 @@ use std::io;
 use thiserror::Error;
 
 use super::NamedPath;
+use crate::api::ApiError;
 use crate::config::quote::quote;
 use crate::member::bootstrap::RestoredClusterError;
 use crate::storage::bolt::{BoltError, Finding};
@@ -70,12 +71,10 @@ pub enum BackupError {
     /// A database row violates the schema.
     #[error(transparent)]
     Schema(#[from] SchemaError),
-    /// The requested revision has been compacted.
-    #[error("mvcc: required revision has been compacted")]
-    Compacted,
-    /// The requested revision does not exist yet.
-    #[error("mvcc: required revision is a future revision")]
-    FutureRevision,
+    /// The requested revision is compacted or in the future. etcdutl prints the store's own text,
+    /// which lacks the server's prefix.
+    #[error("{}", .0.text().trim_start_matches("etcdserver: "))]
+    Revision(ApiError),
     /// Defragmentation failed.
     #[error("Failed to defragment etcd data[{}] ({cause})", data_dir.named)]
     Defragment {

@@ -11,10 +11,9 @@ use serde::Serialize;
 use super::show::table;
 use super::status::require_content;
 use super::{BackupError, NamedPath};
-use crate::api::ApiError;
 use crate::config::CompatVersion;
+use crate::config::json;
 use crate::lease::{Lessor, LessorConfig};
-use crate::membership::json;
 use crate::mvcc::Store;
 use crate::storage::bolt::Bolt;
 use crate::storage::disk::Disk;
@@ -58,11 +57,7 @@ pub fn hash_keys(
     // The lessor has no effect on the hash.
     let config = LessorConfig { ttl_seconds_min: 0, retry: Duration::ZERO, checkpoint: false };
     let store = Store::restore(Store::new(), &image, &mut Lessor::new(config))?;
-    let hash = store.view().hash_kv(revision).map_err(|error| match error {
-        ApiError::Compacted => BackupError::Compacted,
-        // `hash_kv` has no third error.
-        _ => BackupError::FutureRevision,
-    })?;
+    let hash = store.view().hash_kv(revision).map_err(BackupError::Revision)?;
     Ok(KeysHash {
         hash: hash.hash,
         revision: hash.hash_revision,

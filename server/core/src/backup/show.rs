@@ -1,11 +1,12 @@
-//! Formats a status in each of `etcdutl`'s output formats, without the final newline.
+//! Formats a status in each of `etcdutl`'s output formats, without the final newline. The output of
+//! `hashkv` shares the table format.
 
 use serde::Serialize;
 
 use super::Status;
 use crate::config::CompatVersion;
+use crate::config::json;
 use crate::config::quote::size;
-use crate::membership::json;
 
 /// Table border characters. `rules` has the left end, crossing and right end of the top, middle and
 /// bottom rule.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{BackupError, NamedPath};
+use super::{BackupError, NamedPath, SNAP_DIR};
 use crate::report::LogLine;
 use crate::storage::backend::defragment;
 use crate::storage::bolt::{Bolt, BoltOptions};
@@ -30,7 +30,7 @@ fn rewrite(
     data_dir: &NamedPath,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), BackupError> {
-    let snap_dir = data_dir.below("member/snap");
+    let snap_dir = data_dir.below(SNAP_DIR);
     let file = snap_dir.below("db");
     let copy = snap_dir.below("db.tmp.0");
     // etcdutl reports a missing database as a failed `stat`.
@@ -41,8 +41,10 @@ fn rewrite(
     disk.remove_if_exists(&copy.path).map_err(BackupError::io("remove", &copy))?;
     database.compact_into(Arc::clone(disk), &copy.path, BoltOptions::ETCD)?;
     drop(database);
-    let renamed = disk.rename(&copy.path, &file.path).inspect_err(|_| disk.discard(&copy.path));
-    renamed.map_err(BackupError::io("rename", &copy))?;
+    if let Err(error) = disk.rename(&copy.path, &file.path) {
+        disk.discard(&copy.path);
+        return Err(BackupError::io("rename", &copy)(error));
+    }
     disk.sync_dir(&snap_dir.path).map_err(BackupError::io("fsync", &snap_dir))?;
     let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
     lines.push(defragment::finished(&file.named, before, database.size()));

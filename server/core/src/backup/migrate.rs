@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{BackupError, NamedPath};
+use super::{BackupError, NamedPath, SNAP_DIR, WAL_DIR};
 use crate::config::CompatVersion;
 use crate::report::LogLine;
 use crate::state::Proposal;
@@ -33,8 +33,8 @@ pub fn target_version(text: &str) -> Result<Version, BackupError> {
     }
 }
 
-/// Migrates a data directory to `target`. With `is_forced`, its log may contain entries that the
-/// target version does not support.
+/// Migrates a data directory to `target`. The log must be in that directory. With `is_forced`, a
+/// refused migration still sets the storage version, whatever the reason for the refusal was.
 ///
 /// # Errors
 ///
@@ -48,7 +48,8 @@ pub fn migrate(
     compat: CompatVersion,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), BackupError> {
-    let file = data_dir.below("member/snap/db");
+    let file = data_dir.below(SNAP_DIR).below("db");
+    // A missing database is reported here, as a failed `stat`, and so is never created.
     disk.open(&file.path).map_err(BackupError::io("stat", &file))?;
     let mut database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
     let meta = DatabaseImage::read_buckets(&database.read(), &[bucket::META])?;
@@ -68,7 +69,7 @@ pub fn migrate(
         lines.push(line.with("storage-version", current.short()));
         return Ok(());
     }
-    let wal_dir = data_dir.below("member/wal");
+    let wal_dir = data_dir.below(WAL_DIR);
     let needed = needed_version(&**disk, &wal_dir)?;
     if current.major != target.major {
         let text = "Changing major storage version is not supported";

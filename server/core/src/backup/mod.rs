@@ -39,6 +39,11 @@ pub const HASH_BYTES: u64 = 32;
 
 const SECTOR_BYTES: u64 = 512;
 
+/// Where a data directory has its database and its raft snapshots.
+const SNAP_DIR: &str = "member/snap";
+/// Where a data directory has its log, unless `--wal-dir` is given.
+const WAL_DIR: &str = "member/wal";
+
 /// Whether a file of this length ends in a SHA-256: databases are made of whole sectors.
 fn has_hash(file_bytes: u64) -> bool {
     file_bytes % SECTOR_BYTES == HASH_BYTES

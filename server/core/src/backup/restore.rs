@@ -12,8 +12,8 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::copy::copy;
-use super::{BackupError, NamedPath};
-use crate::config::CompatVersion;
+use super::{BackupError, NamedPath, SNAP_DIR, WAL_DIR};
+use crate::config::{CompatVersion, DEFAULT_CLUSTER_TOKEN};
 use crate::id::MemberId;
 use crate::member::bootstrap::{
     Resolver, RestoredCluster, bootstrap_entries, bootstrap_state, encode_metadata,
@@ -91,8 +91,11 @@ pub fn restore(
     if (settings.bump_revision > 0) != settings.is_marked_compacted {
         return Err(BackupError::BumpWithoutMark);
     }
-    let token =
-        if settings.planted.is(Defect::BackupSameToken) { "etcd-cluster" } else { &settings.token };
+    let token = if settings.planted.is(Defect::BackupSameToken) {
+        DEFAULT_CLUSTER_TOKEN
+    } else {
+        &settings.token
+    };
     let cluster = restored_cluster(
         &settings.name,
         &settings.initial_cluster,
@@ -103,9 +106,9 @@ pub fn restore(
     )
     .map_err(BackupError::Cluster)?;
     check_directories(&**disk, settings)?;
-    let snap_dir = settings.data_dir.below("member/snap");
+    let snap_dir = settings.data_dir.below(SNAP_DIR);
     let wal_dir = settings.wal_dir.clone();
-    let wal_dir = wal_dir.unwrap_or_else(|| settings.data_dir.below("member/wal"));
+    let wal_dir = wal_dir.unwrap_or_else(|| settings.data_dir.below(WAL_DIR));
     let log_line = |text: &str| {
         LogLine::info(text)
             .with("path", &settings.snapshot.named)
@@ -115,11 +118,7 @@ pub fn restore(
             .with("initial-memory-map-size", settings.map_bytes)
     };
     lines.push(log_line("restoring snapshot"));
-    let database = snap_dir.below("db");
-    let mark = mark(&cluster, settings.compat);
-    let restored = copy(&**disk, &settings.snapshot, &database, settings.hash_check)
-        .and_then(|()| change_database(disk, &database, settings, &cluster, &mark, lines))
-        .and_then(|()| write_log(disk, &wal_dir, &snap_dir, settings, &cluster, &mark));
+    let restored = write_files(disk, &wal_dir, &snap_dir, settings, &cluster, lines);
     // Both directories are new, so a failed restore removes them. After a bad hash they stay, as in
     // etcd.
     if !matches!(
@@ -152,9 +151,10 @@ fn check_directories(disk: &dyn Disk, settings: &RestoreSettings) -> Result<(), 
 }
 
 /// The raft snapshot that covers the entries adding the members.
-fn mark(cluster: &RestoredCluster, compat: CompatVersion) -> SnapshotMark {
+fn snapshot_mark(cluster: &RestoredCluster, compat: CompatVersion) -> SnapshotMark {
     let conf_state = ConfState {
         voters: cluster.members.iter().map(|member| member.id.0).collect(),
+        // Before 3.7, etcd encodes this field even if it is false.
         auto_leave: (compat < CompatVersion::V3_7).then_some(false),
         ..ConfState::default()
     };
@@ -271,15 +271,21 @@ fn latest_revision(tx: &ReadTx) -> Result<i64, BackupError> {
     Ok(latest)
 }
 
-/// Writes a log with the committed bootstrap entries, and a raft snapshot that covers them.
-fn write_log(
+/// Writes the database, a log with the committed bootstrap entries, and a raft snapshot that covers
+/// them.
+fn write_files(
     disk: &Arc<dyn Disk>,
     wal_dir: &NamedPath,
     snap_dir: &NamedPath,
     settings: &RestoreSettings,
     cluster: &RestoredCluster,
-    mark: &SnapshotMark,
+    lines: &mut Vec<LogLine>,
 ) -> Result<(), BackupError> {
+    let mark = &snapshot_mark(cluster, settings.compat);
+    let database = snap_dir.below("db");
+    copy(&**disk, &settings.snapshot, &database, settings.hash_check)?;
+    change_database(disk, &database, settings, cluster, mark, lines)?;
+
     let ids = cluster.members.iter().map(|member| member.id);
     let metadata = encode_metadata(cluster.local, cluster_id(ids));
     let mut wal = Wal::create(Arc::clone(disk), &wal_dir.path, WalSettings::ETCD, metadata)?;
@@ -289,6 +295,7 @@ fn write_log(
     let saved = LogWrite::Save { entries, hard_state: Some(hard_state), sync: true };
     wal.append(LogNumber(1), &saved)?;
     wal.commit()?;
+
     // etcdutl counts one failed lookup in the v2 store since 3.6, and the file must match its own.
     let lookups_failed = u64::from(settings.compat > CompatVersion::V3_5);
     let members = MembersImage::founded(&cluster.members, lookups_failed);

@@ -19,28 +19,25 @@ pub struct Saved {
 /// # Errors
 ///
 /// If the stream fails or ends without a hash, or the file cannot be written, synced or renamed.
+/// If only the final sync of the directory fails, the complete snapshot stays under its final name.
 pub fn save(
     disk: &dyn Disk,
     file: &NamedPath,
     messages: impl Iterator<Item = Result<SnapshotResponse, BackupError>>,
 ) -> Result<Saved, BackupError> {
     let part = file.beside(".part");
-    let saved =
-        receive(disk, &part, messages).and_then(|saved| {
-            let renamed = disk.rename(&part.path, &file.path);
-            renamed.map_err(BackupError::io("rename", &part)).map_err(|cause| {
-                BackupError::Rename { from: part.clone(), to: file.clone(), cause: Box::new(cause) }
-            })?;
-            disk.sync_dir(parent(&file.path)).map_err(BackupError::io("fsync", file))?;
-            Ok(saved)
-        });
-    saved.inspect_err(|_| disk.discard(&part.path))
+    let saved = save_through(disk, &part, file, messages);
+    if saved.is_err() {
+        disk.discard(&part.path);
+    }
+    saved
 }
 
-/// Writes the messages to the temporary file, and syncs it.
-fn receive(
+/// Writes the messages to the temporary file `part`, syncs it, and renames it to `target`.
+fn save_through(
     disk: &dyn Disk,
     part: &NamedPath,
+    target: &NamedPath,
     messages: impl Iterator<Item = Result<SnapshotResponse, BackupError>>,
 ) -> Result<Saved, BackupError> {
     // An earlier attempt may have left the file. If it cannot be removed, `create` fails below.
@@ -62,5 +59,13 @@ fn receive(
     }
     let synced = file.sync_data().map_err(BackupError::io("fsync", part));
     synced.map_err(|error| BackupError::Sync(Box::new(error)))?;
+    drop(file);
+    let renamed = disk.rename(&part.path, &target.path).map_err(BackupError::io("rename", part));
+    renamed.map_err(|cause| BackupError::Rename {
+        from: part.clone(),
+        to: target.clone(),
+        cause: Box::new(cause),
+    })?;
+    disk.sync_dir(parent(&target.path)).map_err(BackupError::io("fsync", target))?;
     Ok(saved)
 }

@@ -51,7 +51,7 @@ pub fn status(
     summarize(&tx, compat)
 }
 
-/// Rejects a missing or empty file, with the error that `etcdutl` gives for a missing one.
+/// Rejects a missing or empty file, the former as a failed `stat`, as `etcdutl` does.
 pub(super) fn require_content(disk: &dyn Disk, file: &NamedPath) -> Result<(), BackupError> {
     let opened = disk.open_read_only(&file.path).map_err(BackupError::io("stat", file))?;
     if opened.is_empty().map_err(BackupError::io("stat", file))? {
@@ -88,7 +88,8 @@ fn summarize(tx: &ReadTx, compat: CompatVersion) -> Result<Status, BackupError> 
     })
 }
 
-/// Updates `live` with a row of the `key` bucket, and returns the row's revision.
+/// Updates `live` with a row of the `key` bucket, and returns the row's revision. 3.5 counts rows
+/// instead of keys, so for that version the value is not decoded and `live` stays empty.
 fn track_live_key(
     key: &[u8],
     value: Bytes,

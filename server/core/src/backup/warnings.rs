@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::status::require_content;
 use super::{BackupError, HashCheck, RestoreSettings};
-use crate::config::Config;
+use crate::config::DEFAULT_CLUSTER_TOKEN;
 use crate::id::MemberId;
 use crate::member::bootstrap::listed_members;
 use crate::membership::check_downgrade;
@@ -107,5 +107,5 @@ fn shared_token(image: &DatabaseImage, settings: &RestoreSettings) -> Option<&'s
     if listed_members(initial_cluster, token).ok()?.iter().any(|member| old.contains(&member.id)) {
         return Some("the source cluster has the same token");
     }
-    (*token == Config::default().initial_cluster_token).then_some("it is the default one")
+    (*token == DEFAULT_CLUSTER_TOKEN).then_some("it is the default one")
 }

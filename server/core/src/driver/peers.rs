@@ -78,6 +78,17 @@ pub enum Dialed<C> {
     Broken,
 }
 
+/// How a post ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Posted {
+    /// The peer accepted the message.
+    Accepted,
+    /// The peer refused it for one of the reasons for which it refuses streams.
+    Refused(DialRefusal),
+    /// There was no answer, or an answer with another error.
+    Failed,
+}
+
 /// An action on a peer connection, for the driver to perform.
 #[derive(Debug)]
 pub enum PeerAction<C> {
@@ -162,7 +173,7 @@ impl<C> Peer<C> {
 
 /// A post in flight.
 #[derive(Clone, Copy, Debug)]
-struct Posted {
+struct PostInFlight {
     peer: MemberId,
     /// The pinned state, if the post carries a snapshot.
     snapshot: Option<PinId>,
@@ -172,7 +183,7 @@ struct Posted {
 #[derive(Debug)]
 pub struct Peers<C> {
     peers: Vec<Peer<C>>,
-    posts: BTreeMap<u64, Posted>,
+    posts: BTreeMap<u64, PostInFlight>,
     /// The last number given to a dial attempt or a post.
     last_number: u64,
 }
@@ -185,7 +196,7 @@ impl<C> Default for Peers<C> {
 
 impl<C: Copy + PartialEq> Peers<C> {
     /// Allocates a number that is unique in the process.
-    pub fn number(&mut self) -> u64 {
+    pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
@@ -296,7 +307,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         pause: Duration,
         out: &mut Vec<PeerAction<C>>,
     ) {
-        let number = self.number();
+        let number = self.next_number();
         let peer = self.peer(id).expect("only a known peer is dialed");
         peer.readers[stream as usize] = Reader::Dialing(number);
         let Some(url) = peer.url().cloned() else { return };
@@ -329,13 +340,14 @@ impl<C: Copy + PartialEq> Peers<C> {
                 self.dial(id, stream, REDIAL, out);
             }
         }
-        self.lost(id, false, out);
+        self.connection_failed(id, out);
         if let Dialed::Refused(refusal) = result {
             out.push(deliver(Input::DialRefused { peer: id, refusal }));
         }
     }
 
     /// Registers an accepted stream that a peer dialed, closing the previous one of its kind.
+    /// The stream of an unknown peer is closed.
     pub fn accepted(
         &mut self,
         from: MemberId,
@@ -343,7 +355,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         conn: C,
         out: &mut Vec<PeerAction<C>>,
     ) {
-        let Some(peer) = self.peer(from) else { return };
+        let Some(peer) = self.peer(from) else { return out.push(PeerAction::Close(conn)) };
         out.extend(peer.writers[stream as usize].replace(conn).map(PeerAction::Close));
         out.push(stream.log(LogLine::info(ESTABLISHED), WRITER, from));
         self.reached(from, out);
@@ -359,17 +371,18 @@ impl<C: Copy + PartialEq> Peers<C> {
             if let Some(kind) = peer.readers.iter().position(|reader| *reader == Reader::Up(conn)) {
                 out.push(Stream::ALL[kind].log(LogLine::warn(LOST), READER, id));
                 self.dial(id, Stream::ALL[kind], REDIAL.saturating_sub(read_for), out);
-                return self.lost(id, false, out);
+                return self.connection_failed(id, out);
             }
             if let Some(kind) = peer.writers.iter().position(|writer| *writer == Some(conn)) {
                 out.push(Stream::ALL[kind].log(LogLine::warn(LOST), WRITER, id));
                 peer.writers[kind] = None;
-                return self.lost(id, false, out);
+                return self.connection_failed(id, out);
             }
         }
     }
 
-    /// Sends a message on a stream, or else posts it as soon as a slot is free.
+    /// Sends a message on a stream, or else posts it as soon as a slot is free. The message is
+    /// dropped if the pipeline is full, or if the peer or its URL is unknown.
     pub fn send(&mut self, to: MemberId, message: RaftMessage, out: &mut Vec<PeerAction<C>>) {
         let stream = self.stream_for(to, message.kind());
         let Some(peer) = self.peer(to) else { return };
@@ -377,17 +390,17 @@ impl<C: Copy + PartialEq> Peers<C> {
             Some(stream) => out.push(PeerAction::Write { to, stream, message }),
             _ if peer.posting < POSTS_MAX => self.post(to, message, out),
             _ if peer.pipeline.len() < PIPELINE_MAX => peer.pipeline.push_back(message),
-            _ => self.lost(to, true, out),
+            _ => self.message_lost(to, out),
         }
     }
 
     fn post(&mut self, to: MemberId, message: RaftMessage, out: &mut Vec<PeerAction<C>>) {
-        let number = self.number();
+        let number = self.next_number();
         let peer = self.peer(to).expect("messages are posted only to a known peer");
         assert!(peer.posting < POSTS_MAX, "a post needs a free slot");
         let Some(url) = peer.url().cloned() else { return };
         peer.posting += 1;
-        self.posts.insert(number, Posted { peer: to, snapshot: None });
+        self.posts.insert(number, PostInFlight { peer: to, snapshot: None });
         out.push(PeerAction::Post { number, url, message, database: None });
     }
 
@@ -400,13 +413,13 @@ impl<C: Copy + PartialEq> Peers<C> {
         database: SentDatabase,
         out: &mut Vec<PeerAction<C>>,
     ) -> Option<u64> {
-        let number = self.number();
+        let number = self.next_number();
         let Some(url) = self.peer(to).and_then(|peer| peer.url()).cloned() else {
             let status = Input::SnapshotStatus { peer: to, delivered: false };
             out.push(deliver(status));
             return None;
         };
-        self.posts.insert(number, Posted { peer: to, snapshot: Some(database.pin) });
+        self.posts.insert(number, PostInFlight { peer: to, snapshot: Some(database.pin) });
         let line = LogLine::info("sending database snapshot")
             .with("snapshot-index", message.snapshot_index())
             .with("remote-peer-id", to)
@@ -418,43 +431,41 @@ impl<C: Copy + PartialEq> Peers<C> {
 
     /// Cancels the transfer of a snapshot that was unpinned.
     pub fn abort_snapshot(&mut self, unpinned: PinId) {
-        self.posts.retain(|_, posted| posted.snapshot != Some(unpinned));
+        self.posts.retain(|_, post| post.snapshot != Some(unpinned));
     }
 
-    /// Handles the result of a post: accepted, refused, or failed without a response. Returns false
-    /// if the post or its peer is no longer tracked.
-    pub fn posted(
-        &mut self,
-        number: u64,
-        result: Result<(), Option<DialRefusal>>,
-        out: &mut Vec<PeerAction<C>>,
-    ) -> bool {
-        let Some(posted) = self.posts.remove(&number) else { return false };
-        let id = posted.peer;
+    /// Handles the result of a post. Returns false if the post or its peer is no longer tracked.
+    pub fn posted(&mut self, number: u64, result: Posted, out: &mut Vec<PeerAction<C>>) -> bool {
+        let Some(post) = self.posts.remove(&number) else { return false };
+        let id = post.peer;
         let Some(peer) = self.peer(id) else { return false };
-        if posted.snapshot.is_none() {
+        if post.snapshot.is_none() {
             assert!(peer.posting > 0, "every post in flight holds a slot");
             peer.posting -= 1;
             if let Some(next) = peer.pipeline.pop_front() {
                 self.post(id, next, out);
             }
         }
-        match result {
-            Ok(()) => self.reached(id, out),
-            Err(refusal) => {
-                let peer = self.peer(id).expect("posting removes no peer");
-                peer.next_url = peer.next_url.wrapping_add(1);
-                let refused = refusal.map(|refusal| Input::DialRefused { peer: id, refusal });
-                out.extend(refused.map(deliver));
-                if self.is_outdated(id, number) {
-                    out.push(deliver(Input::MessageLost(id)));
-                } else {
-                    self.lost(id, true, out);
-                }
+        let delivered = result == Posted::Accepted;
+        if delivered {
+            self.reached(id, out);
+        } else {
+            let peer = self.peer(id).expect("posting removes no peer");
+            peer.next_url = peer.next_url.wrapping_add(1);
+            // An outage leaves posts behind that started before the peer was last reached. Their
+            // failures must not mark the peer inactive: with the streams already established,
+            // nothing would mark it active again.
+            let is_outdated = peer.is_active && number <= peer.reached_at;
+            if let Posted::Refused(refusal) = result {
+                out.push(deliver(Input::DialRefused { peer: id, refusal }));
+            }
+            if is_outdated {
+                out.push(deliver(Input::MessageLost(id)));
+            } else {
+                self.message_lost(id, out);
             }
         }
-        if posted.snapshot.is_some() {
-            let delivered = result.is_ok();
+        if post.snapshot.is_some() {
             let line = if delivered {
                 LogLine::info("sent database snapshot")
             } else {
@@ -464,13 +475,6 @@ impl<C: Copy + PartialEq> Peers<C> {
             out.push(deliver(Input::SnapshotStatus { peer: id, delivered }));
         }
         true
-    }
-
-    /// Whether a post started before the peer was last reached, so that its failure is stale. An
-    /// outage leaves such posts behind. They must not mark the peer inactive: with the streams
-    /// already established, nothing would mark it active again.
-    fn is_outdated(&mut self, id: MemberId, number: u64) -> bool {
-        self.peer(id).is_some_and(|peer| peer.is_active && number <= peer.reached_at)
     }
 
     /// Records successful communication with a peer. The member is notified of the first success
@@ -484,13 +488,18 @@ impl<C: Copy + PartialEq> Peers<C> {
         }
     }
 
-    /// Records a connection failure. If a raft message was lost with it (`message_lost`), the
-    /// member is notified even if the peer was already inactive.
-    pub fn lost(&mut self, id: MemberId, message_lost: bool, out: &mut Vec<PeerAction<C>>) {
-        let Some(peer) = self.peer(id) else { return };
-        let was_active = std::mem::replace(&mut peer.is_active, false);
-        if was_active || message_lost {
-            out.push(deliver(Input::PeerUnreachable(id)));
+    /// Records a failed connection. The member is notified of the first failure after a success.
+    fn connection_failed(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
+        if self.peer(id).is_some_and(|peer| peer.is_active) {
+            self.message_lost(id, out);
         }
+    }
+
+    /// Records the loss of a raft message. The member is notified even if the peer was already
+    /// inactive.
+    pub fn message_lost(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
+        let Some(peer) = self.peer(id) else { return };
+        peer.is_active = false;
+        out.push(deliver(Input::PeerUnreachable(id)));
     }
 }

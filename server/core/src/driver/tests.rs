@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::disk::{DatabaseDone, DatabaseJob, DiskEvent, DiskQueue, Lane, LogDone, LogJob};
-use super::peers::{Attempt, Dialed, PeerAction, Peers, Stream};
+use super::peers::{Attempt, Dialed, PeerAction, Peers, Posted, Stream};
 use crate::config::Config;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{DialRefusal, Input, PeerChange};
@@ -284,7 +284,7 @@ fn four_messages_are_posted_at_a_time_and_64_wait() {
     }
     let dropped = send(&mut peers);
     assert!(matches!(inputs(&dropped)[..], [Input::PeerUnreachable(PEER)]));
-    let next = after(&mut peers, |it, out| assert!(it.posted(numbers[0], Ok(()), out)));
+    let next = after(&mut peers, |it, out| assert!(it.posted(numbers[0], Posted::Accepted, out)));
     assert!(matches!(next[0], PeerAction::Post { .. }));
     assert!(matches!(inputs(&next[1..])[..], [Input::PeerActive(PEER)]));
     assert!(!peers.is_posting(numbers[0]));
@@ -302,9 +302,9 @@ fn a_stale_failed_post_does_not_deactivate_a_reconnected_peer() {
     let before = send(&mut peers);
     after(&mut peers, |it, out| it.dialed(attempts[0], Dialed::Up(1), out));
     let later = send(&mut peers);
-    let lost = after(&mut peers, |it, out| assert!(it.posted(before, Err(None), out)));
+    let lost = after(&mut peers, |it, out| assert!(it.posted(before, Posted::Failed, out)));
     assert!(matches!(inputs(&lost)[..], [Input::MessageLost(PEER)]));
-    let lost = after(&mut peers, |it, out| assert!(it.posted(later, Err(None), out)));
+    let lost = after(&mut peers, |it, out| assert!(it.posted(later, Posted::Failed, out)));
     assert!(matches!(inputs(&lost)[..], [Input::PeerUnreachable(PEER)]));
 }
 
@@ -317,6 +317,6 @@ fn a_post_may_end_after_its_peer_was_removed_and_added_again() {
     after(&mut peers, |it, out| it.change(PeerChange::Remove(PEER), out));
     let urls = vec!["http://a:2380".to_owned()];
     after(&mut peers, |it, out| it.change(PeerChange::Remote { id: PEER, urls }, out));
-    let ended = after(&mut peers, |it, out| assert!(it.posted(number, Ok(()), out)));
+    let ended = after(&mut peers, |it, out| assert!(it.posted(number, Posted::Accepted, out)));
     assert!(matches!(inputs(&ended)[..], [Input::PeerActive(PEER)]));
 }

@@ -18,9 +18,9 @@ use bytes::{Bytes, BytesMut};
 use detcd::config::Config;
 use detcd::config::url::{Url, strip_scheme};
 use detcd::driver::disk::{DiskQueue, SentDatabase};
-use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers};
+use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers, Posted};
 use detcd::id::{CallId, ClusterId, MemberId};
-use detcd::member::io::{DialRefusal, Input, Output, PeerCall, PeerCallError, PeerHeader};
+use detcd::member::io::{Input, Output, PeerCall, PeerCallError, PeerHeader};
 use detcd::message::RaftMessage;
 use detcd::report::LogLine;
 use detcd::time::{Monotonic, Now};
@@ -307,7 +307,7 @@ impl PeerConnections {
                         .with("message-type", format!("{:?}", message.kind()))
                         .with("remote-peer-id", to);
                     context.actions.push(NodeAction::LogLine(line));
-                    self.peers.lost(to, true, more);
+                    self.peers.message_lost(to, more);
                 }
             }
             PeerAction::Close(stream) => {
@@ -482,7 +482,7 @@ impl PeerConnections {
                     self.change(context, |peers, out| peers.dialed(attempt, Dialed::Failed, out));
                 }
                 Purpose::Post(post) => {
-                    self.posted(context, post, Err(None));
+                    self.posted(context, post, Posted::Failed);
                 }
                 Purpose::Probe(probe) => self.probed(context, probe, Err(why)),
                 Purpose::Call(id, ..) => {
@@ -493,13 +493,8 @@ impl PeerConnections {
         }
     }
 
-    fn posted(
-        &mut self,
-        context: &mut PeerContext<'_>,
-        number: u64,
-        result: Result<(), Option<DialRefusal>>,
-    ) {
-        self.counts.sent_snapshots.end(number, result.is_ok(), context.now.monotonic);
+    fn posted(&mut self, context: &mut PeerContext<'_>, number: u64, result: Posted) {
+        self.counts.sent_snapshots.end(number, result == Posted::Accepted, context.now.monotonic);
         // The result of a cancelled post is ignored.
         self.change(context, |peers, out| {
             peers.posted(number, result, out);
@@ -516,7 +511,11 @@ impl PeerConnections {
                 self.change(context, |peers, out| peers.dialed(attempt, result, out));
             }
             Purpose::Post(number) => {
-                let result = if status == 204 { Ok(()) } else { Err(refusal) };
+                let result = if status == 204 {
+                    Posted::Accepted
+                } else {
+                    refusal.map_or(Posted::Failed, Posted::Refused)
+                };
                 self.posted(context, number, result);
             }
             Purpose::Call(id, call, _) => {

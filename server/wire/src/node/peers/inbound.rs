@@ -60,7 +60,7 @@ impl PeerConnections {
     /// Dispatches a peer's request.
     fn request(&mut self, context: &mut PeerContext<'_>, connection: u32, message: Message) {
         let Message { head, body } = message;
-        let id = CallId(self.peers.number());
+        let id = CallId(self.peers.next_number());
         let (request, input) = match peer::read(&head) {
             Some((request, header)) => {
                 let from = header.from;

@@ -456,7 +456,11 @@ impl<C: Copy + PartialEq> Peers<C> {
             // failures must not mark the peer inactive: with the streams already established,
             // nothing would mark it active again.
             let is_outdated = peer.is_active && number <= peer.reached_at;
-            if let Posted::Refused(refusal) = result {
+            // The member marks a peer inactive at every refusal, so it is not told of an outdated
+            // one. A removal is final, and so is never outdated.
+            if let Posted::Refused(refusal) = result
+                && (!is_outdated || refusal == DialRefusal::Removed)
+            {
                 out.push(deliver(Input::DialRefused { peer: id, refusal }));
             }
             if is_outdated {

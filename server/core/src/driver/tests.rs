@@ -309,6 +309,21 @@ fn a_stale_failed_post_does_not_deactivate_a_reconnected_peer() {
 }
 
 #[test]
+fn a_stale_refusal_of_a_post_is_delivered_only_for_a_removal() {
+    for refusal in [DialRefusal::ClusterIdMismatch, DialRefusal::Removed] {
+        let (mut peers, attempts) = added();
+        let message = message(raft::eraftpb::MessageType::MsgHeartbeat);
+        let sent = after(&mut peers, |it, out| it.send(PEER, message, out));
+        let [PeerAction::Post { number, .. }] = sent[..] else { panic!("posted") };
+        after(&mut peers, |it, out| it.dialed(attempts[0], Dialed::Up(1), out));
+        let refused = Posted::Refused(refusal);
+        let ended = after(&mut peers, |it, out| assert!(it.posted(number, refused, out)));
+        let is_delivered = matches!(inputs(&ended)[..], [Input::DialRefused { .. }, ..]);
+        assert_eq!(is_delivered, refusal == DialRefusal::Removed);
+    }
+}
+
+#[test]
 fn a_post_may_end_after_its_peer_was_removed_and_added_again() {
     let (mut peers, _) = added();
     let message = message(raft::eraftpb::MessageType::MsgHeartbeat);

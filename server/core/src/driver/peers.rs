@@ -140,7 +140,7 @@ enum Reader<C> {
     Dialing(u64),
     /// Established, as far as this member knows.
     Up(C),
-    /// Not dialed: the peer reported this member as removed, or is a send-only remote.
+    /// Not dialed: the peer reported this member as removed, is a send-only remote, or has no URL.
     Stopped,
 }
 
@@ -272,9 +272,12 @@ impl<C: Copy + PartialEq> Peers<C> {
                 }
             }
             PeerChange::Update { id, urls } => {
-                if let Some(peer) = self.peer(id) {
-                    peer.urls = urls;
-                    peer.next_url = 0;
+                let Some(peer) = self.peer(id) else { return };
+                let had_no_url = peer.urls.is_empty();
+                peer.urls = urls;
+                peer.next_url = 0;
+                if had_no_url {
+                    self.dial_stopped(id, out);
                 }
             }
             PeerChange::Remove(id) => {
@@ -309,8 +312,11 @@ impl<C: Copy + PartialEq> Peers<C> {
     ) {
         let number = self.next_number();
         let peer = self.peer(id).expect("only a known peer is dialed");
+        let Some(url) = peer.url().cloned() else {
+            peer.readers[stream as usize] = Reader::Stopped;
+            return;
+        };
         peer.readers[stream as usize] = Reader::Dialing(number);
-        let Some(url) = peer.url().cloned() else { return };
         out.push(PeerAction::Dial { attempt: Attempt { peer: id, stream, number }, url, pause });
     }
 

@@ -237,6 +237,16 @@ fn a_broken_stream_is_redialed_at_once_unless_it_was_just_dialed() {
 }
 
 #[test]
+fn a_peer_without_urls_is_dialed_once_it_has_one() {
+    let mut peers = Peers::default();
+    let add = PeerChange::Add { id: PEER, urls: Vec::new() };
+    assert!(after(&mut peers, |it, out| it.change(add, out)).is_empty());
+    let update = PeerChange::Update { id: PEER, urls: vec!["http://a:2380".to_owned()] };
+    let actions = after(&mut peers, |it, out| it.change(update, out));
+    assert!(matches!(actions[..], [PeerAction::Dial { .. }, PeerAction::Dial { .. }]));
+}
+
+#[test]
 fn a_removed_member_stops_dialing() {
     let (mut peers, attempts) = added();
     let refused = Dialed::Refused(DialRefusal::Removed);

@@ -119,7 +119,7 @@ pub enum DatabaseJob {
     /// Release a pinned state.
     Unpin(PinId),
     /// Run a task on the whole database.
-    Whole(DatabaseTaskId, DatabaseTask),
+    Task(DatabaseTaskId, DatabaseTask),
     /// Write a chunk of an incoming snapshot's database to disk.
     Receive {
         /// The call that carries the snapshot.
@@ -149,7 +149,7 @@ impl DatabaseJob {
             DatabaseJob::Send { .. } => "send snapshot",
             DatabaseJob::ReadForPeer(_) => "read snapshot",
             DatabaseJob::Unpin(_) => "unpin",
-            DatabaseJob::Whole(..) => "whole",
+            DatabaseJob::Task(..) => "whole",
             DatabaseJob::Receive { .. } => "receive snapshot",
             DatabaseJob::Abandon(_) => "abandon snapshot",
             DatabaseJob::Install(_) => "install",
@@ -265,7 +265,7 @@ pub struct DiskQueue {
     /// Log receipts held back until the snapshot's database is installed.
     installing: Option<Vec<LogDurable>>,
     /// The pins still in use.
-    held: BTreeSet<PinId>,
+    pins: BTreeSet<PinId>,
     /// Snapshots whose databases are being received.
     arriving: LiteMap<CallId, Incoming>,
     /// The membership in each received database, by snapshot index.
@@ -276,7 +276,7 @@ pub struct DiskQueue {
 
 impl DiskQueue {
     /// Queues a log write. A write that installs a snapshot also drops the pending commits to the
-    /// database that it replaces.
+    /// database that it replaces, unless a pin is queued.
     pub fn log(&mut self, write: Staged) {
         let LogNumber(number) = write.number();
         self.log_progress.queue(number);
@@ -326,20 +326,20 @@ impl DiskQueue {
             }
             SnapshotTask::Purge => return self.log.push_back(LogJob::Purge),
             SnapshotTask::Pin(pin) => {
-                let is_new = self.held.insert(pin);
+                let is_new = self.pins.insert(pin);
                 assert!(is_new, "a pin is taken once");
                 DatabaseJob::Pin(pin)
             }
             SnapshotTask::Read(pin) => {
-                assert!(self.held.contains(&pin), "only a pinned state is read");
+                assert!(self.pins.contains(&pin), "only a pinned state is read");
                 DatabaseJob::Read(pin)
             }
             SnapshotTask::Send { to, message, pin } => {
-                assert!(self.held.contains(&pin), "only a pinned state is sent");
+                assert!(self.pins.contains(&pin), "only a pinned state is sent");
                 DatabaseJob::Send { to, message, pin }
             }
             SnapshotTask::Unpin(unpinned) => {
-                let was_held = self.held.remove(&unpinned);
+                let was_held = self.pins.remove(&unpinned);
                 assert!(was_held, "a pin is released once");
                 self.database.retain(|job| match job {
                     DatabaseJob::Pin(pin)
@@ -356,12 +356,12 @@ impl DiskQueue {
 
     /// For white-box checks: the numbers of pinned states and of databases being received.
     pub fn transfers(&self) -> (usize, usize) {
-        (self.held.len(), self.arriving.len())
+        (self.pins.len(), self.arriving.len())
     }
 
     /// Queues a task on the whole database.
-    pub fn work(&mut self, id: DatabaseTaskId, task: DatabaseTask) {
-        self.database.push_back(DatabaseJob::Whole(id, task));
+    pub fn database_task(&mut self, id: DatabaseTaskId, task: DatabaseTask) {
+        self.database.push_back(DatabaseJob::Task(id, task));
     }
 
     /// Queues a read of the next chunk of a pinned state for a peer.
@@ -514,13 +514,13 @@ impl DiskQueue {
                 Input::DatabaseDurable(receipt)
             }
             DatabaseDone::Answered(id, answer) => Input::DatabaseTaskDone { id, answer },
-            DatabaseDone::Pinned(pin, mark) if self.held.contains(&pin) => {
+            DatabaseDone::Pinned(pin, mark) if self.pins.contains(&pin) => {
                 Input::SnapshotPinned { pin, mark: Box::new(mark) }
             }
-            DatabaseDone::Chunk(pin, chunk) if self.held.contains(&pin) => {
+            DatabaseDone::Chunk(pin, chunk) if self.pins.contains(&pin) => {
                 Input::SnapshotRead { pin, chunk: Box::new(chunk) }
             }
-            DatabaseDone::Sendable { to, message, pin, size_bytes } if self.held.contains(&pin) => {
+            DatabaseDone::Sendable { to, message, pin, size_bytes } if self.pins.contains(&pin) => {
                 let Some(size_bytes) = size_bytes else {
                     let lost = Input::SnapshotStatus { peer: to, delivered: false };
                     return events.push(DiskEvent::Deliver(lost));
@@ -528,7 +528,7 @@ impl DiskQueue {
                 let database = SentDatabase { pin, size_bytes };
                 return events.push(DiskEvent::Send { to, message, database });
             }
-            DatabaseDone::ChunkForPeer(pin, chunk) if self.held.contains(&pin) => {
+            DatabaseDone::ChunkForPeer(pin, chunk) if self.pins.contains(&pin) => {
                 return events.push(DiskEvent::Chunk(pin, chunk));
             }
             DatabaseDone::Taken(id) if self.arriving.contains_key(&id) => {

@@ -68,9 +68,9 @@ pub enum NodeAction {
 pub struct Queues {
     /// Inputs for the member.
     pub inputs: Vec<Input>,
-    /// Inputs from peers, which are handled after the other inputs of their round. A confirmed read
-    /// index starts the next batch of reads, and reads that arrived at the same time would
-    /// otherwise just miss that batch.
+    /// Inputs from peers and from the disk, which are handled after the other inputs of their
+    /// round. A confirmed read index starts the next batch of reads, and reads that arrived at the
+    /// same time would otherwise just miss that batch.
     pub peer_inputs: Vec<Input>,
     /// Jobs for the disk.
     pub disk: DiskQueue,
@@ -146,10 +146,10 @@ pub struct Node {
     /// The queues that the node shares with the transport and the host.
     pub queues: Queues,
     /// The member has started, and its first outputs are still to take effect.
-    is_new: bool,
+    has_first_outputs: bool,
     outputs: Outputs,
     /// Empty between steps; kept for its capacity.
-    round: Vec<Input>,
+    batch: Vec<Input>,
     /// The units that the current or last call of `step` has spent.
     spent: u64,
     /// See `Node::is_behind`.
@@ -170,9 +170,9 @@ impl Node {
             config,
             member: None,
             queues: Queues::default(),
-            is_new: false,
+            has_first_outputs: false,
             outputs: Outputs::new(),
-            round: Vec::new(),
+            batch: Vec::new(),
             spent: 0,
             is_behind: false,
             disk_events: Vec::new(),
@@ -203,7 +203,7 @@ impl Node {
         };
         assert!(self.member.is_none(), "a node opens its data directory once");
         self.member = Some(Member::start(self.config.clone(), seed, image, now, &mut self.outputs));
-        self.is_new = true;
+        self.has_first_outputs = true;
     }
 
     /// The member, once its data directory is read.
@@ -244,7 +244,7 @@ impl Node {
             Phase::Flushing(_) => self.is_disk_idle(),
             _ => false,
         };
-        self.is_new
+        self.has_first_outputs
             || shutdown_can_advance
             || !(inputs.is_empty() && peer_inputs.is_empty() && actions.is_empty())
             || !self.disk_events.is_empty()
@@ -273,7 +273,8 @@ impl Node {
         self.is_behind
     }
 
-    /// Runs due timers, steps the member with the queued inputs, and starts disk jobs.
+    /// Runs due timers, steps the member with the queued inputs, and starts disk jobs. Until the
+    /// data directory is `opened` there is no member, and queued inputs are dropped.
     pub fn step(&mut self, now: Now, transport: &mut impl Transport) {
         if self.exit().is_some() {
             // No write may follow a failed write.
@@ -289,13 +290,14 @@ impl Node {
             }
         }
         transport.tick(&mut context);
-        if std::mem::take(&mut self.is_new) {
-            self.take_outputs(now, transport);
+        if std::mem::take(&mut self.has_first_outputs) {
+            self.route_outputs(now, transport);
         }
         self.spent = 0;
         self.is_behind = false;
         for _ in 0..ROUNDS_MAX {
-            if !self.round(now, transport) || self.spent >= TURN_BUDGET {
+            let had_work = self.run_round(now, transport);
+            if !had_work || self.spent >= TURN_BUDGET {
                 break;
             }
         }
@@ -304,7 +306,7 @@ impl Node {
 
     /// Steps the member with the queued inputs, and then with its deadline if that is due. Returns
     /// false if there was nothing to do.
-    fn round(&mut self, now: Now, transport: &mut impl Transport) -> bool {
+    fn run_round(&mut self, now: Now, transport: &mut impl Transport) -> bool {
         if let Phase::Draining(until) = self.phase
             && (until <= now.monotonic || transport.clients() == 0)
         {
@@ -318,22 +320,7 @@ impl Node {
             let input = inputs.pop().or_else(|| peer_inputs.pop()).expect("one input is queued");
             self.step_member(Member::step, input, now, transport);
         } else if count > 1 {
-            let mut round = std::mem::take(&mut self.round);
-            std::mem::swap(&mut round, inputs);
-            let from_clients = round.len();
-            round.append(peer_inputs);
-            let mut left = Vec::new();
-            for (at, input) in round.drain(..).enumerate() {
-                // Inputs from peers and from the disk are never postponed.
-                if at < from_clients && self.spent >= TURN_BUDGET {
-                    left.push(input);
-                } else {
-                    self.step_member(Member::gather, input, now, transport);
-                }
-            }
-            self.is_behind = !left.is_empty();
-            self.queues.inputs.splice(..0, left);
-            self.round = round;
+            self.gather_inputs(now, transport);
         }
         let due = self.member.as_ref().and_then(Member::next_deadline);
         let is_due = due.is_some_and(|due| due <= now.monotonic);
@@ -346,6 +333,26 @@ impl Node {
         true
     }
 
+    /// Gives the queued inputs to the member as one batch. Client inputs that exceed `TURN_BUDGET`
+    /// return to the front of their queue. Inputs from peers and from the disk are never postponed.
+    fn gather_inputs(&mut self, now: Now, transport: &mut impl Transport) {
+        let mut batch = std::mem::take(&mut self.batch);
+        std::mem::swap(&mut batch, &mut self.queues.inputs);
+        let from_clients = batch.len();
+        batch.append(&mut self.queues.peer_inputs);
+        let mut postponed = Vec::new();
+        for (at, input) in batch.drain(..).enumerate() {
+            if at < from_clients && self.spent >= TURN_BUDGET {
+                postponed.push(input);
+            } else {
+                self.step_member(Member::gather, input, now, transport);
+            }
+        }
+        self.is_behind = !postponed.is_empty();
+        self.queues.inputs.splice(..0, postponed);
+        self.batch = batch;
+    }
+
     #[inline]
     fn step_member(
         &mut self,
@@ -356,11 +363,11 @@ impl Node {
     ) {
         transport.on_input(&input, now);
         step(self.member.as_mut().expect("the member has started"), now, input, &mut self.outputs);
-        self.take_outputs(now, transport);
+        self.route_outputs(now, transport);
     }
 
     /// Routes the member's outputs to the disk queue, the host and the transport.
-    fn take_outputs(&mut self, now: Now, transport: &mut impl Transport) {
+    fn route_outputs(&mut self, now: Now, transport: &mut impl Transport) {
         let member = self.member.as_ref().expect("the member has started");
         let mut context = Context { member, now, queues: &mut self.queues };
         let mut stop = None;
@@ -370,7 +377,7 @@ impl Node {
             match output {
                 Output::Log(staged) => disk.log(staged),
                 Output::Database(write) => disk.write(write),
-                Output::DatabaseTask { id, task } => disk.work(id, task),
+                Output::DatabaseTask { id, task } => disk.database_task(id, task),
                 Output::Snapshot(task) => {
                     if let SnapshotTask::Unpin(pin) = task {
                         transport.abort_snapshot(pin, &mut context);

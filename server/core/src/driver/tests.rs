@@ -47,9 +47,9 @@ fn durable(events: &mut Vec<DiskEvent>) -> Vec<u64> {
 #[test]
 fn the_log_does_not_wait_for_the_database() {
     let mut queue = DiskQueue::default();
-    queue.work(DatabaseTaskId(1), DatabaseTask::Defragment);
+    queue.database_task(DatabaseTaskId(1), DatabaseTask::Defragment);
     let copying = queue.next_database();
-    assert!(matches!(copying, Some(DatabaseJob::Whole(..))));
+    assert!(matches!(copying, Some(DatabaseJob::Task(..))));
     let mut events = Vec::new();
     queue.log(save(1, true));
     queue.log(save(2, true));

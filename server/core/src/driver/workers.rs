@@ -108,7 +108,7 @@ impl DatabaseWorker {
                 self.sent.remove(&pin);
                 DatabaseDone::CleanedUp
             }
-            DatabaseJob::Whole(id, task) => DatabaseDone::Answered(id, backend.perform(task)?),
+            DatabaseJob::Task(id, task) => DatabaseDone::Answered(id, backend.perform(task)?),
             DatabaseJob::Receive { id, message, chunk } => {
                 match self.receive(id, &message, &chunk) {
                     Ok(None) => DatabaseDone::Taken(id),
@@ -137,7 +137,8 @@ impl DatabaseWorker {
     }
 
     /// Writes a chunk of a snapshot's database. After the last one, repairs the database and loads
-    /// it here, so that this does not stall a step of the member.
+    /// it here, so that this does not stall a step of the member. Returns `None` while more chunks
+    /// are expected.
     fn receive(
         &mut self,
         id: CallId,
@@ -145,12 +146,17 @@ impl DatabaseWorker {
         chunk: &Chunk,
     ) -> Result<Option<Box<Recovered>>, Cause> {
         let index = message.snapshot_index();
-        let v2_members = if chunk.is_last { self.v2_members(message) } else { Ok(None) };
-        if v2_members.is_err() {
-            // Leftover files are removed at the next start.
-            let _ = self.backend.abandon(id);
+        let mut v2_members = None;
+        if chunk.is_last {
+            match self.v2_members(message) {
+                Ok(members) => v2_members = members,
+                Err(cause) => {
+                    // Leftover files are removed at the next start.
+                    let _ = self.backend.abandon(id);
+                    return Err(cause);
+                }
+            }
         }
-        let v2_members = v2_members?;
         let Some(mut image) = self.backend.receive(id, index, chunk)? else { return Ok(None) };
         // A message without a snapshot gives nothing to repair from. The member drops it later.
         let snapshot = &message.snapshot().unwrap_or_default();

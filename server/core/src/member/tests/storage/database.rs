@@ -106,7 +106,7 @@ impl Database {
                 return DatabaseDone::Sendable { to, message, pin, size_bytes };
             }
             DatabaseJob::Unpin(pin) => drop(self.pins.remove(&pin)),
-            DatabaseJob::Whole(id, task) => {
+            DatabaseJob::Task(id, task) => {
                 let answer = self.answer(task, config);
                 if !self.holds_tasks {
                     return DatabaseDone::Answered(id, answer);

@@ -393,7 +393,7 @@ impl Node {
                 }
                 Output::Note(note @ Note::Role { .. }) => {
                     // A member that stopped in this step has no ID any more, and is logged as 0.
-                    let lines = self.roles.lines(member.id().unwrap_or_default(), &note);
+                    let lines = self.roles.record(member.id().unwrap_or_default(), &note);
                     actions.extend(lines.into_iter().map(NodeAction::LogLine));
                 }
                 Output::Note(_) => {}

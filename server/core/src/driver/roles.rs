@@ -5,7 +5,9 @@ use crate::id::MemberId;
 use crate::member::io::{Note, Role};
 use crate::report::LogLine;
 
-/// The raft role that a process logged last.
+const NO_LEADER: MemberId = MemberId(0);
+
+/// The raft role and the leader that a process logged last.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RoleLog {
     /// The role and term.
@@ -14,36 +16,41 @@ pub struct RoleLog {
 }
 
 impl RoleLog {
-    /// The lines for a note of the member `id`; none if neither role, term nor leader changed.
-    pub fn lines(&mut self, id: MemberId, note: &Note) -> Vec<LogLine> {
+    /// Records a `Note::Role` of the member `id`, and returns a line for each change. Other notes
+    /// give no lines.
+    pub fn record(&mut self, id: MemberId, note: &Note) -> Vec<LogLine> {
         let Note::Role { term, leader, role } = *note else { return Vec::new() };
-        let mut lines = Vec::new();
         let before = self.role.replace((role, term));
+        let leader_before = std::mem::replace(&mut self.leader, leader);
+        let mut lines = Vec::new();
         if before != Some((role, term)) {
             let has_pre_voted = matches!(before, Some((Role::PreCandidate, _)));
-            if role == Role::PreCandidate || (role == Role::Candidate && !has_pre_voted) {
+            let election_term = match role {
+                Role::PreCandidate => Some(term),
                 // A candidate has already incremented the term, and the line names the previous
                 // one.
-                let term = term - u64::from(role == Role::Candidate);
+                Role::Candidate if !has_pre_voted => Some(term - 1),
+                _ => None,
+            };
+            if let Some(term) = election_term {
                 lines.push(format!("{id} is starting a new election at term {term}"));
             }
-            let role = match role {
+            let name = match role {
                 Role::Follower => "follower",
                 Role::PreCandidate => "pre-candidate",
                 Role::Candidate => "candidate",
                 Role::Leader => "leader",
             };
-            lines.push(format!("{id} became {role} at term {term}"));
+            lines.push(format!("{id} became {name} at term {term}"));
         }
         let is_same_term = before.is_some_and(|(_, term_before)| term_before == term);
-        // `MemberId(0)` means that no leader is known.
-        let change = match (std::mem::replace(&mut self.leader, leader), leader) {
-            (MemberId(0), MemberId(0)) => None,
+        let change = match (leader_before, leader) {
+            (NO_LEADER, NO_LEADER) => None,
             (old, new) if old == new && is_same_term => None,
             // A leader that is elected again gets a line too. etcd names it only in a line about
             // the raft message that brought the new term.
-            (old, new) if old == new || old == MemberId(0) => Some(format!("elected leader {new}")),
-            (old, MemberId(0)) => Some(format!("lost leader {old}")),
+            (old, new) if old == new || old == NO_LEADER => Some(format!("elected leader {new}")),
+            (old, NO_LEADER) => Some(format!("lost leader {old}")),
             (old, new) => Some(format!("changed leader from {old} to {new}")),
         };
         lines.extend(change.map(|change| format!("raft.node: {id} {change} at term {term}")));
@@ -60,7 +67,7 @@ mod tests {
         let mut log = RoleLog::default();
         let mut note = |role, term, leader| {
             let note = Note::Role { term, leader: MemberId(leader), role };
-            let lines = log.lines(MemberId(0xa), &note).into_iter();
+            let lines = log.record(MemberId(0xa), &note).into_iter();
             lines.map(|line| line.message).collect::<Vec<_>>().join("; ")
         };
         assert_eq!(

@@ -1,5 +1,5 @@
-//! A 64-bit digest of parts of state, for comparing members. Sums of digests do not depend on the
-//! order in which the parts were changed. Not cryptographically secure.
+//! Hashes that are not cryptographically secure: FNV-1a, and a 64-bit digest of parts of state, for
+//! comparing members. Sums of digests do not depend on the order in which the parts were changed.
 
 /// Digests one part: feed its fields in a fixed order, then `finish`.
 #[derive(Clone, Copy, Debug)]
@@ -38,8 +38,8 @@ fn fold(a: u64, b: u64) -> u64 {
 
 impl Digest {
     /// An empty digest, seeded with the kind of part.
-    pub fn of(kind: u64) -> Digest {
-        Digest(fold(kind ^ FIRST, SECOND))
+    pub(crate) fn of(kind: Part) -> Digest {
+        Digest(fold(kind as u64 ^ FIRST, SECOND))
     }
 
     fn pair(self, first: u64, second: u64) -> Digest {

@@ -190,8 +190,7 @@ impl AuthStore {
         if self.revision <= 1 && !self.is_enabled && self.digest == 0 {
             return 0;
         }
-        let digest =
-            Digest::of(Part::Auth as u64).u64(self.revision).u64(u64::from(self.is_enabled));
+        let digest = Digest::of(Part::Auth).u64(self.revision).u64(u64::from(self.is_enabled));
         digest.u64(self.digest).finish()
     }
 
@@ -512,5 +511,5 @@ fn shown(name: &Bytes) -> String {
 }
 
 fn digest(part: Part, message: &impl Message) -> u64 {
-    Digest::of(part as u64).bytes(&message.encode_to_vec()).finish()
+    Digest::of(part).bytes(&message.encode_to_vec()).finish()
 }

@@ -60,7 +60,7 @@ impl Lease {
 
     fn digest(&self, id: LeaseId) -> u64 {
         // The TTL is left out, because each member raises it to its own configured minimum.
-        Digest::of(Part::Lease as u64).i64(id).i64(self.kept_seconds).finish()
+        Digest::of(Part::Lease).i64(id).i64(self.kept_seconds).finish()
     }
 }
 

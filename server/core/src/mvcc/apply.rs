@@ -327,7 +327,7 @@ impl Store {
         // Only uncompacted changes count in `Store::digest`, as members remove the others at
         // different times.
         if change.revision().main > self.state.compact_revision {
-            let link = Digest::of(Part::Change as u64).u64(head.digest()).u64(replaced).finish();
+            let link = Digest::of(Part::Change).u64(head.digest()).u64(replaced).finish();
             self.trail.push_back(self.trail_end().wrapping_add(link as u32));
         }
         self.state.log.push(change.clone());

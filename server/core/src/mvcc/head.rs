@@ -33,6 +33,6 @@ impl Head {
 
     /// The digest of the key-value pair. The row's checksum stands in for the key and the value.
     pub fn digest(&self) -> u64 {
-        Digest::of(Part::KeyValue as u64).u64(self.checksum.into()).i64(self.mod_revision).finish()
+        Digest::of(Part::KeyValue).u64(self.checksum.into()).i64(self.mod_revision).finish()
     }
 }

@@ -306,7 +306,7 @@ impl Store {
     /// what they replaced, and the two revisions. Equal on members whose states are equal,
     /// however far physical compaction has come on each, and however they got there.
     pub fn digest(&self) -> u64 {
-        Digest::of(Part::Store as u64)
+        Digest::of(Part::Store)
             .u64(self.live_digest)
             .u64(self.trail_end().wrapping_sub(self.trail[0]).into())
             .i64(self.state.revision)

@@ -56,7 +56,7 @@ impl Alarms {
     }
 
     pub(super) fn digest(&self) -> u64 {
-        let mut digest = Digest::of(Part::Alarms as u64);
+        let mut digest = Digest::of(Part::Alarms);
         for &(kind, member) in &self.active {
             digest = digest.u64(kind as u64).u64(member);
         }

@@ -36,7 +36,7 @@ struct Lease {
     /// The checkpointed remaining TTL; 0 for none.
     remaining_seconds: i64,
     /// The checkpointed remaining TTL in the database, which survives a restart.
-    kept_seconds: i64,
+    stored_remaining_seconds: i64,
     keys: BTreeSet<Bytes>,
     deadline: Option<Deadline>,
     /// When the lease's next checkpoint is due, if it is in `Lessor::checkpoints`.
@@ -47,8 +47,8 @@ struct Lease {
 #[derive(Clone, Copy, Debug)]
 struct Deadline {
     expiry: Monotonic,
-    /// When the lease is next checked: at its expiry, or at the retry once `expired` has reported
-    /// it.
+    /// When the lease is next checked: at its expiry, or at the retry once `take_expired` has
+    /// reported it.
     check_at: Monotonic,
 }
 
@@ -60,13 +60,24 @@ impl Lease {
 
     fn digest(&self, id: LeaseId) -> u64 {
         // The TTL is left out, because each member raises it to its own configured minimum.
-        Digest::of(Part::Lease).i64(id).i64(self.kept_seconds).finish()
+        Digest::of(Part::Lease).i64(id).i64(self.stored_remaining_seconds).finish()
     }
 }
 
 /// Converts a TTL. A negative one, which only a damaged database holds, has already run out.
 fn seconds(seconds: i64) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+}
+
+/// Sorts expiries, and delays each to at least a second after the one that is `SPREAD_PER_SECOND`
+/// places earlier.
+fn spread(expiries: &mut [(Monotonic, LeaseId)]) {
+    expiries.sort_unstable();
+    for later in SPREAD_PER_SECOND..expiries.len() {
+        let (earlier, _) = expiries[later - SPREAD_PER_SECOND];
+        let (expiry, _) = &mut expiries[later];
+        *expiry = earlier.after(Duration::from_secs(1)).max(*expiry);
+    }
 }
 
 impl Lessor {
@@ -118,12 +129,13 @@ impl Lessor {
         self.insert(id, ttl_seconds, remaining_seconds);
     }
 
+    /// Adds a lease without a deadline. Returns its TTL, raised to the minimum.
     fn insert(&mut self, id: LeaseId, ttl_seconds: i64, remaining_seconds: i64) -> i64 {
         let ttl_seconds = ttl_seconds.max(self.config.ttl_seconds_min);
         let lease = Lease {
             ttl_seconds,
             remaining_seconds,
-            kept_seconds: remaining_seconds,
+            stored_remaining_seconds: remaining_seconds,
             keys: BTreeSet::new(),
             deadline: None,
             checkpoint: None,
@@ -244,7 +256,7 @@ impl Lessor {
     /// The granted TTL and the checkpointed remaining TTL (0 for none), as stored in the `lease`
     /// bucket.
     pub fn stored(&self, id: LeaseId) -> Option<(i64, i64)> {
-        self.leases.get(&id).map(|lease| (lease.ttl_seconds, lease.kept_seconds))
+        self.leases.get(&id).map(|lease| (lease.ttl_seconds, lease.stored_remaining_seconds))
     }
 
     /// Makes this lessor the primary. Each lease expires after its remaining TTL plus `extend`, or
@@ -254,24 +266,22 @@ impl Lessor {
     /// whose revocation is already proposed stays expired, because a renewal would otherwise
     /// succeed just before the lease is revoked.
     pub fn promote(&mut self, now: Monotonic, extend: Duration) {
-        let deadlines = self.leases.iter().filter_map(|(id, lease)| Some((*id, lease.deadline?)));
-        let reported =
-            Vec::from_iter(deadlines.filter(|(_, deadline)| deadline.check_at != deadline.expiry));
+        let mut reported = Vec::new();
+        let mut expiries = Vec::new();
+        for (&id, lease) in &self.leases {
+            // `take_expired` moves the check of a lease that it reports away from its expiry.
+            if let Some(deadline) = lease.deadline
+                && deadline.check_at != deadline.expiry
+            {
+                reported.push((id, deadline));
+            }
+            expiries.push((now.after(extend.saturating_add(lease.remaining())), id));
+        }
+        if expiries.len() >= SPREAD_LEASES_MIN {
+            spread(&mut expiries);
+        }
         self.demote();
         self.is_primary = true;
-        let due = |(id, lease): (&LeaseId, &Lease)| {
-            (now.after(extend.saturating_add(lease.remaining())), *id)
-        };
-        let mut expiries: Vec<(Monotonic, LeaseId)> = self.leases.iter().map(due).collect();
-        if expiries.len() >= SPREAD_LEASES_MIN {
-            expiries.sort_unstable();
-            // Keep each expiry a second after the one that is `SPREAD_PER_SECOND` places earlier.
-            for later in SPREAD_PER_SECOND..expiries.len() {
-                let (earlier, _) = expiries[later - SPREAD_PER_SECOND];
-                let (expiry, _) = &mut expiries[later];
-                *expiry = earlier.after(Duration::from_secs(1)).max(*expiry);
-            }
-        }
         for (expiry, id) in expiries {
             self.set_expiry(id, expiry);
             self.schedule_checkpoint(id, now);
@@ -315,8 +325,10 @@ impl Lessor {
 
     /// Takes up to `limit` expired leases in order of expiry; each is due again after the retry
     /// interval, unless it is revoked. None unless primary.
-    pub fn expired(&mut self, now: Monotonic, limit: usize) -> Vec<LeaseId> {
+    pub fn take_expired(&mut self, now: Monotonic, limit: usize) -> Vec<LeaseId> {
         if self.defect.is(Defect::LeaseQueueGrows) {
+            // The planted defect leaves superseded deadlines queued. They are dropped when they
+            // are due, so that it wastes memory but expires no lease early.
             let Lessor { expiry_queue, leases, .. } = self;
             expiry_queue.retain(|(check_at, id)| {
                 let own = leases.get(id).and_then(|lease| lease.deadline);
@@ -338,9 +350,14 @@ impl Lessor {
         ids
     }
 
-    /// The number of leases and the length of the expiry queue.
-    pub fn stats(&self) -> (usize, usize) {
-        (self.leases.len(), self.expiry_queue.len())
+    /// The number of leases.
+    pub fn lease_count(&self) -> usize {
+        self.leases.len()
+    }
+
+    /// The length of the expiry queue.
+    pub fn timer_count(&self) -> usize {
+        self.expiry_queue.len()
     }
 
     /// When the next lease expires or is reported again; none unless primary.
@@ -366,7 +383,7 @@ impl Lessor {
 
     /// Takes up to `limit` leases whose remaining TTL (in seconds, rounded up) must be
     /// checkpointed. Applying the checkpoint schedules the next one.
-    pub fn due_checkpoints(&mut self, now: Monotonic, limit: usize) -> Vec<(LeaseId, i64)> {
+    pub fn take_due_checkpoints(&mut self, now: Monotonic, limit: usize) -> Vec<(LeaseId, i64)> {
         let mut due = Vec::new();
         while due.len() < limit
             && let Some(&(when, id)) = self.checkpoints.first()
@@ -399,14 +416,14 @@ impl Lessor {
         &mut self,
         id: LeaseId,
         remaining_seconds: i64,
-        keeping: CheckpointStorage,
+        storage: CheckpointStorage,
         now: Monotonic,
     ) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         let before = lease.digest(id);
         lease.remaining_seconds = remaining_seconds;
-        if keeping == CheckpointStorage::InDatabase {
-            lease.kept_seconds = remaining_seconds;
+        if storage == CheckpointStorage::InDatabase {
+            lease.stored_remaining_seconds = remaining_seconds;
         }
         let after = lease.digest(id);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(after);

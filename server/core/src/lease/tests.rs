@@ -79,20 +79,20 @@ fn time_to_live_is_in_whole_seconds() {
 fn a_lease_expires_once_until_the_retry() {
     let mut lessor = primary(&[5, 3, 3]);
     assert_eq!(lessor.next_expiry(), Some(at(3)));
-    assert!(lessor.expired(Monotonic::from_nanos(at(3).as_nanos() - 1), 10).is_empty());
-    assert_eq!(lessor.expired(at(3), 1), [2]);
-    assert_eq!(lessor.expired(at(3), 10), [3]);
-    assert_eq!(lessor.expired(at(5), 10), [1]);
-    assert!(lessor.expired(at(9), 10).is_empty());
-    assert_eq!(lessor.expired(at(10), 10), [2, 3]);
+    assert!(lessor.take_expired(Monotonic::from_nanos(at(3).as_nanos() - 1), 10).is_empty());
+    assert_eq!(lessor.take_expired(at(3), 1), [2]);
+    assert_eq!(lessor.take_expired(at(3), 10), [3]);
+    assert_eq!(lessor.take_expired(at(5), 10), [1]);
+    assert!(lessor.take_expired(at(9), 10).is_empty());
+    assert_eq!(lessor.take_expired(at(10), 10), [2, 3]);
     lessor.revoke(1).unwrap();
-    assert_eq!(lessor.expired(at(20), 10), [2, 3]);
+    assert_eq!(lessor.take_expired(at(20), 10), [2, 3]);
 }
 
 #[test]
 fn a_second_promotion_does_not_revive_a_lease_that_is_being_revoked() {
     let mut lessor = primary(&[10, 20]);
-    assert_eq!(lessor.expired(at(10), 10), [1]);
+    assert_eq!(lessor.take_expired(at(10), 10), [1]);
     lessor.promote(at(11), Duration::ZERO);
     assert_eq!(lessor.renew(1, at(11)), Err(RenewError::Expired));
     assert_eq!(left(&lessor, 2, at(11)), Some(20));
@@ -104,7 +104,7 @@ fn renewing_restores_the_full_ttl() {
     assert_eq!(lessor.renew(1, at(9)), Ok(10));
     assert_eq!(left(&lessor, 1, at(9)), Some(10));
     assert_eq!(lessor.renew(2, at(10)), Err(RenewError::Expired));
-    assert_eq!(lessor.expired(at(10), 10), [2]);
+    assert_eq!(lessor.take_expired(at(10), 10), [2]);
     assert_eq!(lessor.renew(2, at(11)), Err(RenewError::Expired), "while its revoke is under way");
     lessor.revoke(2).unwrap();
     assert_eq!(lessor.renew(2, at(11)), Err(RenewError::NotFound));
@@ -116,16 +116,16 @@ fn renewing_restores_the_full_ttl() {
 fn only_the_primary_has_deadlines() {
     let mut lessor = lessor();
     lessor.grant(1, 5, at(0)).unwrap();
-    assert!(lessor.expired(at(100), 10).is_empty());
+    assert!(lessor.take_expired(at(100), 10).is_empty());
     assert_eq!(lessor.next_expiry(), None);
     assert_eq!(left(&lessor, 1, at(0)), None);
     lessor.promote(at(100), SECOND);
     assert!(lessor.is_primary());
     assert_eq!(lessor.next_expiry(), Some(at(106)));
     lessor.grant(2, 3, at(101)).unwrap();
-    assert_eq!(lessor.expired(at(106), 10), [2, 1]);
+    assert_eq!(lessor.take_expired(at(106), 10), [2, 1]);
     lessor.demote();
-    assert!(lessor.expired(at(200), 10).is_empty());
+    assert!(lessor.take_expired(at(200), 10).is_empty());
 }
 
 #[test]
@@ -138,9 +138,9 @@ fn scans_are_limited_in_size() {
         lessor.grant(id, 2, granted).unwrap();
     }
     assert_eq!(lessor.next_expiry(), Some(granted.after(2 * SECOND)));
-    assert_eq!(lessor.expired(half(7), SCAN_LIMIT).len(), 500);
+    assert_eq!(lessor.take_expired(half(7), SCAN_LIMIT).len(), 500);
 
-    assert_eq!(lessor.expired(half(8), SCAN_LIMIT).len(), 200);
+    assert_eq!(lessor.take_expired(half(8), SCAN_LIMIT).len(), 200);
     assert_eq!(lessor.next_expiry(), Some(half(21)), "the retry of the first ones");
 }
 
@@ -173,8 +173,8 @@ fn a_new_primary_spreads_many_expiries() {
 fn checkpoints_survive_a_change_of_primary() {
     let mut lessor = primary(&[300, 1000]);
     assert_eq!(lessor.next_checkpoint(), Some(at(300)), "only the longer one is checkpointed");
-    assert!(lessor.due_checkpoints(at(299), 10).is_empty());
-    assert_eq!(lessor.due_checkpoints(at(300), 1000), [(2, 700)]);
+    assert!(lessor.take_due_checkpoints(at(299), 10).is_empty());
+    assert_eq!(lessor.take_due_checkpoints(at(300), 1000), [(2, 700)]);
     assert_eq!(lessor.next_checkpoint(), None);
     lessor.set_checkpoint(2, 700, CheckpointStorage::InDatabase, at(300));
     lessor.set_checkpoint(9, 700, CheckpointStorage::InDatabase, at(300));
@@ -188,7 +188,7 @@ fn checkpoints_survive_a_change_of_primary() {
     assert_eq!(left(&lessor, 2, at(500)), Some(1000));
     assert!(!lessor.is_checkpointed(2, at(500)));
     assert_eq!(lessor.renew(2, at(500)), Ok(1000));
-    assert!(lessor.due_checkpoints(at(800), 10).len() == 1);
+    assert!(lessor.take_due_checkpoints(at(800), 10).len() == 1);
 }
 
 #[test]
@@ -206,8 +206,8 @@ fn a_checkpoint_in_memory_alone_is_not_stored() {
 fn a_lease_that_was_just_renewed_is_checkpointed_later() {
     let mut lessor = primary(&[1000]);
     lessor.renew(1, at(300)).unwrap();
-    assert!(lessor.due_checkpoints(at(300), 10).is_empty());
-    assert_eq!(lessor.due_checkpoints(at(600), 10), [(1, 700)]);
+    assert!(lessor.take_due_checkpoints(at(300), 10).is_empty());
+    assert_eq!(lessor.take_due_checkpoints(at(600), 10), [(1, 700)]);
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Member {
     pub fn stats(&self, now: Monotonic) -> Option<MemberStats> {
         let running = self.running()?;
         let counts = running.hub.counts();
-        let (leases, lease_timer_count) = running.state.lessor.stats();
+        let lessor = &running.state.lessor;
         let size = running.persistence.size();
         Some(MemberStats {
             log_base: running.consensus.log_base(),

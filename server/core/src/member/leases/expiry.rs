@@ -45,7 +45,10 @@ impl LeaseScan {
             }
         }
         if lessor.next_checkpoint().is_some_and(|at| at <= facts.now) {
-            actions.extend(checkpoint(&lessor.due_checkpoints(facts.now, CHECKPOINTS_MAX), facts));
+            actions.extend(checkpoint(
+                &lessor.take_due_checkpoints(facts.now, CHECKPOINTS_MAX),
+                facts,
+            ));
         }
         actions
     }
@@ -58,7 +61,7 @@ impl LeaseScan {
         if !facts.is_leader {
             return Vec::new();
         }
-        let expired = lessor.expired(facts.now, SCAN_LIMIT);
+        let expired = lessor.take_expired(facts.now, SCAN_LIMIT);
         assert!(expired.len() <= SCAN_LIMIT, "a scan revokes a bounded number of leases");
         out.spend(expired.len() as u64);
         self.expired += expired.len() as u64;

@@ -91,8 +91,9 @@ mod tests {
     #[test]
     fn series_are_sorted_by_their_type_and_summed_by_their_labels() {
         let page = "# HELP etcd_size A size.\n# TYPE etcd_size gauge\netcd_size 2.147483648e+09\n\
-                    # TYPE etcd_wait histogram\netcd_wait_bucket{le=\"+Inf\"} 3\netcd_wait_sum 0.5\n\
-                    etcd_wait_count 3\n# TYPE go_threads gauge\ngo_threads 9\n\
+                    # TYPE etcd_wait histogram\netcd_wait_bucket{le=\"+Inf\"} 3\n\
+                    etcd_wait_sum 0.5\netcd_wait_count 3\n\
+                    # TYPE go_threads gauge\ngo_threads 9\n\
                     # TYPE grpc_calls counter\ngrpc_calls{code=\"OK\",method=\"Put\"} 4\n\
                     grpc_calls{code=\"OK\",method=\"Txn\"} 1\ngrpc_calls{code=\"Aborted\"} 0\n";
         let metrics = Metrics::read(page).unwrap();

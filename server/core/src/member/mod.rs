@@ -5,10 +5,13 @@
 //! seed, and `next_deadline` says when it wants to be woken.
 //!
 //! ```text
-//! booting ──decision──▶ creating ──log durable──▶ running ──▶ stopped
-//!    └──────────a log exists──▶ checking ─────────▲  │           ▲
-//!    └──────────refused──────────────────────────────┴───────────┘
+//! booting ─┬─ no log ───────────────▶ creating ──────────────┬─▶ running ──▶ stopped
+//!          ├─ a log ─────────────────────────────┬▶ checking ┘
+//!          └─ `--force-new-cluster` ─▶ forcing ──┘
 //! ```
+//!
+//! The phase `checking` is skipped unless the initial corruption check is enabled. A failure in any
+//! phase stops the member.
 
 mod auth;
 pub mod bootstrap;
@@ -60,6 +63,9 @@ use server::{Database, Server, Start};
 
 /// The exit code that a shell reports for a process that SIGTERM has killed: 128 plus the signal.
 const KILLED_BY_SIGTERM: u8 = 143;
+
+/// The number of a process's first log write. The startup makes at most this one.
+const FIRST_WRITE: u64 = 1;
 
 /// The contents of a member's disk at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -125,7 +131,7 @@ impl Member {
             Phase::Stopped => {}
             Phase::Running(running) => {
                 running.step(now, input, out);
-                self.after_running(out);
+                self.stop_if_requested(out);
             }
             _ => self.step_unready(now, input, out),
         }
@@ -137,7 +143,7 @@ impl Member {
     pub fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
         let Phase::Running(running) = &mut self.phase else { return self.step(now, input, out) };
         running.gather(now, input, out);
-        self.after_running(out);
+        self.stop_if_requested(out);
     }
 
     /// Handles an input before the member is running.
@@ -163,7 +169,7 @@ impl Member {
                 let result = Box::new(Err(ApiError::NoLeader.into()));
                 out.push(Output::Reply { id, result });
             }
-            Input::LogDurable(_) => self.written(now, out),
+            Input::LogDurable(_) => self.initial_log_durable(now, out),
             Input::PeerCallDone { id, result } if matches!(self.phase, Phase::Checking(..)) => {
                 self.check_answered(id, &result, now, out);
             }
@@ -231,23 +237,21 @@ impl Member {
         };
         let next_call = bootstrap.next_call();
         match decision {
-            Decision::New { id, cluster, members } => {
-                let identity = Identity { cluster, member: id };
-                self.create(identity, &members, Vec::new(), next_call, out);
+            Decision::New { identity, members: founders } => {
+                self.create(identity, &founders, Vec::new(), next_call, out);
             }
-            Decision::Join { id, cluster, members } => {
-                let identity = Identity { cluster, member: id };
-                self.create(identity, &[], members, next_call, out);
+            Decision::Join { identity, members: remotes } => {
+                self.create(identity, &[], remotes, next_call, out);
             }
-            Decision::Restart { id, cluster } => {
-                let identity = Identity { cluster, member: id };
+            Decision::Restart { identity } => {
                 let log = log.expect("a member restarts from its log");
                 self.restart(identity, log, next_call, now, out);
             }
         }
     }
 
-    /// Stages the log's first records: metadata, and for a new cluster its members.
+    /// Stages the log's first records: metadata, and for a new cluster its `founders`. A joining
+    /// member has `remotes` instead: the members that the cluster has reported.
     fn create(
         &mut self,
         identity: Identity,
@@ -273,13 +277,13 @@ impl Member {
             entries: entries.clone(),
             hard_state,
         };
-        out.push(Output::Log(Staged::new(LogNumber(1), create, Vec::new())));
+        out.push(Output::Log(Staged::new(LogNumber(FIRST_WRITE), create, Vec::new())));
         let start = Start {
             identity,
             hard_state,
             snapshot: SnapshotMark::default(),
             entries,
-            next_number: 2,
+            next_number: FIRST_WRITE + 1,
             database: std::mem::take(&mut self.database),
             next_call,
             remotes,
@@ -288,10 +292,10 @@ impl Member {
     }
 
     /// Continues the startup once raft's initial log is durable.
-    fn written(&mut self, now: Now, out: &mut Outputs) {
+    fn initial_log_durable(&mut self, now: Now, out: &mut Outputs) {
         match std::mem::replace(&mut self.phase, Phase::Stopped) {
             Phase::Creating(start) => self.run(*start, now, out),
-            Phase::Forcing(start) => self.check(*start, now, out),
+            Phase::Forcing(start) => self.check_then_run(*start, now, out),
             other => self.phase = other,
         }
     }
@@ -306,7 +310,7 @@ impl Member {
         out: &mut Outputs,
     ) {
         let database = std::mem::take(&mut self.database);
-        let mut next_number = 1;
+        let mut next_number = FIRST_WRITE;
         if self.config.force_new_cluster {
             if self.config.planted.is(Defect::BootFncLeftover)
                 && let Some(members) = &mut log.snapshot.conf_state
@@ -326,8 +330,8 @@ impl Member {
                 hard_state: Some(forced.image.hard_state),
                 sync: true,
             };
-            out.push(Output::Log(Staged::new(LogNumber(1), write, Vec::new())));
-            next_number = 2;
+            out.push(Output::Log(Staged::new(LogNumber(FIRST_WRITE), write, Vec::new())));
+            next_number += 1;
             log = forced.image;
         } else {
             let line = identity.line(Level::Info, "restarting local member");
@@ -346,13 +350,13 @@ impl Member {
         if self.config.force_new_cluster {
             self.phase = Phase::Forcing(Box::new(start));
         } else {
-            self.check(start, now, out);
+            self.check_then_run(start, now, out);
         }
     }
 
     /// Starts the initial corruption check, if enabled. An unreadable database is reported by
     /// `run`.
-    fn check(&mut self, start: Start, now: Now, out: &mut Outputs) {
+    fn check_then_run(&mut self, start: Start, now: Now, out: &mut Outputs) {
         if !self.config.initial_corrupt_check {
             return self.run(start, now, out);
         }
@@ -371,7 +375,7 @@ impl Member {
         );
         let progress = check.advance(out);
         self.phase = Phase::Checking(Box::new(start), Box::new(check));
-        self.checked(progress, now, out);
+        self.check_progressed(progress, now, out);
     }
 
     fn check_answered(
@@ -383,11 +387,11 @@ impl Member {
     ) {
         let Phase::Checking(_, check) = &mut self.phase else { return };
         let progress = check.answered(id, result, out);
-        self.checked(progress, now, out);
+        self.check_progressed(progress, now, out);
     }
 
     /// Starts or stops the member once the initial corruption check has a result.
-    fn checked(&mut self, progress: Progress, now: Now, out: &mut Outputs) {
+    fn check_progressed(&mut self, progress: Progress, now: Now, out: &mut Outputs) {
         match progress {
             Progress::Asking => {}
             Progress::Failed(stop) => self.stop(stop, out),
@@ -402,18 +406,18 @@ impl Member {
 
     /// Builds the `Server`, which ends the startup.
     fn run(&mut self, start: Start, now: Now, out: &mut Outputs) {
-        out.extend_lines(quota::lines(&self.config));
+        out.extend_lines(quota::startup_lines(&self.config));
         match Server::new(self.config.clone(), self.seed, start, now, out) {
             Ok(running) => {
                 self.phase = Phase::Running(Box::new(running));
-                self.after_running(out);
+                self.stop_if_requested(out);
             }
             Err(stop) => self.stop(stop, out),
         }
     }
 
     /// Stops the member if the last step requested it.
-    fn after_running(&mut self, out: &mut Outputs) {
+    fn stop_if_requested(&mut self, out: &mut Outputs) {
         if let Phase::Running(running) = &mut self.phase
             && let Some(stop) = running.shutdown.take()
         {

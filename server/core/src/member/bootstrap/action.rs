@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::resolve::Resolution;
-use crate::id::{CallId, ClusterId, MemberId};
+use crate::id::CallId;
 use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
-use crate::membership::MemberInfo;
+use crate::membership::{Identity, MemberInfo};
 use crate::report::{LogLine, Stop};
 
 /// An input of the bootstrap.
@@ -53,27 +53,21 @@ pub enum Action {
 pub enum Decision {
     /// Found a new cluster: create the log, with `bootstrap_entries` for all members.
     New {
-        /// This member.
-        id: MemberId,
-        /// The cluster.
-        cluster: ClusterId,
+        /// This member and its cluster.
+        identity: Identity,
         /// All members, ascending by id.
         members: Vec<MemberInfo>,
     },
     /// Join a running cluster: create an empty log, and get the data from the leader.
     Join {
-        /// This member.
-        id: MemberId,
-        /// The cluster.
-        cluster: ClusterId,
+        /// This member and its cluster.
+        identity: Identity,
         /// All members as reported by the cluster, ascending by id, this one included.
         members: Vec<MemberInfo>,
     },
     /// Restart from the existing log.
     Restart {
-        /// This member.
-        id: MemberId,
-        /// The cluster.
-        cluster: ClusterId,
+        /// This member and its cluster.
+        identity: Identity,
     },
 }

@@ -28,10 +28,10 @@ pub fn encode_metadata(member: MemberId, cluster: ClusterId) -> Bytes {
 /// # Errors
 ///
 /// If the metadata cannot be decoded.
-pub fn restart(metadata: &[u8]) -> Result<(MemberId, ClusterId), Stop> {
+pub fn decode_metadata(metadata: &[u8]) -> Result<Identity, Stop> {
     let metadata = Metadata::decode(metadata).map_err(|_| unreadable("metadata"))?;
     // A missing member ID reads as 0, with which raft refuses to start.
-    Ok((MemberId(metadata.node_id()), ClusterId(metadata.cluster_id())))
+    Ok(Identity { cluster: ClusterId(metadata.cluster_id()), member: MemberId(metadata.node_id()) })
 }
 
 fn unreadable(what: &str) -> Stop {
@@ -119,20 +119,9 @@ pub fn force_new_cluster(
         image.entries.truncate(at);
     }
     let last = image.entries.last().map_or(image.snapshot.index, |entry| entry.index);
-    let ids = effective_ids(&image)?;
-    let mut changes = Vec::new();
-    // Like etcd, add this member with a placeholder URL if the log does not list it.
-    if !ids.contains(&identity.member) {
-        changes.push(MemberChange::Add(MemberInfo {
-            id: identity.member,
-            peer_urls: vec!["http://localhost:2380".to_owned()],
-            ..MemberInfo::default()
-        }));
-    }
-    let others = ids.into_iter().filter(|id| *id != identity.member);
-    changes.extend(others.map(MemberChange::Remove));
+    let changes = changes_that_leave_only(identity.member, effective_ids(&image)?);
     if last < commit && !changes.is_empty() {
-        // Appending would leave a gap in the log.
+        // Appending would leave a gap in the log. The reason is the panic of etcd's raft library.
         let first = image.snapshot.index;
         let count = changes.len() as u64;
         let reason = format!(
@@ -159,6 +148,21 @@ pub fn force_new_cluster(
             .with("commit-index", image.hard_state.commit),
     );
     Ok(Forced { image, appended, lines })
+}
+
+/// The changes after which `own` is the only member of a cluster that has the members `ids`.
+fn changes_that_leave_only(own: MemberId, ids: BTreeSet<MemberId>) -> Vec<MemberChange> {
+    let mut changes = Vec::new();
+    // Like etcd, add this member with a placeholder URL if the log does not list it.
+    if !ids.contains(&own) {
+        changes.push(MemberChange::Add(MemberInfo {
+            id: own,
+            peer_urls: vec!["http://localhost:2380".to_owned()],
+            ..MemberInfo::default()
+        }));
+    }
+    changes.extend(ids.into_iter().filter(|id| *id != own).map(MemberChange::Remove));
+    changes
 }
 
 /// Voters and learners after all entries. Like etcd, ignores whether each change was valid when it

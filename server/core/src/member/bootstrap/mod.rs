@@ -28,8 +28,8 @@ use std::time::Duration;
 
 pub use action::{Action, Decision, Event};
 pub use log::{
-    Forced, Refusal, bootstrap_entries, bootstrap_state, encode_metadata, force_new_cluster,
-    refuse_lost_log, restart,
+    Forced, Refusal, bootstrap_entries, bootstrap_state, decode_metadata, encode_metadata,
+    force_new_cluster, refuse_lost_log,
 };
 pub use resolve::Resolution;
 pub use restored::{
@@ -39,7 +39,7 @@ pub use restored::{
 use self::initial::{InitialCluster, InitialError, mismatch};
 use self::join::{Existing, Matching, PeerVersion, is_compatible};
 use self::resolve::{Comparison, Progress, RETRY_TIMEOUT};
-use self::survey::{InFlight, PeerPoll};
+use self::survey::{InFlight, Survey};
 use super::identity::cluster_id;
 use super::io::{PeerAnswer, PeerCall, PeerCallError};
 use crate::config::url::Url;
@@ -86,9 +86,9 @@ enum Phase {
     /// Matching the listed members with the cluster's.
     Match(Matching),
     /// Asking each other member for its cluster version.
-    Versions(Joining, PeerPoll),
+    Versions(Joining, Survey),
     /// Asking whether a downgrade is in progress, until one member answers.
-    Downgrade(Joining, PeerPoll),
+    Downgrade(Joining, Survey),
     Over,
 }
 
@@ -145,7 +145,7 @@ impl Bootstrap {
         let mut bootstrap = Bootstrap { settings, phase: Phase::Over, in_flight: None, calls: 0 };
         let mut out = Vec::new();
         match metadata {
-            Some(metadata) => restarted(config, metadata, &mut out),
+            Some(metadata) => finish_restart(config, metadata, &mut out),
             None => bootstrap.begin(config, now, &mut out),
         }
         (bootstrap, out)
@@ -226,7 +226,7 @@ impl Bootstrap {
     fn advertise(&mut self, mut comparison: Comparison, now: Monotonic, out: &mut Vec<Action>) {
         let mut lines = Vec::new();
         let progress = comparison.advance(now, &mut lines);
-        log(lines, out);
+        log_lines(lines, out);
         match progress {
             Progress::Equal => return self.found_cluster(now, out),
             Progress::Different(why) => {
@@ -357,7 +357,7 @@ impl Bootstrap {
     fn matching(&mut self, mut matching: Matching, now: Monotonic, out: &mut Vec<Action>) {
         let mut lines = Vec::new();
         let progress = matching.advance(now, &mut lines);
-        log(lines, out);
+        log_lines(lines, out);
         match progress {
             Progress::Equal => {
                 let Matching { existing, mut listed, .. } = matching;
@@ -365,7 +365,7 @@ impl Bootstrap {
                 listed.retain(|member| member.id != id);
                 listed.sort_by_key(|member| member.id);
                 let joining = Joining { id, existing, others: listed, versions: Vec::new() };
-                return self.survey_versions(joining, PeerPoll::default(), now, out);
+                return self.survey_versions(joining, Survey::default(), now, out);
             }
             Progress::Different(reason) => return self.fail(reason, out),
             Progress::Resolve(host) => out.push(Action::Resolve(host)),
@@ -374,42 +374,48 @@ impl Bootstrap {
         self.phase = Phase::Match(matching);
     }
 
+    /// Asks the next member for its version. Once all were asked, asks about a downgrade.
     fn survey_versions(
         &mut self,
         joining: Joining,
-        mut survey: PeerPoll,
+        mut survey: Survey,
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
         let mut lines = Vec::new();
         let url = survey.next_url(&joining.others, "failed to get version", &mut lines);
-        log(lines, out);
+        log_lines(lines, out);
         match url {
             Some(url) => {
                 self.ask(now, url, PeerCall::Version, self.settings.request_timeout, out);
                 self.phase = Phase::Versions(joining, survey);
             }
-            None => self.survey_downgrade(joining, PeerPoll::default(), now, out),
+            None => self.survey_downgrade(joining, Survey::default(), now, out),
         }
     }
 
+    /// Asks the next URL whether a downgrade is in progress.
     fn survey_downgrade(
         &mut self,
         joining: Joining,
-        mut survey: PeerPoll,
+        mut survey: Survey,
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
         let mut lines = Vec::new();
         let failure_text = "failed to get downgrade enabled status";
         let url = survey.next_url(&joining.others, failure_text, &mut lines);
-        log(lines, out);
+        log_lines(lines, out);
         match url {
             Some(url) => {
                 self.ask(now, url, PeerCall::DowngradeEnabled, self.settings.request_timeout, out);
                 self.phase = Phase::Downgrade(joining, survey);
             }
-            None => self.decide_join(joining, false, out),
+            None => {
+                // As in etcd, no downgrade is assumed if no member has answered.
+                let is_downgrading = false;
+                self.decide_join(joining, is_downgrading, out);
+            }
         }
     }
 
@@ -418,7 +424,7 @@ impl Bootstrap {
         let local = server_version(self.settings.compat);
         let mut lines = Vec::new();
         let is_compatible = is_compatible(&joining.versions, &local, is_downgrading, &mut lines);
-        log(lines, out);
+        log_lines(lines, out);
         if !is_compatible {
             return self.fail("incompatible with current running cluster".to_owned(), out);
         }
@@ -427,8 +433,9 @@ impl Bootstrap {
         if self.settings.compat > CompatVersion::V3_5 && learners > self.settings.max_learners {
             return self.fail(MembershipError::TooManyLearners.to_string(), out);
         }
-        starting_line(Identity { cluster, member: id }, out);
-        out.push(Action::Finished(Decision::Join { id, cluster, members }));
+        let identity = Identity { cluster, member: id };
+        log_start(identity, out);
+        out.push(Action::Finished(Decision::Join { identity, members }));
     }
 
     /// Passes the result of a request to the phase that made it.
@@ -510,6 +517,7 @@ impl Bootstrap {
         urls.into()
     }
 
+    /// Ends the bootstrap with etcd's line about it, and then with its last line.
     fn fail(&mut self, reason: String, out: &mut Vec<Action>) {
         self.phase = Phase::Over;
         let line = match self.settings.compat {
@@ -537,14 +545,15 @@ fn initial_cluster(config: &Config) -> Result<InitialCluster, String> {
     InitialCluster::parse(&config.initial_cluster).map_err(|error| error.to_string())
 }
 
-fn restarted(config: &Config, metadata: &[u8], out: &mut Vec<Action>) {
+/// Decides to restart from the log that begins with `metadata`.
+fn finish_restart(config: &Config, metadata: &[u8], out: &mut Vec<Action>) {
     if config.discovers() {
         let text = "discovery token is ignored since cluster already initialized; \
                     valid logs are found";
         out.push(Action::Log(LogLine::warn(text).with("wal-dir", config.wal_dir())));
     }
-    out.push(match restart(metadata) {
-        Ok((id, cluster)) => Action::Finished(Decision::Restart { id, cluster }),
+    out.push(match decode_metadata(metadata) {
+        Ok(identity) => Action::Finished(Decision::Restart { identity }),
         Err(stop) => Action::Failed(stop),
     });
 }
@@ -552,11 +561,12 @@ fn restarted(config: &Config, metadata: &[u8], out: &mut Vec<Action>) {
 fn finish_new(founding: Founding, out: &mut Vec<Action>) {
     let Founding { id, members } = founding;
     let cluster = cluster_id(members.iter().map(|member| member.id));
-    starting_line(Identity { cluster, member: id }, out);
-    out.push(Action::Finished(Decision::New { id, cluster, members }));
+    let identity = Identity { cluster, member: id };
+    log_start(identity, out);
+    out.push(Action::Finished(Decision::New { identity, members }));
 }
 
-fn starting_line(identity: Identity, out: &mut Vec<Action>) {
+fn log_start(identity: Identity, out: &mut Vec<Action>) {
     let line = LogLine::info("starting local member")
         .with("local-member-id", identity.member)
         .with("cluster-id", identity.cluster);
@@ -569,6 +579,6 @@ fn fatal(reason: String, out: &mut Vec<Action>) {
     out.push(Action::Failed(exit::fatal(reason)));
 }
 
-fn log(lines: Vec<LogLine>, out: &mut Vec<Action>) {
+fn log_lines(lines: Vec<LogLine>, out: &mut Vec<Action>) {
     out.extend(lines.into_iter().map(Action::Log));
 }

@@ -1,5 +1,5 @@
-//! Polls the other members one request at a time, trying each member's URLs in turn, and builds the
-//! log lines for failed requests.
+//! A survey asks the other members one request at a time, and tries each member's URLs in turn.
+//! This module also builds the log lines for the bootstrap's failed requests.
 
 use crate::id::{CallId, MemberId};
 use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
@@ -44,17 +44,18 @@ fn unreadable(answer: Result<PeerAnswer, PeerCallError>) -> String {
     }
 }
 
-/// The current member and URL of a poll.
+/// The current member and URL of a survey.
 #[derive(Debug, Default)]
-pub(super) struct PeerPoll {
+pub(super) struct Survey {
     /// The index of the member that is being asked.
     pub member: usize,
     /// An index into that member's peer URLs.
     url: usize,
+    /// Why that member's previous URL failed.
     last_error: String,
 }
 
-impl PeerPoll {
+impl Survey {
     /// The next URL to try. Logs `failure_text` for each member whose URLs have all failed.
     pub fn next_url(
         &mut self,
@@ -78,7 +79,7 @@ impl PeerPoll {
 
     /// Advances to the next member.
     pub fn next_member(&mut self) {
-        *self = PeerPoll { member: self.member + 1, ..PeerPoll::default() };
+        *self = Survey { member: self.member + 1, ..Survey::default() };
     }
 
     /// Advances to the next URL after a failure, and returns the line to log.

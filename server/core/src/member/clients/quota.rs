@@ -2,9 +2,8 @@
 //!
 //! Every member checks its own size, and raises the NOSPACE alarm with its own ID; the alarm is
 //! replicated, and stays until it is disarmed. The database's size is checked when a request
-//! arrives, and again when its entry is applied.
-//! An entry that fails only the second check still takes effect, because members would otherwise
-//! diverge, but its client gets an error.
+//! arrives, and again when its entry is applied. An entry that fails only the second check still
+//! takes effect, because members would otherwise diverge, but its client gets an error.
 
 use crate::api::{Request, check};
 use crate::config::Config;
@@ -27,7 +26,7 @@ pub fn limit(config: &Config) -> Option<u64> {
 }
 
 /// The lines that a member logs about its quota at startup.
-pub fn lines(config: &Config) -> Vec<LogLine> {
+pub fn startup_lines(config: &Config) -> Vec<LogLine> {
     let line = |level, text| LogLine::new(level, text).with("quota-name", "v3-applier");
     let Some(bytes) = limit(config) else {
         let given = config.quota_backend_bytes;
@@ -66,7 +65,7 @@ pub fn request_cost(request: &Request, state: &State, defect: Planted) -> u64 {
     }
 }
 
-/// Whether `cost` more bytes fit within the quota.
+/// Whether `cost` more bytes fit. As in etcd, the database must stay strictly below the quota.
 pub fn has_space(cost: u64, config: &Config, database: &DatabaseQueue) -> bool {
     let fits = |limit| database.size().total_bytes.saturating_add(cost) < limit;
     cost == 0 || config.planted.is(Defect::QuotaIgnored) || limit(config).is_none_or(fits)
@@ -98,7 +97,7 @@ mod tests {
                 let fields = line.fields.iter().map(|(name, value)| format!(" {name}={value}"));
                 line.message.clone() + &fields.collect::<String>()
             };
-            lines(&config).into_iter().map(text).collect::<Vec<_>>()
+            startup_lines(&config).into_iter().map(text).collect::<Vec<_>>()
         };
         assert_eq!(
             logged(0),

@@ -23,9 +23,10 @@ fn changed(index: u64, term: u64, change: &MemberChange) -> LogEntry {
 #[test]
 fn the_metadata_names_member_and_cluster() {
     let metadata = encode_metadata(MemberId(A), ClusterId(C1));
-    assert_eq!(restart(&metadata), Ok((MemberId(A), ClusterId(C1))));
+    let identity = Identity { cluster: ClusterId(C1), member: MemberId(A) };
+    assert_eq!(decode_metadata(&metadata), Ok(identity));
     assert_eq!(metadata[0], 0x08);
-    assert_eq!(restart(b"\x08").unwrap_err().exit_code, 2);
+    assert_eq!(decode_metadata(b"\x08").unwrap_err().exit_code, 2);
 }
 
 #[test]

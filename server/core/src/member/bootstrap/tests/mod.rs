@@ -138,10 +138,10 @@ fn run(
 }
 
 fn show_decision(decision: &Decision) -> String {
-    let (kind, id, cluster, members) = match decision {
-        Decision::New { id, cluster, members } => ("new", id, cluster, members.as_slice()),
-        Decision::Join { id, cluster, members } => ("join", id, cluster, members.as_slice()),
-        Decision::Restart { id, cluster } => ("restart", id, cluster, [].as_slice()),
+    let (kind, Identity { cluster, member: id }, members) = match decision {
+        Decision::New { identity, members } => ("new", identity, members.as_slice()),
+        Decision::Join { identity, members } => ("join", identity, members.as_slice()),
+        Decision::Restart { identity } => ("restart", identity, [].as_slice()),
     };
     let members: Vec<String> =
         members.iter().map(|member| format!("{}:{}", member.name, member.id)).collect();

@@ -62,6 +62,11 @@ macro_rules! errors {
                 match self { $(ApiError::$name => $text,)* }
             }
 
+            /// The text without the API's prefix, as etcd's peer paths send it.
+            pub fn text_for_peer(self) -> &'static str {
+                self.text().trim_start_matches("etcdserver: ")
+            }
+
             /// The gRPC code that etcd 3.6 returns.
             pub const fn code(self) -> Code {
                 match self { $(ApiError::$name => Code::$code,)* }

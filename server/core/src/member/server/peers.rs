@@ -146,7 +146,7 @@ impl Server {
                     return out.push(peer_refusal(
                         id,
                         status::PRECONDITION_FAILED,
-                        "cluster ID mismatch",
+                        ApiError::ClusterIdMismatch.text_for_peer(),
                     ));
                 }
                 return self.start_work(WorkWaiter::PeerHashKv(id), Job::HashKv(revision), out);
@@ -191,12 +191,7 @@ impl Server {
                 out.push(Output::PeerAnswer { id, result });
             }
             Ok(other) => unreachable!("a hash has no result like {other:?}"),
-            // The peer path answers without the API's prefix.
-            Err(error) => out.push(peer_refusal(
-                id,
-                status::BAD_REQUEST,
-                error.text().trim_start_matches("etcdserver: "),
-            )),
+            Err(error) => out.push(peer_refusal(id, status::BAD_REQUEST, error.text_for_peer())),
         }
     }
 }

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::survey::{PeerHash, PeerPoll, raise_corrupt};
+use super::raise_corrupt;
+use super::survey::{PeerHash, Survey};
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::member::io::Outputs;
@@ -25,7 +26,7 @@ pub struct CompactCheck {
     interval: Duration,
     stage: CompactCheckStage,
     /// The newest compaction revision on which all members agreed.
-    checked: i64,
+    agreed_revision: i64,
 }
 
 #[derive(Debug)]
@@ -39,7 +40,7 @@ enum CompactCheckStage {
 #[derive(Debug)]
 struct Round {
     current: CompactionHash,
-    survey: PeerPoll,
+    survey: Survey,
     /// The hashes left to check, newest first.
     rest: VecDeque<CompactionHash>,
     /// The number of hashes checked, including the current one.
@@ -53,7 +54,7 @@ impl CompactCheck {
             Some(interval) => (interval, CompactCheckStage::Waiting(now.after(interval))),
             None => (Duration::ZERO, CompactCheckStage::Off),
         };
-        CompactCheck { interval, stage, checked: 0 }
+        CompactCheck { interval, stage, agreed_revision: 0 }
     }
 
     /// Begins a check if one is due.
@@ -77,7 +78,7 @@ impl CompactCheck {
                 .with("timeout", quote::span(facts.request_timeout)),
         );
         let stored = store.compaction_hashes().iter().rev();
-        let unchecked = stored.take_while(|hash| hash.revision > self.checked);
+        let unchecked = stored.take_while(|hash| hash.revision > self.agreed_revision);
         let rest = unchecked.copied().collect();
         self.next_hash(rest, 0, facts, membership, calls, out);
     }
@@ -92,7 +93,8 @@ impl CompactCheck {
         self.wait(facts);
     }
 
-    /// Polls the peers for the next hash. Finishes if there are no more hashes, or no peers.
+    /// Asks the peers for the next hash, after `count` others. Finishes if there are no more
+    /// hashes, or no peers.
     fn next_hash(
         &mut self,
         mut rest: VecDeque<CompactionHash>,
@@ -105,12 +107,13 @@ impl CompactCheck {
         let Some(current) = rest.pop_front() else {
             return self.finish(count, facts, out);
         };
-        assert!(current.revision > self.checked, "an agreed hash is not checked again");
-        let mut survey = PeerPoll::new(current.revision, facts.identity, membership.members());
+        assert!(current.revision > self.agreed_revision, "an agreed hash is not checked again");
+        let mut survey = Survey::new(current.revision, facts.identity, membership.members());
         if survey.ask_next(calls, out) {
             let round = Round { current, survey, rest, count: count + 1 };
             self.stage = CompactCheckStage::Asking(round);
         } else {
+            // Without peers, all remaining hashes count as checked.
             self.finish(count + 1 + rest.len(), facts, out);
         }
     }
@@ -141,7 +144,7 @@ impl CompactCheck {
         match compare_hashes(current, &survey.hashes, facts, out) {
             Verdict::Incomplete => self.next_hash(rest, count, facts, membership, calls, out),
             Verdict::Agreed => {
-                self.checked = self.checked.max(current.revision);
+                self.agreed_revision = self.agreed_revision.max(current.revision);
                 self.finish(count, facts, out);
             }
             Verdict::Differs(blamed) => {
@@ -209,8 +212,19 @@ fn compare_hashes(
         out.log(agreed_line(own, checked, peers.len()));
         return if checked == peers.len() { Verdict::Agreed } else { Verdict::Incomplete };
     }
-    let members = peers.len() + 1;
-    let quorum = members / 2 + 1;
+    Verdict::Differs(blame(groups, peers.len() + 1, own, facts, out))
+}
+
+/// Logs a mismatch between `groups`, which are the members by their hash. Returns the members to
+/// blame, as `Verdict::Differs` describes them.
+fn blame(
+    mut groups: BTreeMap<u32, Vec<MemberId>>,
+    member_count: usize,
+    own: CompactionHash,
+    facts: &Facts,
+    out: &mut Outputs,
+) -> Vec<MemberId> {
+    let quorum = member_count / 2 + 1;
     let majority = groups.iter().find(|(_, members)| members.len() >= quorum);
     let has_quorum = majority.is_some();
     if let Some((&hash, _)) = majority {
@@ -229,11 +243,7 @@ fn compare_hashes(
                 .with("quorum-exist", has_quorum),
         );
     }
-    Verdict::Differs(if has_quorum {
-        groups.into_values().flatten().collect()
-    } else {
-        vec![MemberId(0)]
-    })
+    if has_quorum { groups.into_values().flatten().collect() } else { vec![MemberId(0)] }
 }
 
 fn skipped_line(facts: &Facts, peer: &PeerHash, peers: usize, reason: String) -> LogLine {

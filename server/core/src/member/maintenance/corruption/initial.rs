@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::survey::{NoHash, PeerHash, PeerPoll};
+use super::survey::{NoHash, PeerHash, Survey};
 use crate::config::quote;
 use crate::exit;
 use crate::id::{CallId, MemberId};
@@ -21,8 +21,9 @@ pub(in crate::member) struct InitialCheck {
     identity: Identity,
     timeout: Duration,
     own: pb::HashKvResponse,
-    survey: PeerPoll,
-    calls: u64,
+    survey: Survey,
+    /// The first unused call ID.
+    next_call: CallId,
 }
 
 /// The status of a check.
@@ -52,21 +53,21 @@ impl InitialCheck {
                 .with("timeout", quote::span(timeout)),
         );
         let own = view.hash_kv(0).expect("the newest revision has a hash");
-        let survey = PeerPoll::new(own.hash_revision, identity, members);
-        InitialCheck { identity, timeout, own, survey, calls: next_call.0 }
+        let survey = Survey::new(own.hash_revision, identity, members);
+        InitialCheck { identity, timeout, own, survey, next_call }
     }
 
     /// The first unused call ID.
     pub fn next_call(&self) -> CallId {
-        CallId(self.calls)
+        self.next_call
     }
 
     /// Sends the next request, or concludes the check.
     pub fn advance(&mut self, out: &mut Outputs) -> Progress {
         let Some(url) = self.survey.next_url() else { return self.conclude(out) };
-        let id = self.next_call();
+        let id = self.next_call;
         let call = self.survey.question();
-        self.calls += 1;
+        self.next_call.0 += 1;
         self.survey.call_sent(id);
         out.push(Output::PeerCall { id, url, call, timeout: self.timeout });
         Progress::Asking
@@ -103,7 +104,7 @@ impl InitialCheck {
                     "cannot fetch hash from remote peer; local member is behind"
                 }
                 Err(NoHash::OtherCluster) => "cluster ID mismatch",
-                // The poll has already logged the failure.
+                // The survey has already logged the failure.
                 Err(NoHash::Failed(_)) => continue,
             };
             out.log(self.line(text, peer));
@@ -112,6 +113,7 @@ impl InitialCheck {
         if is_different {
             let reason = format!("{id} found data inconsistency with peers");
             out.log(LogLine::error("checkInitialHashKV failed").with("error", &reason));
+            // etcd logs this message for any error at startup.
             out.log(LogLine::fatal("discovery failed").with("error", &reason));
             return Progress::Failed(exit::fatal(reason));
         }
@@ -131,7 +133,8 @@ impl InitialCheck {
                 .with("remote-peer-id", peer.member)
                 .with("remote-peer-endpoints", peer.endpoints());
         };
-        // Only the revision is set in the response header.
+        // As in etcd, the ID comes from the response's header. Peers set only the revision there,
+        // so the ID is logged as 0.
         let header = answer.header.unwrap_or_default();
         line.with("remote-peer-id", MemberId(header.member_id))
             .with("remote-peer-endpoints", peer.endpoints())

@@ -2,12 +2,13 @@
 //! with a second hash of its own, taken after a linearizable read.
 //!
 //! ```text
-//! idle ─tick─▶ own ─hash─▶ peers ─all asked─▶ confirming ─read index─▶ again ─hash─▶ idle
+//! idle ─tick─▶ first hash ─▶ peers ─all asked─▶ confirming ─read index─▶ second hash ─▶ idle
 //! ```
 
 use std::time::Duration;
 
-use super::survey::{NoHash, PeerHash, PeerPoll, raise_corrupt};
+use super::raise_corrupt;
+use super::survey::{NoHash, PeerHash, Survey};
 use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
@@ -37,13 +38,13 @@ pub struct PeriodicCheck {
 enum Stage {
     Idle,
     /// A worker computes the leader's first hash, which the later stages carry.
-    Own,
+    FirstHash,
     /// The peers are asked for their hashes at the same revision.
-    Peers(pb::HashKvResponse, PeerPoll),
+    Peers(pb::HashKvResponse, Survey),
     /// The leader waits for a read index.
     Confirming(pb::HashKvResponse, Vec<PeerHash>),
     /// A worker computes the leader's second hash.
-    Again(pb::HashKvResponse, Vec<PeerHash>),
+    SecondHash(pb::HashKvResponse, Vec<PeerHash>),
 }
 
 impl PeriodicCheck {
@@ -74,9 +75,10 @@ impl PeriodicCheck {
             return None;
         }
         self.has_tick = false;
-        facts.is_leader.then(|| self.start_hash(Stage::Own))
+        if facts.is_leader { Some(self.start_hash(Stage::FirstHash)) } else { None }
     }
 
+    /// Has a worker hash the newest revision, which revision 0 stands for.
     fn start_hash(&mut self, stage: Stage) -> Action {
         self.stage = stage;
         Action::Work(WorkWaiter::CorruptionCheck, Job::HashKv(0))
@@ -96,30 +98,30 @@ impl PeriodicCheck {
                 self.failed(error, out);
                 None
             }
-            (Stage::Own, Ok(WorkResult::HashKv(own))) => {
-                let survey = PeerPoll::new(own.hash_revision, facts.identity, membership.members());
-                self.ask_about(own, survey, calls, out)
+            (Stage::FirstHash, Ok(WorkResult::HashKv(first))) => {
+                let survey = Survey::new(first.hash_revision, facts.identity, membership.members());
+                self.ask_next_peer(first, survey, calls, out)
             }
-            (Stage::Again(own, peers), Ok(WorkResult::HashKv(again))) => {
-                compare(own, again, &peers, facts, out)
+            (Stage::SecondHash(first, peers), Ok(WorkResult::HashKv(second))) => {
+                compare(first, second, &peers, facts, out)
             }
             other => unreachable!("a check gets only the hashes that it asked for: {other:?}"),
         }
     }
 
     /// Asks the next peer for its hash, or requests the read index once all have been asked.
-    fn ask_about(
+    fn ask_next_peer(
         &mut self,
-        own: pb::HashKvResponse,
-        mut survey: PeerPoll,
+        first: pb::HashKvResponse,
+        mut survey: Survey,
         calls: &mut Calls,
         out: &mut Outputs,
     ) -> Option<Action> {
         if survey.ask_next(calls, out) {
-            self.stage = Stage::Peers(own, survey);
+            self.stage = Stage::Peers(first, survey);
             return None;
         }
-        self.stage = Stage::Confirming(own, survey.hashes);
+        self.stage = Stage::Confirming(first, survey.hashes);
         Some(Action::Read(ReadWaiter::CorruptionCheck))
     }
 
@@ -132,9 +134,9 @@ impl PeriodicCheck {
         out: &mut Outputs,
     ) -> Option<Action> {
         match std::mem::replace(&mut self.stage, Stage::Idle) {
-            Stage::Peers(own, mut survey) if survey.awaits(call) => {
+            Stage::Peers(first, mut survey) if survey.awaits(call) => {
                 out.extend_lines(survey.answered(result));
-                self.ask_about(own, survey, calls, out)
+                self.ask_next_peer(first, survey, calls, out)
             }
             other => {
                 self.stage = other;
@@ -145,10 +147,11 @@ impl PeriodicCheck {
 
     /// Starts the second hash once the read index is applied.
     pub fn confirmed(&mut self) -> Action {
-        let Stage::Confirming(own, peers) = std::mem::replace(&mut self.stage, Stage::Idle) else {
+        let Stage::Confirming(first, peers) = std::mem::replace(&mut self.stage, Stage::Idle)
+        else {
             unreachable!("a check waits for its read index")
         };
-        self.start_hash(Stage::Again(own, peers))
+        self.start_hash(Stage::SecondHash(first, peers))
     }
 
     /// Aborts the check.
@@ -159,50 +162,51 @@ impl PeriodicCheck {
 }
 
 /// The log line for two different hashes that the leader computed at the same revision.
-fn changed_line(own: pb::HashKvResponse, again: pb::HashKvResponse) -> LogLine {
+fn changed_line(first: pb::HashKvResponse, second: pb::HashKvResponse) -> LogLine {
     LogLine::warn("found hash mismatch")
-        .with("revision-1", own.hash_revision)
-        .with("compact-revision-1", own.compact_revision)
-        .with("hash-1", own.hash)
-        .with("revision-2", again.hash_revision)
-        .with("compact-revision-2", again.compact_revision)
-        .with("hash-2", again.hash)
+        .with("revision-1", first.hash_revision)
+        .with("compact-revision-1", first.compact_revision)
+        .with("hash-1", first.hash)
+        .with("revision-2", second.hash_revision)
+        .with("compact-revision-2", second.compact_revision)
+        .with("hash-2", second.hash)
 }
 
-/// Returns a log line for each inconsistency between a follower's `answer` and the leader's first
-/// hash (`own`) or second hash (`again`).
+/// Returns a log line for each inconsistency between a follower's `answer` and the leader's `first`
+/// or `second` hash.
 fn differences(
-    own: pb::HashKvResponse,
-    again: pb::HashKvResponse,
+    first: pb::HashKvResponse,
+    second: pb::HashKvResponse,
     peer: MemberId,
     answer: &pb::HashKvResponse,
 ) -> Vec<LogLine> {
     let revision_of = |hash: &pb::HashKvResponse| hash.header.map_or(0, |header| header.revision);
     let mut lines = Vec::new();
-    if revision_of(answer) > revision_of(&again) {
+    if revision_of(answer) > revision_of(&second) {
         let text = "revision from follower must be less than or equal to leader's";
         lines.push(
             LogLine::warn(text)
-                .with("leader-revision", revision_of(&again))
+                .with("leader-revision", revision_of(&second))
                 .with("follower-revision", revision_of(answer))
                 .with("follower-peer-id", peer),
         );
     }
-    if answer.compact_revision > again.compact_revision {
+    if answer.compact_revision > second.compact_revision {
         let text = "compact revision from follower must be less than or equal to leader's";
         lines.push(
             LogLine::warn(text)
-                .with("leader-compact-revision", again.compact_revision)
+                .with("leader-compact-revision", second.compact_revision)
                 .with("follower-compact-revision", answer.compact_revision)
                 .with("follower-peer-id", peer),
         );
     }
-    if answer.compact_revision == own.compact_revision && answer.hash != own.hash {
+    if answer.compact_revision == first.compact_revision && answer.hash != first.hash {
+        // The first hash is compared, but etcd's line names the second one's compact revision.
         let text = "same compact revision then hashes must match";
         lines.push(
             LogLine::warn(text)
-                .with("leader-compact-revision", again.compact_revision)
-                .with("leader-hash", own.hash)
+                .with("leader-compact-revision", second.compact_revision)
+                .with("leader-hash", first.hash)
                 .with("follower-compact-revision", answer.compact_revision)
                 .with("follower-hash", answer.hash)
                 .with("follower-peer-id", peer),
@@ -213,36 +217,36 @@ fn differences(
 
 /// Compares all hashes, and raises an alarm for the first member that mismatches.
 fn compare(
-    own: pb::HashKvResponse,
-    again: pb::HashKvResponse,
+    first: pb::HashKvResponse,
+    second: pb::HashKvResponse,
     peers: &[PeerHash],
     facts: &Facts,
     out: &mut Outputs,
 ) -> Option<Action> {
-    let mut wrong = None;
-    let is_same_point =
-        (own.hash_revision, own.compact_revision) == (again.hash_revision, again.compact_revision);
-    if is_same_point && own.hash != again.hash {
-        out.log(changed_line(own, again));
-        wrong = Some(facts.id());
+    let mut blamed = None;
+    let is_same_point = (first.hash_revision, first.compact_revision)
+        == (second.hash_revision, second.compact_revision);
+    if is_same_point && first.hash != second.hash {
+        out.log(changed_line(first, second));
+        blamed = Some(facts.id());
     }
     let mut checked = 0;
     for peer in peers {
         let answer = match &peer.answer {
             Ok(answer) => answer,
             Err(NoHash::Compacted) if facts.defect.is(Defect::HashCompacted) => {
-                wrong = wrong.or(Some(peer.member));
+                blamed = blamed.or(Some(peer.member));
                 continue;
             }
             Err(_) => continue,
         };
         checked += 1;
-        for line in differences(own, again, peer.member, answer) {
+        for line in differences(first, second, peer.member, answer) {
             out.log(line);
-            wrong = wrong.or(Some(peer.member));
+            blamed = blamed.or(Some(peer.member));
         }
     }
     let line = LogLine::info("finished peer corruption check");
     out.log(line.with("number-of-peers-checked", checked));
-    wrong.map(|member| raise_corrupt(member, facts))
+    blamed.map(|member| raise_corrupt(member, facts))
 }

@@ -1,15 +1,13 @@
-//! Polls the other members for their hash at one revision: one member at a time, trying its peer
-//! URLs in turn.
+//! A survey asks the other members for their hash at one revision: one member at a time, trying its
+//! peer URLs in turn.
 
 use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
+use crate::member::part::Calls;
 use crate::member::part::calls::{PeerResult, status};
-use crate::member::part::waiters::ProposalWaiter;
-use crate::member::part::{Action, Calls, Facts};
 use crate::membership::{Identity, MemberInfo};
-use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::report::LogLine;
 
@@ -33,11 +31,11 @@ impl NoHash {
             PeerCallError::Unreachable(error) => return NoHash::Failed(error.clone()),
             PeerCallError::Refused { status, body } => (*status, body),
         };
-        let says = |error: ApiError| body.contains(error.text().trim_start_matches("etcdserver: "));
+        let says = |error: ApiError| body.contains(error.text_for_peer());
         match status {
             status::BAD_REQUEST if says(ApiError::Compacted) => NoHash::Compacted,
             status::BAD_REQUEST if says(ApiError::FutureRevision) => NoHash::Future,
-            status::PRECONDITION_FAILED if body.contains("cluster ID mismatch") => {
+            status::PRECONDITION_FAILED if says(ApiError::ClusterIdMismatch) => {
                 NoHash::OtherCluster
             }
             _ => NoHash::Failed(format!("unknown error: {body}")),
@@ -54,7 +52,7 @@ impl NoHash {
     }
 }
 
-/// The result of polling one member.
+/// The result of asking one member.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PeerHash {
     pub member: MemberId,
@@ -68,9 +66,9 @@ impl PeerHash {
     }
 }
 
-/// A poll in progress.
+/// A survey in progress.
 #[derive(Debug)]
-pub(super) struct PeerPoll {
+pub(super) struct Survey {
     revision: i64,
     identity: Identity,
     /// The members to ask, each with its peer URLs.
@@ -82,21 +80,21 @@ pub(super) struct PeerPoll {
     pub hashes: Vec<PeerHash>,
 }
 
-impl PeerPoll {
-    /// Creates a poll without sending a request. Members without URLs are skipped.
+impl Survey {
+    /// Creates a survey without sending a request. Members without URLs are skipped.
     pub fn new<'a>(
         revision: i64,
         identity: Identity,
         members: impl Iterator<Item = &'a MemberInfo>,
-    ) -> PeerPoll {
+    ) -> Survey {
         let others = members
             .filter(|member| member.id != identity.member && !member.peer_urls.is_empty())
             .map(|member| (member.id, member.peer_urls.clone()));
         let members = others.collect();
-        PeerPoll { revision, identity, members, url: 0, call: None, hashes: Vec::new() }
+        Survey { revision, identity, members, url: 0, call: None, hashes: Vec::new() }
     }
 
-    /// The next URL to try; `None` when the poll is complete.
+    /// The next URL to try; `None` when the survey is complete.
     pub fn next_url(&self) -> Option<String> {
         let (_, urls) = self.members.get(self.hashes.len())?;
         urls.get(self.url).cloned()
@@ -106,8 +104,9 @@ impl PeerPoll {
         PeerCall::HashKv { cluster: Some(self.identity.cluster), revision: self.revision }
     }
 
+    /// Records that the `question` was sent to the `next_url`.
     pub fn call_sent(&mut self, call: CallId) {
-        assert!(self.call.is_none(), "a poll makes one call at a time");
+        assert!(self.call.is_none(), "a survey makes one call at a time");
         self.call = Some(call);
     }
 
@@ -115,8 +114,10 @@ impl PeerPoll {
         self.call == Some(call)
     }
 
-    /// Records a result, and returns a line to log if it is a failure.
+    /// Records a result, and returns a line to log if it is a failure. The result must be that of
+    /// the call that the survey `awaits`.
     pub fn answered(&mut self, result: &PeerResult) -> Option<LogLine> {
+        assert!(self.call.is_some(), "only a pending call is answered");
         self.call = None;
         let (member, urls) = self.members[self.hashes.len()].clone();
         let error = match result {
@@ -141,16 +142,10 @@ impl PeerPoll {
         Some(line)
     }
 
-    /// Sends the next request. Returns false when the poll is complete.
+    /// Sends the next request. Returns false when the survey is complete.
     pub fn ask_next(&mut self, calls: &mut Calls, out: &mut Outputs) -> bool {
         let Some(url) = self.next_url() else { return false };
         self.call_sent(calls.call(url, self.question(), out));
         true
     }
-}
-
-/// Proposes a CORRUPT alarm for a member, without waiting for the result.
-pub(super) fn raise_corrupt(member: MemberId, facts: &Facts) -> Action {
-    let member = if facts.defect.is(Defect::AlarmZeroId) { MemberId(0) } else { member };
-    Action::alarm(member, pb::AlarmType::Corrupt, ProposalWaiter::Unawaited)
 }

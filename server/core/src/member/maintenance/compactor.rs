@@ -38,20 +38,27 @@ pub struct Compactor {
     /// The time of that compaction, or of the member's start.
     last_at: Monotonic,
     /// The minimum time from `last_at` to the next compaction.
-    timeout: Duration,
+    pause_min: Duration,
     state: CompactorState,
 }
 
 #[derive(Debug)]
 enum CompactorState {
     Waiting { until: Monotonic },
-    Compacting { revision: i64, since: Monotonic },
+    Compacting(Compaction),
+}
+
+/// A compaction that was proposed at the time `since`.
+#[derive(Clone, Copy, Debug)]
+struct Compaction {
+    revision: i64,
+    since: Monotonic,
 }
 
 impl Compactor {
     /// Creates the compactor of a member that starts at `revision`.
     pub fn new(mode: AutoCompaction, revision: i64, now: Monotonic) -> Compactor {
-        let timeout = match mode {
+        let pause_min = match mode {
             AutoCompaction::Periodic(period) => period,
             AutoCompaction::Off | AutoCompaction::Revisions(_) => Duration::ZERO,
         };
@@ -60,10 +67,10 @@ impl Compactor {
             samples: VecDeque::new(),
             last_revision: 0,
             last_at: now,
-            timeout,
+            pause_min,
             state: CompactorState::Waiting { until: now },
         };
-        compactor.wait(revision, now);
+        compactor.sample_and_wait(revision, now);
         compactor
     }
 
@@ -76,7 +83,7 @@ impl Compactor {
     }
 
     /// Samples a revision and schedules the next check.
-    fn wait(&mut self, revision: i64, now: Monotonic) {
+    fn sample_and_wait(&mut self, revision: i64, now: Monotonic) {
         let interval = self.interval();
         if let AutoCompaction::Periodic(period) = self.mode {
             self.samples.push_back(revision);
@@ -97,11 +104,11 @@ impl Compactor {
         let target = if is_leader { self.target(revision, now) } else { None };
         match target {
             Some(revision) => {
-                self.state = CompactorState::Compacting { revision, since: now };
+                self.state = CompactorState::Compacting(Compaction { revision, since: now });
                 // The first compaction waits for the whole period, later ones for an hour at most.
-                self.timeout = self.timeout.min(HOUR);
+                self.pause_min = self.pause_min.min(HOUR);
             }
-            None => self.wait(revision, now),
+            None => self.sample_and_wait(revision, now),
         }
         target
     }
@@ -110,7 +117,7 @@ impl Compactor {
     fn target(&self, revision: i64, now: Monotonic) -> Option<i64> {
         let target = match self.mode {
             AutoCompaction::Off => return None,
-            AutoCompaction::Periodic(_) if now.since(self.last_at) < self.timeout => return None,
+            AutoCompaction::Periodic(_) if now.since(self.last_at) < self.pause_min => return None,
             AutoCompaction::Periodic(_) => *self.samples.front()?,
             AutoCompaction::Revisions(kept) if revision <= kept => return None,
             AutoCompaction::Revisions(kept) => revision.saturating_sub(kept),
@@ -118,17 +125,17 @@ impl Compactor {
         (target != self.last_revision).then_some(target)
     }
 
-    /// Ends the running compaction. Returns its revision and start time.
-    fn ended(&mut self, is_done: bool, newest: i64, now: Monotonic) -> (i64, Monotonic) {
-        let CompactorState::Compacting { revision, since } = self.state else {
+    /// Ends the running compaction, and returns it. `newest` is the store's revision.
+    fn ended(&mut self, result: Result<(), ApiError>, newest: i64, now: Monotonic) -> Compaction {
+        let CompactorState::Compacting(compaction) = self.state else {
             unreachable!("only a running compaction ends")
         };
-        if is_done {
-            self.last_revision = revision;
+        if result.is_ok() {
+            self.last_revision = compaction.revision;
             self.last_at = now;
         }
-        self.wait(newest, now);
-        (revision, since)
+        self.sample_and_wait(newest, now);
+        compaction
     }
 
     fn line(&self, level: Level, progress: &str, revision: i64) -> LogLine {
@@ -164,14 +171,14 @@ impl Compactor {
 
     /// Handles the result of an automatic compaction. `Compacted` counts as success.
     pub fn compacted(&mut self, result: Result<(), ApiError>, facts: &Facts, out: &mut Outputs) {
-        let is_done = matches!(result, Ok(()) | Err(ApiError::Compacted));
-        let (revision, since) = self.ended(is_done, facts.revision, facts.now);
+        let result = if result == Err(ApiError::Compacted) { Ok(()) } else { result };
+        let Compaction { revision, since } = self.ended(result, facts.revision, facts.now);
         let line = match result {
-            Err(error) if !is_done => self
+            Err(error) => self
                 .line(Level::Warn, "failed", revision)
                 .with("retry-interval", span(self.interval()))
                 .with("error", error.text()),
-            _ => self
+            Ok(()) => self
                 .line(Level::Info, "completed", revision)
                 .with("took", span(facts.now.since(since))),
         };
@@ -202,7 +209,7 @@ mod tests {
             let revision = second as i64 + 1;
             if let Some(target) = compactor.advance(is_leader(second), revision, at(second)) {
                 found.push((second, target));
-                compactor.ended(true, revision, at(second));
+                compactor.ended(Ok(()), revision, at(second));
             }
         }
         found
@@ -250,7 +257,7 @@ mod tests {
         }
         assert_eq!(compactor.advance(true, 100, at(100)), Some(1));
         assert_eq!(compactor.advance(true, 120, at(120)), None, "nothing is noted meanwhile");
-        compactor.ended(false, 125, at(125));
+        compactor.ended(Err(ApiError::Timeout), 125, at(125));
         assert_eq!(compactor.advance(true, 134, at(134)), None);
         assert_eq!(compactor.advance(true, 135, at(135)), Some(1));
     }

@@ -60,7 +60,7 @@ impl Exports {
     }
 
     /// Grows the client's window by `bytes`.
-    pub fn window(&mut self, stream: StreamId, bytes: u64, out: &mut Outputs) {
+    pub fn grow_window(&mut self, stream: StreamId, bytes: u64, out: &mut Outputs) {
         if let Some(pin) = self.pin_of(stream)
             && let Some(export) = self.0.get_mut(&pin)
         {
@@ -70,7 +70,7 @@ impl Exports {
     }
 
     /// Starts reading a pinned database, if the pin belongs to an export.
-    pub fn held(&mut self, pin: PinId, out: &mut Outputs) {
+    pub fn pinned(&mut self, pin: PinId, out: &mut Outputs) {
         if let Some(export) = self.0.get_mut(&pin) {
             assert!(!export.is_pinned, "a pin is reported once");
             export.is_pinned = true;
@@ -86,8 +86,8 @@ impl Exports {
         }
     }
 
-    /// Sends the next chunk, or ends the stream if reading it failed.
-    pub fn read(
+    /// Sends a chunk that was read. Ends the stream after the checksum, or if the read failed.
+    pub fn chunk_read(
         &mut self,
         pin: PinId,
         chunk: Result<SnapshotResponse, String>,

@@ -19,7 +19,7 @@ use crate::time::Monotonic;
 #[derive(Debug, Default)]
 pub struct Removal {
     /// When the next batch is due.
-    next: Monotonic,
+    next_at: Monotonic,
     /// The revision and the start of each unfinished compaction.
     begun: VecDeque<(i64, Monotonic)>,
     /// The store's count of removed versions when a compaction last finished.
@@ -43,7 +43,7 @@ impl Removal {
 
     /// When the next batch is due, if the store has old versions to remove.
     pub fn next_deadline(&self, store: &Store) -> Option<Monotonic> {
-        store.compacting().map(|_| self.next)
+        store.compacting().map(|_| self.next_at)
     }
 
     /// Removes a batch of old versions. After the last batch, answers the waiting clients.
@@ -57,11 +57,11 @@ impl Removal {
         let (spent, done) =
             store.compact_within(config.compaction_batch_limit as u64, SLICE_BUDGET);
         out.spend(spent);
-        self.next = now.after(config.compaction_sleep_interval);
+        self.next_at = now.after(config.compaction_sleep_interval);
         if done { self.answer_all(Ok(())) } else { Vec::new() }
     }
 
-    /// Logs the start of the store's newest compaction.
+    /// Records and logs the start of the store's newest compaction.
     pub fn begin(&mut self, store: &Store, now: Monotonic, out: &mut Outputs) {
         let revision = store.compact_revision();
         self.begun.push_back((revision, now));
@@ -86,8 +86,9 @@ impl Removal {
             let mut line = LogLine::info("finished scheduled compaction")
                 .with("compact-revision", revision)
                 .with("took", span(took));
-            let removed = store.counts.compacted;
-            let keys = removed - std::mem::replace(&mut self.removed, removed);
+            // If one batch finishes several compactions, the first is credited with all versions.
+            let keys = store.counts.compacted - self.removed;
+            self.removed = store.counts.compacted;
             if facts.compat >= CompatVersion::V3_7 {
                 line = line.with("number-of-keys-compacted", keys);
             }

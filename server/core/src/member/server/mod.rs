@@ -265,10 +265,11 @@ impl Server {
             Input::SnapshotDone(mark) => self.snapshot_saved(&mark, now, out),
             Input::SnapshotPinned { pin, mark } => {
                 self.snapshot_pinned(pin, &mark, out);
-                self.maintenance.exports.held(pin, out);
+                self.maintenance.exports.pinned(pin, out);
             }
             Input::SnapshotRead { pin, chunk } => {
-                let actions = self.maintenance.exports.read(pin, *chunk, self.config.compat, out);
+                let actions =
+                    self.maintenance.exports.chunk_read(pin, *chunk, self.config.compat, out);
                 self.perform_all(actions, now, out);
             }
             Input::SnapshotArrived { from, message, state } => {

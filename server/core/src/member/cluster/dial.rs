@@ -53,7 +53,7 @@ pub fn check_dial(local: Local<'_>, header: &PeerHeader) -> Result<(), DialRefus
 /// Each side must meet the other's minimum version. An unparsable version is incompatible.
 fn is_compatible(local: CompatVersion, header: &PeerHeader) -> bool {
     let (Some(server), Some(minimum)) =
-        (version(&header.version), version(&header.min_cluster_version))
+        (parse_version(&header.version), parse_version(&header.min_cluster_version))
     else {
         return false;
     };
@@ -61,13 +61,13 @@ fn is_compatible(local: CompatVersion, header: &PeerHeader) -> bool {
 }
 
 /// Parses the major and minor version in a header. Members before 2.1 send none, and count as 2.0.
-fn version(text: &str) -> Option<Version> {
+fn parse_version(text: &str) -> Option<Version> {
     let text = if text.is_empty() { "2.0.0" } else { text };
     Version::parse(text).ok().map(|version| version.major_minor())
 }
 
 /// The line that the refusing side logs, if any.
-pub fn refusal_line(
+pub fn refusing_side_line(
     local: Local<'_>,
     header: &PeerHeader,
     refusal: DialRefusal,
@@ -91,7 +91,7 @@ pub fn refusal_line(
     Some(match refusal {
         DialRefusal::IncompatibleVersion => {
             let is_low =
-                version(&header.version).is_none_or(|remote| remote < Version::MIN_CLUSTER);
+                parse_version(&header.version).is_none_or(|remote| remote < Version::MIN_CLUSTER);
             let from = header.from;
             let remote = &header.version;
             let who = if is_low { "remote" } else { "local" };
@@ -118,7 +118,11 @@ pub fn refusal_line(
 }
 
 /// The line that the dialing side logs, if any.
-pub fn refused_line(identity: Identity, peer: MemberId, refusal: DialRefusal) -> Option<LogLine> {
+pub fn dialing_side_line(
+    identity: Identity,
+    peer: MemberId,
+    refusal: DialRefusal,
+) -> Option<LogLine> {
     let local = identity.member;
     match refusal {
         DialRefusal::IncompatibleVersion => Some(
@@ -229,17 +233,17 @@ mod tests {
         let mut header = header();
         header.cluster = ClusterId(0xc2);
         let refusal = check_dial(local(), &header).unwrap_err();
-        let dialed = refusal_line(local(), &header, refusal).unwrap();
+        let dialed = refusing_side_line(local(), &header, refusal).unwrap();
         assert_eq!(dialed.message, "request cluster ID mismatch");
         assert_eq!(dialed.fields.last(), Some(&("remote-peer-cluster-id", "c2".to_owned())));
-        let dialer = refused_line(OWN, MemberId(0xb), refusal).unwrap();
+        let dialer = dialing_side_line(OWN, MemberId(0xb), refusal).unwrap();
         assert_eq!(
             dialer.message,
             "request sent was ignored by remote peer due to cluster ID mismatch"
         );
-        assert_eq!(refused_line(OWN, MemberId(0xb), DialRefusal::Removed), None);
+        assert_eq!(dialing_side_line(OWN, MemberId(0xb), DialRefusal::Removed), None);
         header.version = "2.3.0".to_owned();
-        let line = refusal_line(local(), &header, DialRefusal::IncompatibleVersion).unwrap();
+        let line = refusing_side_line(local(), &header, DialRefusal::IncompatibleVersion).unwrap();
         assert_eq!(
             line.fields.last().unwrap().1,
             "remote version is too low: remote[b]=2.3.0, local=3.6.18"

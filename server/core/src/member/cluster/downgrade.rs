@@ -33,6 +33,33 @@ struct Reported {
     cluster: String,
 }
 
+impl Reported {
+    /// Checks that a member has reached the target version. The error is the line to log.
+    fn check(
+        &self,
+        member: MemberId,
+        target: &Version,
+        compat: CompatVersion,
+    ) -> Result<(), LogLine> {
+        // etcd 3.5 only requires that all members report the lowered cluster version.
+        let version = match compat {
+            CompatVersion::V3_5 => Version::parse(&self.cluster),
+            _ => Version::parse(&self.server).map(|version| version.major_minor()),
+        };
+        match version {
+            Ok(version) if version == *target => Ok(()),
+            Ok(version) => Err(LogLine::warn("remotes server has mismatching etcd version")
+                .with("remote-member-id", member)
+                .with("current-server-version", version)
+                .with("target-version", target)),
+            Err(error) => Err(LogLine::warn("failed to parse server version of the remote member")
+                .with("remote-member-id", member)
+                .with("remote-member-version", &self.server)
+                .with("error", error)),
+        }
+    }
+}
+
 /// The leader's check for a completed downgrade. One poll runs at a time.
 #[derive(Debug, Default)]
 pub struct DowngradeMonitor {
@@ -44,7 +71,8 @@ pub struct DowngradeMonitor {
 }
 
 impl DowngradeMonitor {
-    /// Polls all members for their versions during a downgrade.
+    /// Polls all members for their versions once per `period` of a downgrade; zero disables this.
+    /// The monitor asks for no deadline, because the server runs all timers at each raft tick.
     pub fn timer(
         &mut self,
         period: Duration,
@@ -66,11 +94,11 @@ impl DowngradeMonitor {
             server: facts.compat.server_version().to_owned(),
             cluster: membership.cluster_version().map_or_else(String::new, Version::to_string),
         };
-        let (asked, unreachable) = ask_versions(facts, membership, calls, out);
-        self.calls = asked;
+        let asked = ask_versions(facts, membership, calls, out);
+        self.calls = asked.calls;
         self.reported.clear();
         self.reported.insert(facts.id(), Some(own));
-        for peer in unreachable {
+        for peer in asked.without_url {
             self.reported.insert(peer, None);
         }
         self.conclude(facts, membership, out)
@@ -111,31 +139,10 @@ impl DowngradeMonitor {
         let target = &membership.downgrade().target;
         // The target is empty if the downgrade was canceled during the poll.
         let Ok(target_version) = Version::parse(target) else { return None };
-        // etcd 3.5 only requires that all members report the lowered cluster version.
-        let uses_cluster_version = facts.compat == CompatVersion::V3_5;
         for (member, reported) in reported {
             // A member that did not answer may still run the newer version.
-            let Reported { server, cluster } = reported?;
-            let text = if uses_cluster_version { &cluster } else { &server };
-            let version = match Version::parse(text) {
-                Ok(version) if uses_cluster_version => version,
-                Ok(version) => version.major_minor(),
-                Err(error) => {
-                    let text = "failed to parse server version of the remote member";
-                    out.log(
-                        LogLine::warn(text)
-                            .with("remote-member-id", member)
-                            .with("remote-member-version", server)
-                            .with("error", error),
-                    );
-                    return None;
-                }
-            };
-            if version != target_version {
-                let line = LogLine::warn("remotes server has mismatching etcd version")
-                    .with("remote-member-id", member)
-                    .with("current-server-version", version)
-                    .with("target-version", target_version);
+            let reported = reported?;
+            if let Err(line) = reported.check(member, &target_version, facts.compat) {
                 out.log(line);
                 return None;
             }
@@ -152,10 +159,12 @@ pub fn request(
     out: &mut Outputs,
 ) -> Result<Action, ApiError> {
     let pending = match DowngradeAction::try_from(request.action) {
-        Ok(DowngradeAction::Validate) => PendingDowngrade::Validate(id, target(&request.version)?),
-        Ok(DowngradeAction::Enable) => match target(&request.version) {
+        Ok(DowngradeAction::Validate) => {
+            PendingDowngrade::Validate(id, parse_target(&request.version)?)
+        }
+        Ok(DowngradeAction::Enable) => match parse_target(&request.version) {
             Ok(version) => PendingDowngrade::Enable(id, version),
-            Err(error) => return Err(rejected(error, out)),
+            Err(error) => return Err(log_rejection(error, out)),
         },
         Ok(DowngradeAction::Cancel) => PendingDowngrade::Cancel(Some(id)),
         Err(_) => return Err(ApiError::UnknownMethod),
@@ -170,7 +179,7 @@ pub fn confirmed(
     membership: &Membership,
     out: &mut Outputs,
 ) -> Option<Action> {
-    let set = match &pending {
+    let downgrade = match &pending {
         PendingDowngrade::Validate(id, version) => {
             let result = may_downgrade(version, membership).map(|()| response(facts, membership));
             return Some(Action::Reply(*id, result));
@@ -180,10 +189,11 @@ pub fn confirmed(
         PendingDowngrade::Cancel(_) if membership.downgrade().enabled => Ok(Downgrade::default()),
         PendingDowngrade::Cancel(_) => Err(ApiError::NoInflightDowngrade),
     };
-    match set {
-        Ok(set) => {
-            Some(Action::Submit(Command::Downgrade(set), Some(ProposalWaiter::Downgrade(pending))))
-        }
+    match downgrade {
+        Ok(downgrade) => Some(Action::Submit(
+            Command::Downgrade(downgrade),
+            Some(ProposalWaiter::Downgrade(pending)),
+        )),
         Err(error) => failed(&pending, error, facts, membership, out),
     }
 }
@@ -199,7 +209,7 @@ pub fn failed(
     let is_lenient = facts.compat >= CompatVersion::V3_6;
     match *pending {
         PendingDowngrade::Validate(id, _) => Some(Action::Reply(id, Err(error))),
-        PendingDowngrade::Enable(id, _) => Some(Action::Reply(id, Err(rejected(error, out)))),
+        PendingDowngrade::Enable(id, _) => Some(Action::Reply(id, Err(log_rejection(error, out)))),
         PendingDowngrade::Cancel(Some(id)) if !is_lenient => Some(Action::Reply(id, Err(error))),
         PendingDowngrade::Cancel(_) => {
             out.log(LogLine::warn("failed to cancel downgrade").with("error", error.text()));
@@ -244,14 +254,15 @@ fn may_downgrade(target: &Version, membership: &Membership) -> Result<(), ApiErr
 }
 
 /// Parses `X.Y` or `X.Y.Z`, ignoring the patch version.
-fn target(text: &str) -> Result<Version, ApiError> {
+fn parse_target(text: &str) -> Result<Version, ApiError> {
     Version::parse(text)
         .or_else(|_| Version::parse(&format!("{text}.0")))
         .map(|version| version.major_minor())
         .map_err(|_| ApiError::WrongDowngradeFormat)
 }
 
-fn rejected(error: ApiError, out: &mut Outputs) -> ApiError {
+/// Logs why a downgrade is not enabled, and returns that error.
+fn log_rejection(error: ApiError, out: &mut Outputs) -> ApiError {
     out.log(LogLine::warn("reject downgrade request").with("error", error.text()));
     error
 }

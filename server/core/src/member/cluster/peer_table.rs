@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use litemap::LiteMap;
 
-use super::dial::{Local, check_dial, refusal_line};
+use super::dial::{Local, check_dial, refusing_side_line};
 use crate::id::{CallId, MemberId};
 use crate::member::io::{DialRefusal, Output, Outputs, PeerChange, PeerHeader};
 use crate::member::part::Facts;
@@ -130,16 +130,17 @@ impl PeerTable {
         };
         let result = check_dial(local, header);
         if let Err(refusal) = result
-            && let Some(line) = refusal_line(local, header, refusal)
+            && let Some(line) = refusing_side_line(local, header, refusal)
         {
             out.log(line);
         }
-        // Register an unknown sender so that it can be answered. Otherwise a member that lacks the
-        // entries which add its peers could never receive them.
+        // An unknown sender with a compatible version and the same cluster is registered, so that
+        // it can be answered. Otherwise a member that lacks the entries which add its peers could
+        // never receive them.
         let is_unknown = !self.known.contains(&header.from) && header.from != facts.id();
-        let is_reached = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
+        let is_compatible = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
         let is_removed = membership.is_removed(header.from);
-        if is_unknown && is_reached && !is_removed && !header.peer_urls.is_empty() {
+        if is_unknown && is_compatible && !is_removed && !header.peer_urls.is_empty() {
             let id = header.from;
             let urls = header.peer_urls.clone();
             out.push(Output::Peers(PeerChange::Remote { id, urls }));

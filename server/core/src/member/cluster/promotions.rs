@@ -50,7 +50,7 @@ impl Promotions {
 
     /// Fails all promotions when the member stops.
     pub fn fail_all(&mut self, error: ApiError) -> Vec<Action> {
-        std::mem::take(&mut self.0).into_keys().map(|id| refuse(id, error)).collect()
+        std::mem::take(&mut self.0).into_keys().map(|promoter| refuse(promoter, error)).collect()
     }
 
     pub fn next_deadline(&self) -> Option<Monotonic> {
@@ -61,16 +61,16 @@ impl Promotions {
     /// no action and keeps the request. The caller must then `attempt` it.
     pub fn begin(
         &mut self,
-        id: Promoter,
+        promoter: Promoter,
         learner: MemberId,
         token: Option<Bytes>,
         facts: &Facts,
     ) -> Option<Action> {
         if facts.is_leader {
-            return Some(Action::Promote(id, learner));
+            return Some(Action::Promote(promoter, learner));
         }
         let until = facts.now.after(facts.request_timeout);
-        self.0.insert(id, Promotion { learner, token, call: None, retry_at: None, until });
+        self.0.insert(promoter, Promotion { learner, token, call: None, retry_at: None, until });
         None
     }
 
@@ -79,43 +79,47 @@ impl Promotions {
         self.0
             .iter()
             .filter(|(_, promotion)| promotion.deadline() <= now)
-            .map(|(id, _)| *id)
+            .map(|(promoter, _)| *promoter)
             .collect()
     }
 
     /// Asks the leader for a promotion, unless it has timed out.
     pub fn attempt(
         &mut self,
-        id: Promoter,
+        promoter: Promoter,
         facts: &Facts,
         membership: &Membership,
         calls: &mut Calls,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let mut promotion = self.0.remove(&id).expect("only a pending promotion is attempted");
+        let mut promotion =
+            self.0.remove(&promoter).expect("only a pending promotion is attempted");
         if facts.now >= promotion.until {
             // Clients assume that "no leader" means no effect, so that error is returned only if no
             // leader was ever asked.
             let error =
                 if promotion.call.is_some() { ApiError::Timeout } else { ApiError::NoLeader };
-            return Some(refuse(id, error));
+            return Some(refuse(promoter, error));
         }
         let is_in_flight = promotion.call.is_some() && promotion.retry_at.is_none();
         assert!(!is_in_flight, "a promotion makes one call at a time");
         // Raft ignores a change of members until a new leader has applied an entry of its term.
         if facts.is_leader && facts.applied_term == facts.term {
-            return Some(Action::Promote(id, promotion.learner));
+            return Some(Action::Promote(promoter, promotion.learner));
         }
-        let leader = facts.leader.filter(|leader| *leader != facts.id());
         let question = PeerCall::Promote(promotion.learner, promotion.token.clone());
-        let call = leader.and_then(|id| calls.call_member(membership.get(id)?, question, out));
+        let leader = facts.leader.filter(|leader| *leader != facts.id());
+        let call = match leader.and_then(|leader| membership.get(leader)) {
+            Some(leader) => calls.call_member(leader, question, out),
+            None => None,
+        };
         if call.is_some() {
             promotion.call = call;
             promotion.retry_at = None;
         } else {
             promotion.retry_at = Some(facts.now.after(RETRY_PAUSE));
         }
-        self.0.insert(id, promotion);
+        self.0.insert(promoter, promotion);
         None
     }
 
@@ -126,7 +130,7 @@ impl Promotions {
         result: &PeerResult,
         facts: &Facts,
     ) -> Option<Action> {
-        let (&id, promotion) =
+        let (&promoter, promotion) =
             self.0.iter_mut().find(|(_, promotion)| promotion.call == Some(call))?;
         let answer = match result {
             Ok(PeerAnswer::Promoted(members)) => Ok(members.clone()),
@@ -149,10 +153,10 @@ impl Promotions {
                 return None;
             }
         };
-        self.0.remove(&id);
+        self.0.remove(&promoter);
         Some(match answer {
-            Ok(members) => promoted(id, members, facts),
-            Err(error) => refuse(id, error),
+            Ok(members) => promoted(promoter, members, facts),
+            Err(error) => refuse(promoter, error),
         })
     }
 }

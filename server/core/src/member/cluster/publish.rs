@@ -4,15 +4,13 @@
 
 use std::time::Duration;
 
-use prost::Message as _;
-
 use crate::api::ApiError;
 use crate::config::{CompatVersion, Config};
 use crate::member::io::{Output, Outputs};
 use crate::member::part::waiters::ProposalWaiter;
 use crate::member::part::{Action, Facts};
 use crate::membership::Membership;
-use crate::proto::{etcdserverpb as pb, v2pb};
+use crate::proto::etcdserverpb as pb;
 use crate::report::LogLine;
 use crate::state::Command;
 use crate::time::Monotonic;
@@ -88,33 +86,10 @@ impl Publish {
         self.retry_at = Some(facts.now.after(pause));
     }
 
-    /// Proposes the attributes again if a retry is due.
+    /// Proposes the attributes again if a retry is due. A retry has no deadline of its own, so it
+    /// may wait for the next raft tick.
     pub fn timer(&mut self, facts: &Facts, config: &Config) -> Option<Action> {
-        let is_due = self.retry_at.take_if(|at| *at <= facts.now).is_some();
-        is_due.then(|| self.propose(facts, config))
+        self.retry_at.take_if(|at| *at <= facts.now)?;
+        Some(self.propose(facts, config))
     }
-}
-
-/// Encodes a v2 store PUT, with every field that etcd sets.
-pub fn v2_put(id: u64, path: String, value: String) -> Vec<u8> {
-    v2pb::Request {
-        id: Some(id),
-        method: Some("PUT".to_owned()),
-        path: Some(path),
-        val: Some(value),
-        dir: Some(false),
-        prev_value: Some(String::new()),
-        prev_index: Some(0),
-        prev_exist: None,
-        expiration: Some(0),
-        wait: Some(false),
-        since: Some(0),
-        recursive: Some(false),
-        sorted: Some(false),
-        quorum: Some(false),
-        time: Some(0),
-        stream: Some(false),
-        refresh: None,
-    }
-    .encode_to_vec()
 }

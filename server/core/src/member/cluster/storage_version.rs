@@ -102,18 +102,19 @@ impl StorageVersion {
             rows.push(change);
             out.log(LogLine::info("updated storage version").with("new-storage-version", step));
         }
+        // etcd 3.5 records no version, so the migration to it has deleted the row.
         self.stored = (target > schema::UNWRITTEN_VERSION).then_some(target);
         assert!(self.target(term, facts, membership).is_none(), "a migration reaches its target");
         let downgrade = membership.downgrade();
         if downgrade.enabled {
-            ready_to_downgrade(&downgrade.target, facts.compat, out);
+            log_ready_to_downgrade(&downgrade.target, facts.compat, out);
         }
         rows
     }
 }
 
 /// Logs that this member can be restarted with the target version.
-pub fn ready_to_downgrade(target: &str, compat: CompatVersion, out: &mut Outputs) {
+pub fn log_ready_to_downgrade(target: &str, compat: CompatVersion, out: &mut Outputs) {
     let line = LogLine::info("The server is ready to downgrade")
         .with("target-version", target)
         .with("server-version", compat.server_version());

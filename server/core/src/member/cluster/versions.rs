@@ -26,8 +26,8 @@ pub struct VersionMonitor {
     is_due: bool,
     /// The unanswered calls of the current poll.
     calls: LiteMap<CallId, MemberId>,
-    /// The versions reported in this poll; `None` once any member has failed to respond.
-    answers: Option<Vec<Version>>,
+    /// The lowest version reported in this poll; `None` once any member has failed to respond.
+    lowest: Option<Version>,
 }
 
 impl VersionMonitor {
@@ -61,9 +61,9 @@ impl VersionMonitor {
         }
         self.is_due = false;
         self.next_at = Some(facts.now.after(INTERVAL));
-        let (calls, unreachable) = ask_versions(facts, membership, calls, out);
-        self.calls = calls;
-        self.answers = unreachable.is_empty().then(|| vec![server_version(facts.compat)]);
+        let asked = ask_versions(facts, membership, calls, out);
+        self.calls = asked.calls;
+        self.lowest = asked.without_url.is_empty().then(|| server_version(facts.compat));
         self.decide(facts, membership)
     }
 
@@ -80,10 +80,7 @@ impl VersionMonitor {
             Ok(PeerAnswer::Version { server, .. }) => Version::parse(server).ok(),
             _ => None,
         };
-        match (version, &mut self.answers) {
-            (Some(version), Some(answers)) => answers.push(version),
-            _ => self.answers = None,
-        }
+        self.lowest = self.lowest.take().zip(version).map(|(lowest, version)| lowest.min(version));
         self.decide(facts, membership)
     }
 
@@ -92,7 +89,7 @@ impl VersionMonitor {
         if !self.calls.is_empty() || !facts.is_leader {
             return None;
         }
-        let lowest = self.answers.take().and_then(|answers| answers.into_iter().min());
+        let lowest = self.lowest.take();
         let value = next_cluster_version(lowest, facts.compat, membership)?.to_string();
         // No waiter is needed: if the proposal is lost, the next poll repeats it.
         if facts.compat == CompatVersion::V3_5 {
@@ -129,23 +126,31 @@ fn next_cluster_version(
     }
 }
 
-/// Requests all peers' versions. Returns the peer of each call, and the peers without a URL.
+/// The requests of a poll.
+#[derive(Default)]
+pub(super) struct Asked {
+    /// The peer of each call.
+    pub calls: LiteMap<CallId, MemberId>,
+    /// The peers that could not be asked.
+    pub without_url: Vec<MemberId>,
+}
+
+/// Requests all peers' versions.
 pub(super) fn ask_versions(
     facts: &Facts,
     membership: &Membership,
     calls: &mut Calls,
     out: &mut Outputs,
-) -> (LiteMap<CallId, MemberId>, Vec<MemberId>) {
+) -> Asked {
     assert!(facts.is_leader, "only the leader polls versions");
-    let mut asked = LiteMap::new();
-    let mut unreachable = Vec::new();
+    let mut asked = Asked::default();
     for peer in membership.members().filter(|member| member.id != facts.id()) {
         match calls.call_member(peer, PeerCall::Version, out) {
             Some(call) => {
-                asked.insert(call, peer.id);
+                asked.calls.insert(call, peer.id);
             }
-            None => unreachable.push(peer.id),
+            None => asked.without_url.push(peer.id),
         }
     }
-    (asked, unreachable)
+    asked
 }

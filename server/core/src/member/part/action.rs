@@ -1,12 +1,14 @@
 //! What a part can ask the server to do.
 
+use prost::Message as _;
+
 use super::waiters::{Promoter, ProposalWaiter, ReadWaiter, WorkWaiter};
 use crate::api::{ApiError, CallError, Response};
 use crate::id::{MemberId, RequestId, StreamId};
 use crate::member::io::{Credentials, Output};
 use crate::member::work::Job;
 use crate::membership::MemberChange;
-use crate::proto::etcdserverpb as pb;
+use crate::proto::{etcdserverpb as pb, v2pb};
 use crate::state::Command;
 use crate::storage::database::{DatabaseTask, DatabaseTaskId};
 use pb::alarm_request::AlarmAction;
@@ -50,4 +52,28 @@ impl Action {
         let request = pb::AlarmRequest { action, member_id: member.0, alarm: alarm as i32 };
         Action::Submit(Command::Alarm(request), Some(waiter))
     }
+}
+
+/// Encodes the entry of an `Action::SubmitV2`: a v2 store PUT, with every field that etcd sets.
+pub fn v2_put(id: u64, path: String, value: String) -> Vec<u8> {
+    v2pb::Request {
+        id: Some(id),
+        method: Some("PUT".to_owned()),
+        path: Some(path),
+        val: Some(value),
+        dir: Some(false),
+        prev_value: Some(String::new()),
+        prev_index: Some(0),
+        prev_exist: None,
+        expiration: Some(0),
+        wait: Some(false),
+        since: Some(0),
+        recursive: Some(false),
+        sorted: Some(false),
+        quorum: Some(false),
+        time: Some(0),
+        stream: Some(false),
+        refresh: None,
+    }
+    .encode_to_vec()
 }

@@ -12,6 +12,6 @@ pub(super) mod calls;
 pub(super) mod facts;
 pub(super) mod waiters;
 
-pub(super) use action::Action;
+pub(super) use action::{Action, v2_put};
 pub(super) use calls::Calls;
 pub(super) use facts::Facts;

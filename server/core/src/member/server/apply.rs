@@ -20,7 +20,7 @@ use crate::exit;
 use crate::member::clients::pending_requests::WaitReason;
 use crate::member::clients::quota;
 use crate::member::cluster::reconfigure::{change_response, configuration_line};
-use crate::member::cluster::storage_version::ready_to_downgrade;
+use crate::member::cluster::storage_version::log_ready_to_downgrade;
 use crate::member::cluster::{downgrade, promotions};
 use crate::member::io::{Note, Output, Outputs};
 use crate::member::part::facts::completed;
@@ -297,7 +297,7 @@ impl Server {
                 self.cluster.storage.schedule_check();
             }
             Consequence::Downgrading(target) if self.config.compat == CompatVersion::V3_5 => {
-                ready_to_downgrade(&target, self.config.compat, out);
+                log_ready_to_downgrade(&target, self.config.compat, out);
             }
             // Later versions are ready once their database is in the older format.
             Consequence::Downgrading(_) => {}

@@ -8,7 +8,7 @@ use crate::api::ApiError;
 use crate::config::quote;
 use crate::exit;
 use crate::id::{CallId, MemberId};
-use crate::member::cluster::dial::refused_line;
+use crate::member::cluster::dial::dialing_side_line;
 use crate::member::io::{Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall};
 use crate::member::leases::tasks::{LeaseRequest, Requester};
 use crate::member::part::calls::{peer_refusal, status};
@@ -26,7 +26,7 @@ impl Server {
     /// Handles a peer's refusal of a raft stream. This member stops if the reason is its removal.
     pub(super) fn dial_refused(&mut self, peer: MemberId, refusal: DialRefusal, out: &mut Outputs) {
         self.cluster.peers.mark_inactive(peer, out);
-        out.extend_lines(refused_line(self.identity, peer, refusal));
+        out.extend_lines(dialing_side_line(self.identity, peer, refusal));
         if refusal == DialRefusal::Removed && !self.shutdown.is_removed() {
             self.log_removed(out);
             self.stop_removed(out);

@@ -128,6 +128,7 @@ impl Callers<'_> {
                 if is_outdated { Err(ApiError::AuthRevisionOld) } else { Ok(()) }
             }
             ReadWaiter::ElectionLeader(_, credentials, name) => self.may_observe(credentials, name),
+            // The other waiters carry no credentials. Their own parts check them, if needed.
             _ => Ok(()),
         }
     }
@@ -178,7 +179,7 @@ impl Callers<'_> {
 }
 
 /// Formats a watch's authorization error as Go prints a gRPC status (contract-api.md, section 3.9).
-pub fn as_status(error: ApiError) -> String {
+pub fn watch_refusal(error: ApiError) -> String {
     let (code, error) = match error {
         ApiError::UserEmpty | ApiError::AuthRevisionOld => ("InvalidArgument", error),
         ApiError::InvalidAuthToken => ("Unauthenticated", error),

@@ -83,7 +83,7 @@ impl Logins {
     }
 
     /// The response to a login, with a signed token if signing is configured.
-    fn answer(&self, answer: Answer, caller: &Caller, now: Now) -> Answer {
+    fn with_signed_token(&self, answer: Answer, caller: &Caller, now: Now) -> Answer {
         let mut answer = answer?;
         if let Some(signed) = &self.signed
             && let Some(Response::Auth(AuthResponse::Authenticate(response))) = &mut answer
@@ -97,14 +97,15 @@ impl Logins {
     fn random_token(&mut self) -> String {
         const LENGTH: usize = 16;
         const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-        // Take six random bits, and reject values beyond the 52 letters to avoid modulo bias.
-        let mut letter = || loop {
+        let mut token = String::with_capacity(LENGTH);
+        while token.len() < LENGTH {
+            // Take six random bits, and reject values beyond the 52 letters to avoid modulo bias.
             let drawn = (self.entropy.next_u32() >> (u32::BITS - 6)) as usize;
-            if let Some(letter) = LETTERS.get(drawn) {
-                return char::from(*letter);
+            if let Some(&letter) = LETTERS.get(drawn) {
+                token.push(char::from(letter));
             }
-        };
-        (0..LENGTH).map(|_| letter()).collect()
+        }
+        token
     }
 
     /// Forgets all simple tokens.
@@ -112,7 +113,8 @@ impl Logins {
         self.tokens.forget_all();
     }
 
-    /// If the password matched, proposes the token so that all members learn it.
+    /// If the password matched, proposes the token so that all members learn it. A check that
+    /// could not run counts as a wrong password.
     pub fn password_checked(
         &mut self,
         login: Box<Login>,
@@ -148,11 +150,11 @@ impl Logins {
             return log_in(login, auth, out);
         }
         let caller = Caller { user: login.request.name.clone(), revision };
-        let answer = self.answer(answer, &caller, now);
+        let answer = self.with_signed_token(answer, &caller, now);
         Action::Reply(login.client, completed(answer, header))
     }
 
-    /// Handles a request of the auth service.
+    /// Proposes a request of the auth service. If it sets a password, a worker hashes that first.
     pub fn request(
         &mut self,
         id: RequestId,
@@ -171,9 +173,9 @@ impl Logins {
             AuthRequest::UserAdd(add) => {
                 // An unused password must not enter the log.
                 let add = pb::AuthUserAddRequest { password: String::new(), ..add.clone() };
-                return write(id, Box::new(AuthRequest::UserAdd(add)), credentials);
+                return propose(id, Box::new(AuthRequest::UserAdd(add)), credentials);
             }
-            _ => return write(id, request, credentials),
+            _ => return propose(id, request, credentials),
         };
         let mut salt = [0; 16];
         self.entropy.fill_bytes(&mut salt);
@@ -183,7 +185,7 @@ impl Logins {
 }
 
 /// Replaces a request's password with its hash, for the log.
-fn with_password(request: AuthRequest, hash: &str) -> AuthRequest {
+fn with_hashed_password(request: AuthRequest, hash: &str) -> AuthRequest {
     let password = String::new();
     let hashed_password = BASE64.encode(hash);
     match request {
@@ -231,7 +233,7 @@ pub fn password_hashed(
 ) -> Action {
     match result {
         Ok(WorkResult::Password(hash)) => {
-            write(id, Box::new(with_password(request, &hash)), credentials)
+            propose(id, Box::new(with_hashed_password(request, &hash)), credentials)
         }
         Ok(_) => unreachable!("hashing a password gives a hash"),
         Err(error) => Action::Reply(id, Err(error)),
@@ -239,7 +241,7 @@ pub fn password_hashed(
 }
 
 /// Proposes an auth request, which must no longer contain a plain password.
-fn write(id: RequestId, request: Box<AuthRequest>, credentials: Credentials) -> Action {
+fn propose(id: RequestId, request: Box<AuthRequest>, credentials: Credentials) -> Action {
     let password = match &*request {
         AuthRequest::UserAdd(add) => add.password.as_str(),
         AuthRequest::UserChangePassword(change) => change.password.as_str(),

@@ -29,11 +29,17 @@ pub struct TokenWaiters {
 
 #[derive(Debug)]
 struct Arrival {
+    wait: Wait,
+    input: Input,
+}
+
+/// What an input waits for.
+#[derive(Clone, Copy, Debug)]
+struct Wait {
     /// The index at which the token was issued.
     index: u64,
     /// When the input is processed even if its token is still unknown.
     until: Monotonic,
-    input: Input,
 }
 
 /// The decision on an input that has just arrived.
@@ -58,7 +64,7 @@ impl TokenWaiters {
     }
 
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.waiting.iter().map(|arrival| arrival.until).min()
+        self.waiting.iter().map(|arrival| arrival.wait.until).min()
     }
 
     /// The stream's `StreamOpen` input, if it is waiting.
@@ -67,13 +73,8 @@ impl TokenWaiters {
         self.waiting.iter().find(|arrival| opens(&arrival.input))
     }
 
-    /// The index that an input must wait for, and its deadline.
-    fn awaited_index(
-        &self,
-        input: &Input,
-        applied: u64,
-        now: Monotonic,
-    ) -> Option<(u64, Monotonic)> {
+    /// What an input must wait for, if anything. A stream's inputs wait with its `StreamOpen`.
+    fn wait_of(&self, input: &Input, applied: u64, now: Monotonic) -> Option<Wait> {
         let token = match input {
             Input::Request { options, .. } | Input::StreamOpen { options, .. } => {
                 let Credentials::Token(token) = &options.credentials else { return None };
@@ -83,21 +84,21 @@ impl TokenWaiters {
             Input::StreamMessage { id, .. }
             | Input::StreamWindow { id, .. }
             | Input::StreamClose(id) => {
-                return self.opening(*id).map(|opening| (opening.index, opening.until));
+                return self.opening(*id).map(|opening| opening.wait);
             }
             _ => return None,
         };
         let index = Tokens::index(token)?;
-        if index > applied { Some((index, now.after(self.timeout))) } else { None }
+        if index > applied { Some(Wait { index, until: now.after(self.timeout) }) } else { None }
     }
 
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Queues an input if its token was issued after the `applied` index.
+    /// Queues an input if its token was issued after the `applied` index, unless too many wait.
     pub fn arrive(&mut self, input: Input, applied: u64, now: Monotonic) -> Admission {
-        let Some((index, until)) = self.awaited_index(&input, applied, now) else {
+        let Some(wait) = self.wait_of(&input, applied, now) else {
             return Admission::Now(input);
         };
         assert!(self.waiting.len() <= WAITING_MAX + MESSAGES_MAX, "the queue is bounded");
@@ -111,9 +112,10 @@ impl TokenWaiters {
             return Admission::Now(input);
         }
         let client = if let Input::Request { id, .. } = input { Some(id) } else { None };
-        self.waiting.push_back(Arrival { index, until, input });
+        self.waiting.push_back(Arrival { wait, input });
         if self.waiting.len() > WAITING_MAX + MESSAGES_MAX {
-            return Admission::Overflow(self.take_due(u64::MAX, now));
+            let all = self.waiting.drain(..).map(|arrival| arrival.input);
+            return Admission::Overflow(all.collect());
         }
         Admission::Later(client)
     }
@@ -124,7 +126,7 @@ impl TokenWaiters {
         if self.waiting.is_empty() {
             return Vec::new();
         }
-        let is_due = |arrival: &Arrival| arrival.index <= applied || arrival.until <= now;
+        let is_due = |arrival: &Arrival| arrival.wait.index <= applied || arrival.wait.until <= now;
         let (due, waiting) = std::mem::take(&mut self.waiting).into_iter().partition(is_due);
         self.waiting = waiting;
         due.into_iter().map(|arrival| arrival.input).collect()

@@ -6,6 +6,7 @@ use crate::lease::LeaseId;
 use crate::proto::etcdserverpb as pb;
 use crate::state::Command;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request as Op;
 
 /// The key range of all contenders for `name`: the prefix `name/`. The byte `0` follows `/`.
@@ -18,26 +19,30 @@ pub fn is_key_of(name: &[u8], key: &[u8]) -> bool {
     key.strip_prefix(name).is_some_and(|rest| rest.starts_with(b"/"))
 }
 
-/// A request for the oldest key under `name`, or the newest created before a revision.
-pub fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
+/// A request for the oldest key under `name`, whose owner holds the lock or leads the election.
+pub fn oldest_of(name: &[u8]) -> pb::RangeRequest {
     let (key, range_end) = keys_of(name);
-    let order = match before {
-        None => pb::range_request::SortOrder::Ascend,
-        Some(_) => pb::range_request::SortOrder::Descend,
-    };
     pb::RangeRequest {
         key,
         range_end,
         limit: 1,
-        sort_order: order as i32,
-        sort_target: pb::range_request::SortTarget::Create as i32,
-        max_create_revision: before.map_or(0, |revision| revision - 1),
+        sort_order: SortOrder::Ascend as i32,
+        sort_target: SortTarget::Create as i32,
         ..pb::RangeRequest::default()
     }
 }
 
+/// A request for the newest key under `name` that was created before the revision `created`.
+pub fn predecessor_of(name: &[u8], created: i64) -> pb::RangeRequest {
+    pb::RangeRequest {
+        sort_order: SortOrder::Descend as i32,
+        max_create_revision: created - 1,
+        ..oldest_of(name)
+    }
+}
+
 /// Compares a key's create revision with `revision`; 0 means that the key does not exist.
-pub fn is_created_at(key: Bytes, revision: i64) -> pb::Compare {
+pub fn compare_created(key: Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal as i32,
         target: CompareTarget::Create as i32,
@@ -56,7 +61,7 @@ pub fn ops(all: impl IntoIterator<Item = Op>) -> Vec<pb::RequestOp> {
 pub fn leave(key: Bytes, created: i64) -> Command {
     let delete = pb::DeleteRangeRequest { key: key.clone(), ..pb::DeleteRangeRequest::default() };
     Command::Txn(pb::TxnRequest {
-        compare: vec![is_created_at(key, created)],
+        compare: vec![compare_created(key, created)],
         success: ops([Op::RequestDeleteRange(delete)]),
         failure: Vec::new(),
     })
@@ -66,7 +71,7 @@ pub fn leave(key: Bytes, created: i64) -> Command {
 pub fn proclaim(key: Bytes, created: i64, value: Bytes, lease: LeaseId) -> Command {
     let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
     Command::Txn(pb::TxnRequest {
-        compare: vec![is_created_at(key, created)],
+        compare: vec![compare_created(key, created)],
         success: ops([Op::RequestPut(put)]),
         failure: Vec::new(),
     })

@@ -36,7 +36,8 @@ pub enum WaitReason {
 pub struct PendingRequests(BTreeMap<RequestId, WaitReason>);
 
 impl PendingRequests {
-    /// Records what a client's request now waits for.
+    /// Records what a client's request now waits for. The member's own work has no client, and is
+    /// not recorded.
     pub fn enter(&mut self, client: Option<RequestId>, reason: WaitReason) {
         if let Some(client) = client {
             self.0.insert(client, reason);

@@ -16,7 +16,7 @@ use crate::api::{ApiError, CallError, Response};
 use crate::id::RequestId;
 use crate::lease::LeaseId;
 use crate::member::clients::lock_keys::{
-    first_of, get_op, is_created_at, keys_of, leave, ops, proclaim,
+    compare_created, get_op, keys_of, leave, oldest_of, ops, proclaim,
 };
 use crate::member::clients::streams::Owner;
 use crate::member::io::{Credentials, Outputs};
@@ -193,11 +193,11 @@ impl Server {
         let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
         // Like etcd's client, a lock also reads the current holder's key.
         let get_holder = match contender.primitive {
-            Primitive::Lock => Some(Op::RequestRange(first_of(&contender.name, None))),
+            Primitive::Lock => Some(Op::RequestRange(oldest_of(&contender.name))),
             Primitive::Election(_) => None,
         };
         let txn = pb::TxnRequest {
-            compare: vec![is_created_at(key.clone(), 0)],
+            compare: vec![compare_created(key.clone(), 0)],
             success: ops([Op::RequestPut(put)].into_iter().chain(get_holder.clone())),
             failure: ops([get_op(key)].into_iter().chain(get_holder)),
         };

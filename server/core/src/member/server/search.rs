@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Server;
 use crate::api::ApiError;
-use crate::member::clients::lock_keys::first_of;
+use crate::member::clients::lock_keys::{oldest_of, predecessor_of};
 use crate::member::clients::pending_requests::WaitReason;
 use crate::member::io::Outputs;
 use crate::member::part::waiters::{Search, WorkWaiter};
@@ -32,9 +32,9 @@ impl Server {
     ) -> Option<WorkId> {
         let request = match search {
             Search::Predecessor(_, created) => {
-                pb::RangeRequest { keys_only: true, ..first_of(name, Some(created)) }
+                pb::RangeRequest { keys_only: true, ..predecessor_of(name, created) }
             }
-            Search::Leader(_) | Search::Observer(_) => first_of(name, None),
+            Search::Leader(_) | Search::Observer(_) => oldest_of(name),
         };
         self.search_with(search, request, now, out)
     }

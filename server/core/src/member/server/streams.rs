@@ -9,7 +9,7 @@ use super::Server;
 use crate::api::{ApiError, CallError};
 use crate::config::CompatVersion;
 use crate::id::StreamId;
-use crate::member::auth::callers::{Callers, as_status};
+use crate::member::auth::callers::{Callers, watch_refusal};
 use crate::member::clients::streams::OpenStream;
 use crate::member::io::{CallOptions, Output, Outputs, StreamKind, StreamMessage};
 use crate::member::part::waiters::WorkWaiter;
@@ -85,7 +85,8 @@ impl Server {
             };
             let allowed = match kind {
                 StreamKind::Watch => {
-                    let refusal = |key: &[u8], end: &[u8]| may_read(key, end).err().map(as_status);
+                    let refusal =
+                        |key: &[u8], end: &[u8]| may_read(key, end).err().map(watch_refusal);
                     self.hub.cancel_refused(id, refusal, &self.state.store, out);
                     Ok(())
                 }
@@ -157,7 +158,7 @@ impl Server {
                 let store = &self.state.store;
                 match allowed {
                     Ok(()) => self.hub.message(id, &request, store, now.monotonic, out),
-                    Err(error) => self.hub.refuse(id, &as_status(error), store, out),
+                    Err(error) => self.hub.refuse(id, &watch_refusal(error), store, out),
                 }
             }
             (StreamKind::KeepAlive, StreamMessage::KeepAlive(request)) => {

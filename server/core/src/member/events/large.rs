@@ -16,7 +16,16 @@ pub struct LargeRevision {
 
 /// The events of a large revision, for some of its watchers.
 #[derive(Debug, Hash)]
-pub struct LargeEvents(pub(in crate::member) Vec<(Slot, Watcher, Vec<Event>)>);
+pub struct LargeEvents(pub(in crate::member) Vec<WatcherEvents>);
+
+/// The events of a large revision for one watcher.
+#[derive(Debug, Hash)]
+pub(in crate::member) struct WatcherEvents {
+    pub slot: Slot,
+    /// The watcher as it was when the job began.
+    pub watcher: Watcher,
+    pub events: Vec<Event>,
+}
 
 impl LargeRevision {
     /// Makes the events, and may wait for the disk. `history` must have the revision.
@@ -28,32 +37,40 @@ impl LargeRevision {
         let changes = history.events(self.revision);
         let all: Vec<_> =
             changes.take_while(|change| change.revision().main == self.revision).collect();
-        let mut changes: Vec<&Change> = all.iter().map(|change| &**change).collect();
-        changes.sort_by_key(|change| change.key());
+        let mut by_key: Vec<&Change> = all.iter().map(|change| &**change).collect();
+        by_key.sort_by_key(|change| change.key());
         let mut served = Vec::new();
         let mut count = 0;
         for (slot, watcher) in self.watchers {
             let range = &watcher.range;
             let (first_key, _) = range.fields();
-            let rest = &changes[changes.partition_point(|change| change.key() < first_key)..];
-            let within = rest[..rest.partition_point(|change| range.contains(change.key()))].iter();
+            let rest = &by_key[by_key.partition_point(|change| change.key() < first_key)..];
+            let in_range = &rest[..rest.partition_point(|change| range.contains(change.key()))];
             // A watcher that matches at most one change is cheap, so it is served despite the
             // limit.
-            if count >= self.events_max && within.len() > 1 {
+            if count >= self.events_max && in_range.len() > 1 {
                 continue;
             }
-            let mut wanted: Vec<&Change> =
-                within.copied().filter(|change| watcher.wants(change)).collect();
-            wanted.sort_by_key(|change| change.revision());
-            let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
-            let rows: Vec<_> = sources.filter_map(|source| source.stored_row()).collect();
-            // The pins keep the values in memory while the events are built.
-            let _pins = Pins::load(&rows)?;
-            let events: Vec<Event> =
-                wanted.iter().map(|change| watcher.event(change, history)).collect();
+            let events = events_for(&watcher, in_range, history)?;
             count += events.len();
-            served.push((slot, watcher, events));
+            served.push(WatcherEvents { slot, watcher, events });
         }
         Ok(LargeEvents(served))
     }
+}
+
+/// A watcher's events for the changes in its range, in the order in which they were made.
+fn events_for(
+    watcher: &Watcher,
+    in_range: &[&Change],
+    history: &impl Changes,
+) -> Result<Vec<Event>, ReadError> {
+    let mut wanted: Vec<&Change> =
+        in_range.iter().copied().filter(|change| watcher.wants(change)).collect();
+    wanted.sort_by_key(|change| change.revision());
+    let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
+    let rows: Vec<_> = sources.filter_map(|source| source.stored_row()).collect();
+    // The pins keep the values in memory while the events are built.
+    let _pins = Pins::load(&rows)?;
+    Ok(wanted.iter().map(|change| watcher.event(change, history)).collect())
 }

@@ -64,7 +64,8 @@ pub enum SyncState {
     Synced,
     /// The watcher is queued to read history. The number is its turn: lower ones go first.
     Waiting(u64),
-    /// The watcher is behind, and joins the queue once its stream's window opens.
+    /// The watcher is behind, and joins the queue once its stream's window opens. The number is
+    /// its turn, as in `Waiting`.
     Parked(u64),
 }
 
@@ -198,17 +199,17 @@ impl Watchers {
     /// Removes and returns a watcher.
     pub fn remove(&mut self, slot: Slot) -> Watcher {
         self.free.push(slot);
-        self.slots[slot.0 as usize].take().expect("the slot of a living watcher")
+        self.slots[slot.0 as usize].take().expect("a slot is used only while its watcher exists")
     }
 
     /// The watcher in a slot.
     pub fn get(&self, slot: Slot) -> &Watcher {
-        self.slots[slot.0 as usize].as_ref().expect("the slot of a living watcher")
+        self.slots[slot.0 as usize].as_ref().expect("a slot is used only while its watcher exists")
     }
 
     /// The watcher in a slot.
     pub fn get_mut(&mut self, slot: Slot) -> &mut Watcher {
-        self.slots[slot.0 as usize].as_mut().expect("the slot of a living watcher")
+        self.slots[slot.0 as usize].as_mut().expect("a slot is used only while its watcher exists")
     }
 
     /// The slots of all watchers, ascending.

@@ -4,6 +4,7 @@
 
 use super::matcher::Matcher;
 use super::{LargeEvents, LargeRevision, WatchHub};
+use crate::member::events::large::WatcherEvents;
 use crate::member::events::watcher::{Slot, SyncState};
 use crate::member::io::Outputs;
 use crate::mvcc::Change;
@@ -71,7 +72,7 @@ impl WatchHub {
     /// Sends a worker's events, and advances their watchers. A watcher whose stream's window is
     /// exhausted stays at the revision, and its events are made again later.
     pub(super) fn send_large(&mut self, large: LargeEvents, now: Monotonic, out: &mut Outputs) {
-        for (slot, watcher, events) in large.0 {
+        for WatcherEvents { slot, watcher, events } in large.0 {
             // Turns are unique. If the slot still waits with this turn, it holds the same watcher
             // at the same revision.
             let SyncState::Waiting(turn) = watcher.sync_state else {

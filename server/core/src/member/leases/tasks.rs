@@ -77,8 +77,9 @@ enum LeaseStage {
 #[derive(Clone, Debug)]
 struct Task {
     requester: Requester,
-    question: LeaseRequest,
+    request: LeaseRequest,
     lease: LeaseId,
+    /// When the request times out.
     until: Monotonic,
     stage: LeaseStage,
     /// The header as of the task's start, so that its revision is never newer than the renewal.
@@ -102,7 +103,7 @@ struct Renewals {
 #[derive(Debug, Default)]
 pub struct LeaseTasks {
     tasks: BTreeMap<u64, Task>,
-    next: u64,
+    next_id: u64,
     streams: BTreeMap<StreamId, Renewals>,
     /// When the keys of a lease with more than `step_keys_max` keys may next be listed.
     listing_at: Monotonic,
@@ -156,7 +157,7 @@ impl LeaseTasks {
     }
 
     /// Counts the grant or revocation that an applied entry made, if any.
-    pub fn count(&mut self, answer: &Answer, out: &mut Outputs) {
+    pub fn count_applied(&mut self, answer: &Answer, out: &mut Outputs) {
         match answer {
             Ok(Some(Response::LeaseGrant(lease))) => {
                 self.counts.granted += 1;
@@ -189,7 +190,7 @@ impl LeaseTasks {
     }
 
     /// Grows a stream's flow-control window.
-    pub fn window(&mut self, stream: StreamId, bytes: u64) -> Option<Action> {
+    pub fn grow_window(&mut self, stream: StreamId, bytes: u64) -> Option<Action> {
         let renewals = self.streams.get_mut(&stream)?;
         renewals.window.grow(bytes);
         Some(Action::Renew(stream))
@@ -210,19 +211,19 @@ impl LeaseTasks {
     pub fn add(
         &mut self,
         requester: Requester,
-        question: LeaseRequest,
+        request: LeaseRequest,
         lease: LeaseId,
         facts: &Facts,
     ) -> u64 {
-        let id = self.next;
-        self.next += 1;
+        let id = self.next_id;
+        self.next_id += 1;
         let until = facts.now.after(facts.request_timeout);
         let header = facts.header();
         self.tasks.insert(
             id,
             Task {
                 requester,
-                question,
+                request,
                 lease,
                 until,
                 stage: LeaseStage::Start,
@@ -261,8 +262,8 @@ impl LeaseTasks {
                 return self.answer_locally(id, &task, view, out);
             }
             LeaseStage::Applying(_, until) if facts.now >= until => {
-                let answer = Outcome::Failed(ApiError::TimeoutWaitAppliedIndex);
-                return self.finish(id, answer, view.auth, out);
+                let outcome = Outcome::Failed(ApiError::TimeoutWaitAppliedIndex);
+                return self.finish(id, outcome, view.auth, out);
             }
             LeaseStage::Expiring if !view.lessor.exists(task.lease) => {
                 return self.finish(id, Outcome::Renewed(0), view.auth, out);
@@ -275,7 +276,7 @@ impl LeaseTasks {
             // The lease could expire at the new leader before the call to the old one times out.
             LeaseStage::Calling(_, callee)
                 if self.is_prompt
-                    && task.question == LeaseRequest::Renew
+                    && task.request == LeaseRequest::Renew
                     && facts.leader.is_some_and(|leader| leader != callee) =>
             {
                 LeaseStage::Start
@@ -301,20 +302,21 @@ impl LeaseTasks {
     fn start(&self, task: &Task, view: &mut LeaseView<'_>, out: &mut Outputs) -> LeaseStage {
         let facts = view.facts;
         let pause = LeaseStage::Pausing(facts.now.after(CALL_PAUSE));
+        // Index 0 is always applied, so a task in this stage is answered at once.
+        let answer_now = LeaseStage::Applying(0, facts.now);
         let is_forwarded = matches!(task.requester, Requester::Peer(_));
         if facts.is_leader {
             if facts.is_doubtful {
                 return LeaseStage::Confirming;
             }
-            let is_renewal = task.question == LeaseRequest::Renew;
+            let is_renewal = task.request == LeaseRequest::Renew;
             // Without `prompt_renewals`, a client's renewal waits for the end of a defragmentation.
             if is_renewal && view.is_defragmenting && !self.is_prompt && !is_forwarded {
                 return pause;
             }
             let is_fast = self.renews_at_once && is_renewal && (self.is_prompt || !is_forwarded);
-            // Index 0 is always applied, so the task is answered at once.
             if is_fast && view.lessor.exists(task.lease) {
-                return LeaseStage::Applying(0, facts.now);
+                return answer_now;
             }
             let is_racing = facts.defect.is(Defect::LeaseGrantRace);
             let index = if is_racing { 0 } else { facts.commit };
@@ -323,12 +325,12 @@ impl LeaseTasks {
         if is_forwarded {
             // A request is not forwarded twice. `answer_locally` refuses it, and the peer finds the
             // leader by itself.
-            return LeaseStage::Applying(0, facts.now);
+            return answer_now;
         }
         let Some(leader) = facts.leader.and_then(|id| view.membership.get(id)) else {
             return pause;
         };
-        let call = match task.question {
+        let call = match task.request {
             LeaseRequest::Renew => {
                 PeerCall::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: task.lease })
             }
@@ -351,7 +353,7 @@ impl LeaseTasks {
         let lessor = &mut *view.lessor;
         let lease = task.lease;
         let now = view.facts.now;
-        let outcome = match task.question {
+        let outcome = match task.request {
             LeaseRequest::Renew if lessor.is_checkpointed(lease, now) => {
                 self.wait(id, LeaseStage::Clearing);
                 return checkpoint(&[(lease, 0)], view.facts);
@@ -418,7 +420,7 @@ impl LeaseTasks {
         self.end_confirming(id, if facts.is_leader { applying } else { LeaseStage::Start });
     }
 
-    /// Records that a task's read index request failed.
+    /// Records that a task's read index request failed. The task starts again without a pause.
     pub fn unconfirmed(&mut self, id: u64) {
         self.end_confirming(id, LeaseStage::Pausing(Monotonic::ZERO));
     }
@@ -442,7 +444,9 @@ impl LeaseTasks {
             |task: &Task| matches!(task.stage, LeaseStage::Calling(id, _) if id == call);
         let (&id, task) = self.tasks.iter().find(|(_, task)| is_caller(task))?;
         assert!(!matches!(task.requester, Requester::Peer(_)), "a request is forwarded only once");
-        let outcome = match (task.question, result) {
+        let is_not_found =
+            matches!(result, Err(PeerCallError::Refused { status: status::NOT_FOUND, .. }));
+        let outcome = match (task.request, result) {
             (LeaseRequest::Renew, Ok(PeerAnswer::LeaseKeepAlive(response))) => {
                 Outcome::Renewed(response.ttl)
             }
@@ -450,13 +454,9 @@ impl LeaseTasks {
                 response.header = Some(facts.header());
                 Outcome::TimeToLive(response)
             }
-            (question, Err(PeerCallError::Refused { status: status::NOT_FOUND, .. })) => {
-                match question {
-                    LeaseRequest::Renew => Outcome::Renewed(0),
-                    LeaseRequest::TimeToLive { .. } => {
-                        Outcome::TimeToLive(not_found(task.lease, facts))
-                    }
-                }
+            (LeaseRequest::Renew, _) if is_not_found => Outcome::Renewed(0),
+            (LeaseRequest::TimeToLive { .. }, _) if is_not_found => {
+                Outcome::TimeToLive(not_found(task.lease, facts))
             }
             _ => return self.wait(id, LeaseStage::Pausing(facts.now.after(CALL_PAUSE))),
         };
@@ -526,6 +526,7 @@ impl LeaseTasks {
     }
 }
 
+/// The result of a task, before it is encoded for its requester.
 enum Outcome {
     /// The lease's new TTL in seconds; 0 if the lease does not exist.
     Renewed(i64),
@@ -554,6 +555,7 @@ impl Outcome {
                 PeerAnswer::LeaseKeepAlive(pb::LeaseKeepAliveResponse { header: None, id, ttl })
             }
             Outcome::TimeToLive(response) => PeerAnswer::LeaseTimeToLive(response),
+            // A forwarded request can fail only by timing out.
             Outcome::Failed(_) => {
                 let text = "waiting for node to catch up its applied index has timed out";
                 return peer_refusal(call, status::REQUEST_TIMEOUT, text);

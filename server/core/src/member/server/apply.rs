@@ -265,7 +265,7 @@ impl Server {
         let added = self.state.store.revision() - before;
         assert!(matches!(added, 0 | 1), "a command makes at most one revision");
         assert!(added == 0 || answer.is_ok(), "a command that fails changes no key");
-        self.leases.count(&answer, out);
+        self.leases.count_applied(&answer, out);
         out.spend(self.state.store.take_units());
         out.extend_lines(lines);
         if let Some(consequence) = consequence {

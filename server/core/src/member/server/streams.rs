@@ -187,7 +187,7 @@ impl Server {
             Some(StreamKind::Observe) => self.observe_window(id, bytes, now, out),
             Some(StreamKind::Range) => self.range_window(id, bytes, out),
             Some(StreamKind::KeepAlive) => {
-                let actions = self.leases.window(id, bytes);
+                let actions = self.leases.grow_window(id, bytes);
                 self.perform_all(actions, now, out);
             }
             None => {}

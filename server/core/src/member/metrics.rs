@@ -8,6 +8,17 @@ use crate::version::Version;
 /// A name, a help text and a value.
 type Sample = (&'static str, &'static str, u64);
 
+/// The state of the connection to one peer.
+#[derive(Debug)]
+pub struct PeerActivity {
+    /// The peer.
+    pub id: MemberId,
+    /// Whether the peer is connected.
+    pub is_active: bool,
+    /// How often the peer was disconnected.
+    pub disconnects: u64,
+}
+
 impl Member {
     /// The member's counters under etcd's names, with help texts.
     pub fn counters(&self) -> Vec<Sample> {
@@ -68,14 +79,15 @@ impl Member {
         self.running()?.state.membership.cluster_version()
     }
 
-    /// For each peer, whether it is connected and how often it was disconnected.
-    pub fn peer_activity(&self) -> Vec<(MemberId, bool, u64)> {
+    /// The state of the connection to each peer.
+    pub fn peer_activity(&self) -> Vec<PeerActivity> {
         let Some(server) = self.running() else { return Vec::new() };
         let table = &server.cluster.peers;
-        let disconnects = |id| table.disconnects.get(&id).copied().unwrap_or(0);
-        table
-            .all()
-            .map(|id| (id, table.active_since().contains_key(&id), disconnects(id)))
-            .collect()
+        let activity = |id| PeerActivity {
+            id,
+            is_active: table.active_since().contains_key(&id),
+            disconnects: table.disconnects.get(&id).copied().unwrap_or(0),
+        };
+        table.all().map(activity).collect()
     }
 }

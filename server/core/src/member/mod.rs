@@ -37,6 +37,7 @@ pub mod work;
 mod tests;
 
 pub use cluster::dial;
+pub use metrics::PeerActivity;
 pub use raft::consensus::{RaftProgress, RaftStatus, RaftView};
 pub use stats::MemberStats;
 

@@ -440,9 +440,9 @@ fn cluster(page: &mut Page, member: &Member, config: &Config) {
     page.table("etcd_debugging_server_alarms", Kind::Gauge, "Active alarms.", labels, rows);
     let peers = member.peer_activity();
     let labels = ["Local", "Remote"];
-    let rows = peers.iter().map(|&(id, is_active, _)| ([own, id], u64::from(is_active)));
+    let rows = peers.iter().map(|peer| ([own, peer.id], u64::from(peer.is_active)));
     page.table("etcd_network_active_peers", Kind::Gauge, "1 while connected.", labels, rows);
-    let rows = peers.iter().map(|&(id, _, lost)| ([own, id], lost));
+    let rows = peers.iter().map(|peer| ([own, peer.id], peer.disconnects));
     page.table("etcd_network_disconnected_peers_total", Kind::Counter, "Times lost.", labels, rows);
     if config.compat >= CompatVersion::V3_6 {
         let rows = member.members().into_iter().map(|info| ([own, info.id], 1));

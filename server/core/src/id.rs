@@ -26,15 +26,17 @@ hex_id! {
     ClusterId
 }
 
-/// A unary client request between its arrival and its reply; chosen by the shell, unique per
+/// A unary client request between its arrival and its reply; chosen by the driver, unique per
 /// process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// A client stream (watch, keepalive, …) while it is open; chosen by the shell, unique per process.
+/// A client stream (watch, keepalive, …) while it is open; chosen by the driver, unique per
+/// process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
-/// A call between members, other than a raft message; chosen by the caller.
+/// A call between members, other than a raft message. The member numbers the calls that it makes,
+/// and the driver those that arrive, so the two kinds may share an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);

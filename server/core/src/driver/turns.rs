@@ -2,7 +2,7 @@
 //!
 //! This is start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). Each item has a weight,
 //! and all connections with waiting items are served equal weights. The item of a connection that
-//! was idle is served next.
+//! was idle is due at once, so it does not wait behind the backlog of another.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 pub struct Turns<T> {
     /// The items, ordered by the virtual time at which they are due, and then by arrival.
     waiting: BTreeMap<(u64, u64), T>,
-    /// The virtual time at which each connection's last item ends, if that is in the future.
+    /// The virtual time at which each connection's last item ends. A time that has passed has no
+    /// effect, and is removed lazily.
     ends: BTreeMap<Option<u32>, u64>,
     /// The virtual time: the time at which the last item taken was due.
     now: u64,
@@ -39,6 +40,7 @@ impl<T> Turns<T> {
         let ((due, _), item) = self.waiting.pop_first()?;
         self.now = due;
         // Forget connections whose last turn has ended, so that closed ones do not accumulate.
+        // The scan runs only once most connections have no item, because it visits them all.
         if self.waiting.is_empty() {
             self.ends.clear();
         } else if self.ends.len() > 2 * self.waiting.len() {

@@ -70,9 +70,9 @@ impl RequestIds {
         RequestIds { prefix: member.0 << SUFFIX_BITS, suffix: millis << COUNTER_BITS }
     }
 
-    /// Skips a random number of IDs, so that this process does not reuse the IDs of an earlier one,
-    /// even if the clock went back. IDs must be unique: raft returns only the ID with a read index,
-    /// and two entries can have equal content.
+    /// Skips a random number of IDs, so that this process is unlikely to reuse the IDs of an
+    /// earlier one, even if the clock went back. IDs must be unique: raft returns only the ID with
+    /// a read index, and two entries can have equal content.
     #[must_use]
     pub fn skipping(self, random: u64) -> RequestIds {
         RequestIds { suffix: self.suffix.wrapping_add(random), ..self }

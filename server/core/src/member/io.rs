@@ -7,15 +7,16 @@
 //! * Perform database writes and tasks in order.
 //! * Deliver peer messages in order for each sender and kind of stream.
 //! * Deliver no client input before `Output::Ready`. Connections may wait until then
-//!   (contract-cluster.md, section 2.7).
+//!   (contract-cluster.md, section 2.7). Only the requests of health checks may come earlier.
 //! * Step the member by `Member::next_deadline`, which may be now. Other inputs may come first.
 //!
 //! Long because the two enums and their payload types are read side by side.
 
-use bytes::Bytes;
 use std::iter::repeat_n;
 use std::net::IpAddr;
 use std::time::Duration;
+
+use bytes::Bytes;
 
 pub use super::work::{SLICE_BUDGET, STEP_BUDGET};
 use super::work::{Work, WorkDone};
@@ -252,7 +253,7 @@ pub enum Input {
         /// The peer's headers.
         header: Box<PeerHeader>,
     },
-    /// A stream that this member dialed was refused.
+    /// A peer refused a stream that this member dialed, or a message that it posted.
     DialRefused {
         /// The peer that refused.
         peer: MemberId,
@@ -416,7 +417,7 @@ pub enum Note {
         /// The index.
         index: u64,
     },
-    /// Role or term changed.
+    /// The role, the term or the leader changed.
     Role {
         /// The new term.
         term: u64,
@@ -524,7 +525,7 @@ pub enum Output {
     Ready,
     /// The member has stopped and accepts no further input.
     Stop(Stop),
-    /// A report of internal state, for white-box checkers.
+    /// A report of internal state, for white-box checkers, metrics and the log of roles.
     Note(Note),
     /// The same events on several streams.
     Broadcast(Box<Broadcast>),

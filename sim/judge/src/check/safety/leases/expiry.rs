@@ -57,8 +57,8 @@ fn check_sighting(
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    let Sighting { operation, what, .. } = *sighting;
-    let from = lifetime.last_renewal_before(operation, health);
+    let Sighting { operation, what } = *sighting;
+    let from = lifetime.last_renewal(operation.invoked, operation.id, health);
     let lasts = health.bounds.lease_life(lifetime.ttl);
     if operation.invoked <= from.after(lasts) {
         return report.count(&[Rule::ExpiredLate], 1);
@@ -85,20 +85,14 @@ fn check_sighting(
 }
 
 /// The longest remaining TTL that a healthy leader can report for a lease. `None` if it is not
-/// known when the TTL last began.
+/// known when the TTL last began, or if the member may have been unhealthy since then.
 pub(super) fn longest_remaining(
     lifetime: &Lifetime<'_>,
     answer: &Operation,
     health: &Health<'_>,
 ) -> Option<Duration> {
     // Any renewal that was invoked before the response arrived may have restarted the TTL.
-    let at_end = Operation {
-        invoked: answer.completed,
-        call: answer.call.clone(),
-        outcome: None,
-        ..*answer
-    };
-    let renewed = lifetime.last_renewal_before(&at_end, health);
+    let renewed = lifetime.last_renewal(answer.completed, answer.id, health);
     if answer.invoked <= renewed
         || health.excuse(answer.member, Needs::Quorum, renewed, answer.completed).is_some()
     {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{Body, Call, History, Operation, Outcome, Time};
+use detsim_record::{Body, Call, History, OpId, Operation, Outcome, Time};
 use detsim_spec::deadlines::IN_FLIGHT;
 use detsim_spec::errors::REFUSED;
 use detsim_spec::model::Refusal;
@@ -53,13 +53,14 @@ pub(super) struct Lifetime<'a> {
 }
 
 impl Lifetime<'_> {
-    /// The latest time at which a request invoked before `sighting` can have renewed the lease. A
-    /// member keeps trying a renewal after its client has given up, and resumes it after a fault.
-    pub fn last_renewal_before(&self, sighting: &Operation, health: &Health<'_>) -> Time {
-        let is_earlier = |op: &&&Operation| op.invoked <= sighting.invoked && op.id != sighting.id;
-        let sure = self.renewals.iter().filter(is_earlier).map(|op| op.completed);
+    /// The latest time at which any request but `except` can have renewed the lease, if it was
+    /// invoked by the time `by`. `Time::NEVER` if there is no such request. A member keeps trying a
+    /// renewal after its client has given up, and resumes it after a fault.
+    pub fn last_renewal(&self, by: Time, except: OpId, health: &Health<'_>) -> Time {
+        let is_earlier = |op: &Operation| op.invoked <= by && op.id != except;
+        let sure = self.renewals.iter().filter(|it| is_earlier(it)).map(|op| op.completed);
         let timeout = health.bounds.request_timeout();
-        let doubtful = self.doubtful.iter().filter(is_earlier);
+        let doubtful = self.doubtful.iter().filter(|it| is_earlier(it));
         let doubtful = doubtful.map(|op| {
             let ended =
                 health.history.facts().processes.ends(op.member).find(|at| op.completed <= *at);
@@ -80,13 +81,10 @@ pub(super) fn lifetimes(history: &History) -> Vec<Lifetime<'_>> {
         let about = by_id.remove(id).unwrap_or_default();
         let mut ttls_s = Vec::new();
         for (index, operation) in granted.iter().enumerate() {
-            let Some((_, ttl_s)) = acknowledged(operation) else { break };
+            let Some((_, ttl_s)) = granted_lease(operation) else { break };
             let next = granted.get(index + 1).copied();
             let ttl = Duration::from_secs(ttl_s.max(0) as u64);
-            lifetimes.push(Lifetime {
-                earlier_ttls_s: ttls_s.clone(),
-                ..lifetime(*id, ttl, operation, next, &about)
-            });
+            lifetimes.push(lifetime(*id, ttl, operation, next, ttls_s.clone(), &about));
             ttls_s.push(ttl_s);
         }
     }
@@ -98,7 +96,7 @@ fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
     let mut grants: BTreeMap<i64, Vec<&Operation>> = BTreeMap::new();
     for operation in &history.operations {
         let Call::LeaseGrant { id, .. } = operation.call else { continue };
-        match (acknowledged(operation), completion(operation)) {
+        match (granted_lease(operation), completion(operation)) {
             (Some((id, _)), _) => grants.entry(id).or_default().push(operation),
             (None, Completion::Unknown) if id != 0 => grants.entry(id).or_default().push(operation),
             _ => {}
@@ -111,7 +109,7 @@ fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
 }
 
 /// The ID and the TTL in seconds of the lease, if the operation is an acknowledged grant.
-fn acknowledged(operation: &Operation) -> Option<(i64, i64)> {
+fn granted_lease(operation: &Operation) -> Option<(i64, i64)> {
     let Body::LeaseGrant { id, ttl_s } = operation.reply()?.body else { return None };
     Some((id, ttl_s))
 }
@@ -133,17 +131,18 @@ fn lifetime<'a>(
     ttl: Duration,
     grant: &'a Operation,
     next: Option<&'a Operation>,
+    earlier_ttls_s: Vec<i64>,
     about: &LeaseEvidence<'a>,
 ) -> Lifetime<'a> {
     let until = next.map_or(Time::NEVER, |next| next.invoked);
-    let within = |op: &Operation| op.invoked >= grant.completed && op.completed <= until;
+    let is_within = |op: &Operation| op.invoked >= grant.completed && op.completed <= until;
     let is_spent = |revoke: &Operation| revoke.reply().is_some() && revoke.precedes(grant);
     let mut renewals = vec![grant];
-    renewals.extend(about.renewals.iter().copied().filter(|op| within(op)));
+    renewals.extend(about.renewals.iter().copied().filter(|op| is_within(op)));
     let mut ends: Vec<End<'a>> =
-        about.ends.iter().copied().filter(|end| within(end.operation)).collect();
+        about.ends.iter().copied().filter(|end| is_within(end.operation)).collect();
     if let Some(again) =
-        next.filter(|next| acknowledged(next).is_some() && next.invoked >= grant.completed)
+        next.filter(|next| granted_lease(next).is_some() && next.invoked >= grant.completed)
     {
         ends.push(End { operation: again, what: "granted the same ID again", is_definite: true });
     }
@@ -160,9 +159,9 @@ fn lifetime<'a>(
             .sightings
             .iter()
             .copied()
-            .filter(|sighting| within(sighting.operation))
+            .filter(|sighting| is_within(sighting.operation))
             .collect(),
-        earlier_ttls_s: Vec::new(),
+        earlier_ttls_s,
     }
 }
 
@@ -183,7 +182,7 @@ fn evidence_by_lease(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
         }
         note_missing(operation, &mut about);
     }
-    for (id, sighting) in history.operations.iter().flat_map(used) {
+    for (id, sighting) in history.operations.iter().flat_map(sightings_by_keys) {
         about.entry(id).or_default().sightings.push(sighting);
     }
     about
@@ -247,7 +246,7 @@ fn note_missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvi
 
 /// The leases that a linearizable answer shows to be alive: those to which it has attached a key,
 /// and those of the current keys that it has read.
-fn used(operation: &Operation) -> Vec<(i64, Sighting<'_>)> {
+fn sightings_by_keys(operation: &Operation) -> Vec<(i64, Sighting<'_>)> {
     let mut sightings = Vec::new();
     let steps = match operation.reply() {
         Some(reply) if operation.call.is_linearizable() => taken(&operation.call, reply).steps,

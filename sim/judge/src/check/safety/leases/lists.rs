@@ -12,16 +12,16 @@ use crate::check::support::sorted;
 
 /// Adds to each lease the first list that shows that it has ended.
 pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
-    let mut coming = Vec::from_iter(lifetimes);
-    coming.sort_by_key(|lifetime| Reverse(lifetime.grant.invoked));
+    let mut not_yet_granted = Vec::from_iter(lifetimes);
+    not_yet_granted.sort_by_key(|lifetime| Reverse(lifetime.grant.invoked));
     // To save time, a lease that was in the last list is examined again only when a list lacks it.
     let mut listed = BTreeMap::<i64, Vec<&mut Lifetime<'a>>>::new();
     let mut unlisted = Vec::new();
     let mut last = Cow::Borrowed(&[][..]);
     for list in &history.operations {
         let Some(Body::LeaseLeases { ids }) = list.body() else { continue };
-        let Some(agreed) = last_agreement(history, list) else { continue };
-        while let Some(granted) = coming.pop_if(|it| it.grant.invoked <= list.invoked) {
+        let Some(applied) = last_linearizable(history, list) else { continue };
+        while let Some(granted) = not_yet_granted.pop_if(|it| it.grant.invoked <= list.invoked) {
             unlisted.push(granted);
         }
         let ids = sorted(ids);
@@ -32,7 +32,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>])
             let grant = lifetime.grant;
             if ids.binary_search(&lifetime.id).is_ok() {
                 listed.entry(lifetime.id).or_default().push(lifetime);
-            } else if (grant.id == agreed.id || grant.precedes(agreed))
+            } else if (grant.id == applied.id || grant.precedes(applied))
                 && list.completed <= lifetime.until
             {
                 lifetime.ends.push(End {
@@ -49,7 +49,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>])
 }
 
 /// The last linearizable request that the same process had answered before it served `list`.
-fn last_agreement<'a>(history: &'a History, list: &Operation) -> Option<&'a Operation> {
+fn last_linearizable<'a>(history: &'a History, list: &Operation) -> Option<&'a Operation> {
     let started = history.process_of(list)?.started;
     let earlier = history.operations[..list.id.0 as usize].iter().rev();
     earlier.take_while(|it| it.invoked >= started).find(|earlier_call| {

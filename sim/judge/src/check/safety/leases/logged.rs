@@ -30,6 +30,7 @@ impl Logged<'_> {
         for entry in &self.log.internals.committed {
             match &entry.command {
                 Command::LeaseCheckpoints(all) => {
+                    // A checkpoint of 0 saves no TTL: it clears an earlier checkpoint.
                     for (id, left_s) in all.iter().filter(|(_, left_s)| *left_s > 0) {
                         let Some(lifetime) = live.get(id) else { continue };
                         let left = Duration::from_secs(left_s.unsigned_abs());
@@ -58,7 +59,12 @@ impl Logged<'_> {
 
     /// The last grant or renewal that was acknowledged by the time `by`, and whose TTL reaches
     /// beyond `end`.
-    fn promise<'a>(&self, lifetime: &Lifetime<'a>, by: Time, end: Time) -> Option<&'a Operation> {
+    fn last_promise<'a>(
+        &self,
+        lifetime: &Lifetime<'a>,
+        by: Time,
+        end: Time,
+    ) -> Option<&'a Operation> {
         lifetime.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|renewal| {
             let since = self.terms.counts_from(renewal);
             end < since.after(self.clocks.at_least(lifetime.ttl, since, end))
@@ -70,7 +76,7 @@ impl Logged<'_> {
         report.count(&[Rule::ExpiredEarly], 1);
         // A renewal that is acknowledged after the expiry was logged has also promised the full
         // TTL.
-        let Some(last) = self.promise(lifetime, Time::NEVER, entry.at) else { return };
+        let Some(last) = self.last_promise(lifetime, Time::NEVER, entry.at) else { return };
         // If a client has seen this expiry, it has been reported already.
         if !lifetime.renewals.iter().any(|it| report.cites(Rule::ExpiredEarly, it)) {
             let text = format!(
@@ -103,12 +109,12 @@ impl Logged<'_> {
         report: &mut Report,
     ) {
         report.count(&[Rule::TtlTooShort, Rule::WrongTtl], 1);
-        let (rule, last) = match self.promise(lifetime, self.proposed(entry), entry.at.after(left))
-        {
-            Some(last) => (Rule::TtlTooShort, last),
-            None if left > lifetime.ttl => (Rule::WrongTtl, lifetime.grant),
-            None => return,
-        };
+        let (rule, last) =
+            match self.last_promise(lifetime, self.proposed(entry), entry.at.after(left)) {
+                Some(last) => (Rule::TtlTooShort, last),
+                None if left > lifetime.ttl => (Rule::WrongTtl, lifetime.grant),
+                None => return,
+            };
         let text = format!(
             "log entry {} checkpoints a remaining TTL of {} s for lease {}, {} ms after {last} \
              gave the lease {} s",

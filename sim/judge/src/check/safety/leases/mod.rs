@@ -169,20 +169,19 @@ fn check_not_early(
         let broken = known().filter(|op| outlasts(op.invoked) && outlasts(terms.counts_from(op)));
         let broken = broken.max_by_key(|op| op.invoked);
         let elected = health.election(operation.completed).since;
-        let exemption = match newest {
-            _ if broken.is_some() => None,
-            _ if known().any(|op| outlasts(op.invoked)) => {
-                report.not_checked(format!(
-                    "the last TTL of lease {}: the lease expired early, which etcd allows when a \
-                     deposed leader acknowledged the renewal (`deposed-renewal`)",
-                    lifetime.id
-                ));
-                Some(Exemption::DeposedRenewal.since(elected))
-            }
-            Some(newest) if !terms.is_known(newest, operation) => {
-                Some(Exemption::StaleLeader.since(elected))
-            }
-            _ => None,
+        let exemption = if broken.is_some() {
+            None
+        } else if known().any(|op| outlasts(op.invoked)) {
+            report.not_checked(format!(
+                "the last TTL of lease {}: the lease expired early, which etcd allows when a \
+                 deposed leader acknowledged the renewal (`deposed-renewal`)",
+                lifetime.id
+            ));
+            Some(Exemption::DeposedRenewal.since(elected))
+        } else if newest.is_some_and(|it| !terms.is_known(it, operation)) {
+            Some(Exemption::StaleLeader.since(elected))
+        } else {
+            None
         };
         if report.is_required(Rule::ExpiredEarly, exemption)
             && let Some(last) = broken
@@ -207,7 +206,11 @@ fn check_not_early(
 }
 
 /// `StaleLeader`, if the leader that gave the `answer` need not have applied an earlier `change`.
-fn unaware(answer: &Operation, change: &Operation, health: &Health<'_>) -> Option<Waiver> {
+fn stale_leader_waiver(
+    answer: &Operation,
+    change: &Operation,
+    health: &Health<'_>,
+) -> Option<Waiver> {
     if !matches!(answer.call, Call::LeaseKeepAlive { .. }) && !Terms::is_deposed(answer, change) {
         return None;
     }
@@ -250,7 +253,7 @@ fn check_not_resurrected(
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
     report.count(&[Rule::Resurrected], 1);
     for sighting in lifetime.sightings.iter().filter(|it| end.operation.precedes(it.operation)) {
-        let exemption = unaware(sighting.operation, end.operation, health);
+        let exemption = stale_leader_waiver(sighting.operation, end.operation, health);
         if !report.is_required(Rule::Resurrected, exemption)
             || may_overtake(sighting.operation, end.operation, health)
         {
@@ -283,13 +286,15 @@ fn check_replies(
             continue;
         };
         let is_right = may_have_ttl(health.history, granted, reported);
-        // The answer may be about an earlier lease of this id.
-        if !is_right
-            && lifetime.earlier_ttls_s.contains(&reported)
-            && (may_overtake(operation, lifetime.grant, health)
-                || !report.is_required(Rule::WrongTtl, unaware(operation, lifetime.grant, health)))
-        {
-            continue;
+        // The answer may be about an earlier lease with this ID.
+        if !is_right && lifetime.earlier_ttls_s.contains(&reported) {
+            if may_overtake(operation, lifetime.grant, health) {
+                continue;
+            }
+            let exemption = stale_leader_waiver(operation, lifetime.grant, health);
+            if !report.is_required(Rule::WrongTtl, exemption) {
+                continue;
+            }
         }
         report.count(&[Rule::WrongTtl, Rule::TtlTooShort, Rule::ForeignKey], 1);
         let wrong = match &reply.body {

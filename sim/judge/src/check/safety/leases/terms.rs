@@ -5,6 +5,7 @@
 //! election, or after the last renewal that this leader served. Renewals are not replicated.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use detsim_record::{
     Call, Command, Exemption, History, Internals, Leadership, OpId, Operation, Time,
@@ -20,8 +21,9 @@ pub(super) struct Terms {
     written: BTreeMap<u64, Time>,
     /// When the leader of each term was elected, if roles are recorded.
     elected: Option<BTreeMap<u64, Time>>,
-    /// For each term, when its leader was restarted, and when that process became ready or ended.
-    restarts: BTreeMap<u64, (Time, Time)>,
+    /// For each term, the period from the restart of its leader until that process became ready or
+    /// ended.
+    restarts: BTreeMap<u64, RangeInclusive<Time>>,
     /// When the revokes in the log were first applied, if that is recorded.
     applied: BTreeMap<OpId, Time>,
     /// Whether the exemption `deposed-renewal` is turned on.
@@ -38,14 +40,14 @@ fn term(operation: &Operation) -> u64 {
 }
 
 /// See `Terms::restarts`.
-fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, (Time, Time)> {
+fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, RangeInclusive<Time>> {
     let processes = &health.history.facts().processes;
     let restart = |led: &Leadership| {
         let started = processes.starts(led.member).find(|at| led.from < *at)?;
         let ready = internals.ready.iter().find(|it| it.member == led.member && it.at >= started);
         let ended = processes.ends(led.member).find(|at| started < *at);
         let until = ready.map_or(Time::NEVER, |it| it.at).min(ended.unwrap_or(Time::NEVER));
-        Some((led.term, (started, until)))
+        Some((led.term, started..=until))
     };
     health.leaderships.iter().filter_map(restart).collect()
 }
@@ -111,15 +113,15 @@ impl Terms {
 
     /// Whether the member that served `answer` must have known of an earlier grant or renewal.
     pub fn is_known(&self, renewal: &Operation, answer: &Operation) -> bool {
-        let is_alone =
+        let needs_no_quorum =
             matches!(answer.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
-        !is_alone || !self.allows_stale || self.is_in(renewal, term(answer))
+        !needs_no_quorum || !self.allows_stale || self.was_served_by_term(renewal, term(answer))
     }
 
     /// Whether `answer` is a response about a TTL from an earlier term than the response that
-    /// showed the lease's `end`.
-    pub fn is_deposed(answer: &Operation, end: &Operation) -> bool {
-        matches!(answer.call, Call::LeaseTimeToLive { .. }) && term(answer) < term(end)
+    /// showed a `change` of the lease.
+    pub fn is_deposed(answer: &Operation, change: &Operation) -> bool {
+        matches!(answer.call, Call::LeaseTimeToLive { .. }) && term(answer) < term(change)
     }
 
     /// Whether `answer` may be a TTL from a member that has yet to apply the lease's `grant`.
@@ -131,8 +133,7 @@ impl Terms {
     /// Whether a follower may have forwarded the request to a leader that was replaying its log.
     fn is_of_restarted_leader(&self, answer: &Operation) -> bool {
         let restart = self.restarts.get(&term(answer));
-        restart
-            .is_some_and(|&(started, ready)| started <= answer.completed && answer.invoked <= ready)
+        restart.is_some_and(|it| *it.start() <= answer.completed && answer.invoked <= *it.end())
     }
 
     /// Whether `answer` may come from a new leader that does not know yet that the lease's `grant`
@@ -150,12 +151,12 @@ impl Terms {
 
     /// Whether a leader of term `latest` or earlier served a grant or renewal. A renewal's reply
     /// carries the term in which the request arrived, although a later leader may have served it.
-    fn is_in(&self, renewal: &Operation, latest: u64) -> bool {
+    fn was_served_by_term(&self, renewal: &Operation, latest: u64) -> bool {
         let had_quorum = || {
             let agreed = self.agreed.range(..=latest).map(|(_, last)| *last).max();
             latest >= self.newest || agreed.is_some_and(|last| renewal.completed <= last)
         };
-        let is_answered_early = matches!(renewal.call, Call::LeaseKeepAlive { .. });
-        term(renewal) <= latest && (!is_answered_early || had_quorum())
+        let is_keep_alive = matches!(renewal.call, Call::LeaseKeepAlive { .. });
+        term(renewal) <= latest && (!is_keep_alive || had_quorum())
     }
 }

@@ -5,6 +5,7 @@
 //! that, and must fail the health checks that need a quorum (contract-api.md, sections 8.3 and
 //! 8.5).
 
+mod pages;
 pub(in crate::check) mod renewals;
 mod tallies;
 #[cfg(test)]
@@ -16,10 +17,10 @@ use detsim_record::{
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 
+use self::pages::{check_exclusions, check_health};
 use self::tallies::Tallies;
 use crate::check::Checker;
 use crate::check::report::Report;
-use crate::check::support::probes::Probe;
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const REVISION: &str = "etcd_debugging_mvcc_current_revision";
@@ -95,16 +96,6 @@ fn has_revision(call: &Call) -> bool {
         || matches!(call, Call::Range(range) if !range.streamed)
 }
 
-/// Checks that a health check does not fail for an alarm that the request excludes.
-fn check_exclusions(request: &Operation, report: &mut Report) {
-    let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(request) else { return };
-    report.count(&[Rule::WrongPage], 1);
-    if !heeded.contains(&alarm) {
-        let fact = format!("failed for the excluded alarm {}", alarm.name());
-        report.blame(Rule::WrongPage, request, fact);
-    }
-}
-
 /// Checks that gauges which count things are not negative, as they become if an item is subtracted
 /// twice.
 fn check_not_negative((request, metrics): Scrape<'_>, report: &mut Report) {
@@ -148,9 +139,9 @@ fn check_revision<'a>(
     report.count(&[Rule::WrongGauge], 1);
     let contradicts = |operation: &'a Operation| {
         let reported = operation.revision()?;
-        (operation.precedes(request) && reported > shown
-            || request.precedes(operation) && reported < shown)
-            .then_some((operation, reported))
+        let is_behind = operation.precedes(request) && reported > shown;
+        let is_ahead = request.precedes(operation) && reported < shown;
+        (is_behind || is_ahead).then_some((operation, reported))
     };
     if let Some((operation, reported)) = answered.find_map(contradicts) {
         let order = if reported > shown { "before" } else { "after" };
@@ -247,60 +238,5 @@ fn check_gauges((request, metrics): Scrape<'_>, state: &RaftState, report: &mut 
     {
         let text = format!("{high} is {value}, but must be at least {low}, which is {least}");
         report.find_in(Rule::WrongGauge, &[request], text);
-    }
-}
-
-/// Whether the body of a successful health check says that it passed, and lists the expected
-/// checks.
-fn is_passing(target: &str, body: &str) -> bool {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let has = |setting: &str| query.split('&').any(|it| it == setting);
-    let lists = |check: &str| body.lines().any(|line| line == format!("[+]{check} ok"));
-    match path {
-        "/health" => body.starts_with(r#"{"health":"true""#),
-        "/readyz" if has("verbose") => ["data_corruption", "serializable_read"]
-            .into_iter()
-            .all(|check| lists(check) != has(&format!("exclude={check}"))),
-        "/debug/vars" => body.starts_with('{') && body.contains(r#""raft.status""#),
-        "/version" => body.starts_with(r#"{"etcdserver":"3."#),
-        _ if has("verbose") => {
-            body.lines().all(|line| line.ends_with("ok") || line.starts_with("warn"))
-        }
-        _ => !path.starts_with("/readyz") && !path.starts_with("/livez") || body == "ok",
-    }
-}
-
-/// Checks a successful health check: its body must be right, and its member must have had a leader
-/// if the check needs one.
-fn check_health(request: &Operation, roles: &[&RaftState], report: &mut Report) {
-    let (Call::Http { path }, Some(Body::Page(body))) = (&request.call, request.body()) else {
-        return;
-    };
-    report.count(&[Rule::WrongPage], 1);
-    if !is_passing(path, body) {
-        let text = format!("{path} returned status 200 with the unexpected body {body:?}");
-        report.find_in(Rule::WrongPage, &[request], text);
-    }
-    if !needs_leader(path) || roles.is_empty() {
-        return;
-    }
-    report.count(&[Rule::HealthyWithoutLeader], 1);
-    if roles.iter().all(|it| it.leader == 0) {
-        let text = format!(
-            "the health check {path} passed, although the member had no leader at any time \
-             during the request"
-        );
-        report.find_in(Rule::HealthyWithoutLeader, &[request], text);
-    }
-}
-
-/// Whether a health check includes a linearizable read.
-fn needs_leader(target: &str) -> bool {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let lacks = |setting| query.split('&').all(|it| it != setting);
-    match path {
-        "/health" => lacks("serializable=true"),
-        "/readyz" | "/readyz/linearizable_read" => lacks("exclude=linearizable_read"),
-        _ => false,
     }
 }

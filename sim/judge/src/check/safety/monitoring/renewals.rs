@@ -8,20 +8,22 @@ use detsim_spec::outcomes::is_client_timeout;
 use super::Scrape;
 use crate::check::report::Report;
 
+/// The series that counts the keep-alives that ended with the code `Unavailable`.
 pub(crate) const UNAVAILABLE: &str =
     "grpc_server_handled_total{grpc_method=LeaseKeepAlive,grpc_code=Unavailable}";
 
-/// Checks one scrape. The process started at `began`, and has had the same leader since `led`.
+/// Checks one scrape. The process started at `began`, and has had the same leader since
+/// `leader_since`.
 pub(super) fn check(
     history: &History,
     (scrape, metrics): Scrape<'_>,
     began: Time,
-    led: Time,
+    leader_since: Time,
     report: &mut Report,
 ) {
     let Some(counted) = metrics.sum(UNAVAILABLE) else { return };
     // A fault can keep the client's cancellation from reaching the member, or the member's error
-    // from reaching the client.
+    // from reaching the client. `None` at an end of a link stands for the clients.
     let mut faults = history.facts().faults.all().filter(|(at, _)| *at <= scrape.completed);
     let is_disturbed = faults.any(|(_, fault)| {
         fault.members.contains(&scrape.member)
@@ -39,7 +41,7 @@ pub(super) fn check(
     let is_cancelled = |operation: &&Operation| {
         operation.outcome.as_ref().is_some_and(is_client_timeout)
             && operation.completed.since(operation.invoked) < REQUEST_TIMEOUT_MIN
-            && led <= operation.invoked
+            && leader_since <= operation.invoked
     };
     let (cancelled, failed): (Vec<_>, Vec<_>) = unanswered.partition(is_cancelled);
     if let Some(first) = cancelled.first()

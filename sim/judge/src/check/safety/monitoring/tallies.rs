@@ -91,6 +91,14 @@ fn read_bytes(operation: &Operation) -> usize {
     range.kvs.iter().map(|kv| kv.key.0.len() + kv.value.0.len()).sum()
 }
 
+/// The values that the sum of some series may have in one scrape.
+struct Bounds {
+    selector: &'static str,
+    least: usize,
+    /// `None` if there is no upper bound.
+    most: Option<usize>,
+}
+
 /// What the operations on one member add to each of `TALLIES`.
 pub(super) struct Tallies<'a> {
     added: Vec<(&'a Operation, [usize; TALLIES.len()])>,
@@ -109,17 +117,20 @@ impl<'a> Tallies<'a> {
     }
 
     /// Checks a scrape of a process that started at `began`. Releases add and drop series whose
-    /// names begin with `etcd_`, so those series are required only if `is_whole`.
+    /// names begin with `etcd_`, so those series are required only if `has_all_series`.
     pub fn check(
         &self,
         (scrape, metrics): Scrape<'_>,
         began: Time,
-        is_whole: bool,
+        has_all_series: bool,
         report: &mut Report,
     ) {
         report.count(&[Rule::CallsMiscounted], 1);
-        let mut least = [0; TALLIES.len()];
-        let mut most = [0; TALLIES.len()];
+        let mut bounds = TALLIES.map(|Tally { selector, is_exact, .. }| Bounds {
+            selector,
+            least: 0,
+            most: is_exact.then_some(0),
+        });
         for (operation, adds) in &self.added {
             if operation.completed < began || scrape.precedes(operation) {
                 continue;
@@ -127,23 +138,25 @@ impl<'a> Tallies<'a> {
             let is_certain = operation.invoked >= began
                 && operation.precedes(scrape)
                 && operation.reply().is_some();
-            for (index, amount) in adds.iter().enumerate() {
-                most[index] += amount;
-                least[index] += if is_certain { *amount } else { 0 };
+            for (Bounds { least, most, .. }, amount) in bounds.iter_mut().zip(adds) {
+                if is_certain {
+                    *least += amount;
+                }
+                if let Some(most) = most {
+                    *most += amount;
+                }
             }
         }
         let seen = self
             .responses
             .iter()
             .filter(|(watch, response)| watch.invoked >= began && response.at < scrape.invoked);
-        let events = (EVENTS, seen.map(|(_, response)| response.message.events.len()).sum(), None);
-        let bounds = TALLIES.iter().zip(least.into_iter().zip(most));
-        let bounds =
-            bounds.map(|(it, (least, most))| (it.selector, least, it.is_exact.then_some(most)));
-        for (selector, least, most) in bounds.chain([events]) {
+        let least = seen.map(|(_, response)| response.message.events.len()).sum();
+        let events = Bounds { selector: EVENTS, least, most: None };
+        for Bounds { selector, least, most } in bounds.into_iter().chain([events]) {
             let counted = match metrics.sum(selector) {
                 Some(sum) => sum,
-                None if is_whole || selector.starts_with("grpc_") => 0,
+                None if has_all_series || selector.starts_with("grpc_") => 0,
                 None => continue,
             };
             let text = match most {

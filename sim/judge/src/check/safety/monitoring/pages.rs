@@ -1,0 +1,72 @@
+//! Checks the health endpoints of members, and their other HTTP pages except for the metrics.
+
+use detsim_record::{Body, Call, Operation, RaftState, Rule};
+
+use crate::check::report::Report;
+use crate::check::support::probes::Probe;
+
+/// Checks that a health check does not fail for an alarm that the request excludes.
+pub(super) fn check_exclusions(request: &Operation, report: &mut Report) {
+    let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(request) else { return };
+    report.count(&[Rule::WrongPage], 1);
+    if !heeded.contains(&alarm) {
+        let fact = format!("failed for the excluded alarm {}", alarm.name());
+        report.blame(Rule::WrongPage, request, fact);
+    }
+}
+
+/// Whether the body of a successful health check says that it passed, and lists the expected
+/// checks. Other pages need only the right format, and an unknown path may have any body.
+fn is_passing(target: &str, body: &str) -> bool {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let has = |setting: &str| query.split('&').any(|it| it == setting);
+    let lists = |check: &str| body.lines().any(|line| line == format!("[+]{check} ok"));
+    match path {
+        "/health" => body.starts_with(r#"{"health":"true""#),
+        "/readyz" if has("verbose") => ["data_corruption", "serializable_read"]
+            .into_iter()
+            .all(|check| lists(check) != has(&format!("exclude={check}"))),
+        "/debug/vars" => body.starts_with('{') && body.contains(r#""raft.status""#),
+        "/version" => body.starts_with(r#"{"etcdserver":"3."#),
+        _ if has("verbose") => {
+            body.lines().all(|line| line.ends_with("ok") || line.starts_with("warn"))
+        }
+        _ if path.starts_with("/readyz") || path.starts_with("/livez") => body == "ok",
+        _ => true,
+    }
+}
+
+/// Checks a successful health check: its body must be right, and its member must have had a leader
+/// if the check needs one. `roles` is empty if the member's raft states are not known.
+pub(super) fn check_health(request: &Operation, roles: &[&RaftState], report: &mut Report) {
+    let (Call::Http { path }, Some(Body::Page(body))) = (&request.call, request.body()) else {
+        return;
+    };
+    report.count(&[Rule::WrongPage], 1);
+    if !is_passing(path, body) {
+        let text = format!("{path} returned status 200 with the unexpected body {body:?}");
+        report.find_in(Rule::WrongPage, &[request], text);
+    }
+    if !needs_leader(path) || roles.is_empty() {
+        return;
+    }
+    report.count(&[Rule::HealthyWithoutLeader], 1);
+    if roles.iter().all(|it| it.leader == 0) {
+        let text = format!(
+            "the health check {path} passed, although the member had no leader at any time \
+             during the request"
+        );
+        report.find_in(Rule::HealthyWithoutLeader, &[request], text);
+    }
+}
+
+/// Whether a health check includes a linearizable read.
+fn needs_leader(target: &str) -> bool {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let lacks = |setting| query.split('&').all(|it| it != setting);
+    match path {
+        "/health" => lacks("serializable=true"),
+        "/readyz" | "/readyz/linearizable_read" => lacks("exclude=linearizable_read"),
+        _ => false,
+    }
+}

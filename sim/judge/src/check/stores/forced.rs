@@ -27,7 +27,7 @@ impl Forced {
 
     /// Removes from a store's effects the responses and events that may reflect lost entries, so
     /// that those writes have unknown outcomes. The store's calls keep them, because the responses
-    /// still came in time.
+    /// still came in time. The calls lose their internals, which do not belong to one log.
     pub(super) fn apply(&self, store: &mut Store<'_>) {
         let history = store.effects_mut().history.to_mut();
         let is_at_risk = |sent: Time, answered: Time| {
@@ -59,9 +59,9 @@ fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclu
     applied.chain(synced).min().filter(|from| *from <= forced).map(|from| from..=forced)
 }
 
-/// When a member started with `--force-new-cluster`, if it then led a term that another member had
-/// already led while it was away. Raft's guarantees hold within each of the two clusters, but not
-/// between them.
+/// When a member started with `--force-new-cluster`, if it then led a term that is no higher than
+/// a term that another member had led before that start. Raft's guarantees hold within each of the
+/// two clusters, but not between them.
 fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
     let reusing = history.facts().processes.forced().find(|up| {
         let all = history.facts().leaderships(&internals.raft);

@@ -21,7 +21,7 @@ use detsim_spec::errors::ELSEWHERE;
 pub(in crate::check) use self::forced::Forced;
 pub(in crate::check) use self::limits::may_have_ttl;
 pub(crate) use self::owners::Owners;
-pub(in crate::check) use self::restored::{begun_at, origin};
+pub(in crate::check) use self::restored::{Origin, initial_revision, origin};
 pub(in crate::check) use self::served::Served;
 pub(in crate::check) use self::undecoded::Undecoded;
 pub(in crate::check) use self::view::View;
@@ -84,12 +84,12 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// The log of this store, if the snapshot that the operation `saved` was taken from it. The
-    /// error says why that log is not known.
+    /// The log of this store, as the source of the snapshot that the operation `saved` has taken.
+    /// The error says why the log cannot serve as that source.
     pub fn source_log(&self, saved: OpId) -> Result<&Internals, &'static str> {
         let log = self.effects().internals.as_deref().filter(|log| !log.committed.is_empty());
         let log = log.ok_or("no raft log of its source cluster was recorded")?;
-        if !log.committed.is_sorted_by(|one, next| one.cluster == next.cluster) {
+        if log.committed.iter().any(|it| it.cluster != log.committed[0].cluster) {
             return Err("the recorded raft log mixes the entries of several clusters");
         }
         // If the log does not begin with an import, a wiped member founded this cluster. It cannot
@@ -132,7 +132,7 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
         };
         if let Some(restored) = number.checked_sub(1).and_then(|at| history.restored.get(at)) {
             let source = origin(history, restored, &owners);
-            let source = source.and_then(|(source, index)| Some((stores.get(source)?, index)));
+            let source = source.and_then(|it| Some((stores.get(it.store)?, it.index)));
             restored::begin(history, &mut store, restored, source);
         }
         stores.push(store);

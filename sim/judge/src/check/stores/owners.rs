@@ -33,9 +33,9 @@ impl<'a> Owners<'a> {
         for operation in &history.operations {
             let (first, last) = owners.stores_at_both_ends(operation);
             if first == last
-                && let Some(identity) = identity(operation)
+                && let Some(cluster) = reported_cluster(operation)
             {
-                owners.reported.entry(first).or_insert(identity);
+                owners.reported.entry(first).or_insert(cluster);
             }
         }
         owners
@@ -48,20 +48,20 @@ impl<'a> Owners<'a> {
     }
 
     /// The store whose log holds the operation, or else its member's store at that time. If the
-    /// member was restored while the request was in flight, the reply's cluster id decides.
+    /// member was restored while the request was in flight, the reply's cluster ID decides.
     pub fn store_of(&self, operation: &Operation) -> usize {
         if let Some(generation) = self.by_entry.get(&operation.id) {
             return self.store_of_generation(operation.member, *generation);
         }
         let (first, last) = self.stores_at_both_ends(operation);
-        let Some(identity) = identity(operation) else { return first };
-        let is_of_the_first = self.reported.get(&first) == Some(&identity);
-        let is_of_the_last = self.reported.get(&last) == Some(&identity);
+        let Some(cluster) = reported_cluster(operation) else { return first };
+        let is_of_the_first = self.reported.get(&first) == Some(&cluster);
+        let is_of_the_last = self.reported.get(&last) == Some(&cluster);
         if is_of_the_first && !is_of_the_last { first } else { last }
     }
 
     /// Whether a refusal cannot be assigned to a cluster: the member was restored meanwhile, and
-    /// errors carry no cluster id. A refused request has no effect on either cluster.
+    /// errors carry no cluster ID. A refused request has no effect on either cluster.
     pub fn is_unassignable(&self, operation: &Operation) -> bool {
         let (first, last) = self.stores_at_both_ends(operation);
         let is_refused = matches!(operation.outcome, Some(Outcome::Fail(_)));
@@ -91,7 +91,7 @@ impl<'a> Owners<'a> {
 }
 
 /// The cluster ID in the reply's header. `None` if there is no reply, or its header is empty.
-pub(super) fn identity(operation: &Operation) -> Option<u64> {
+pub(super) fn reported_cluster(operation: &Operation) -> Option<u64> {
     Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0)
 }
 
@@ -102,6 +102,7 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
     if history.apps.iter().any(|app| app.unread.is_some()) {
         return Vec::new();
     }
+    // Without a list of endpoints, the clients use all members, which links them all.
     let Some(endpoints) = history.endpoints.clone() else { return Vec::new() };
     // Each link is a list of hosts that must be in one group.
     let mut links = linked_by_cluster_id(history, internals);
@@ -138,7 +139,8 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
 /// For each cluster ID, the hosts that have had it in a response or in a raft state.
 fn linked_by_cluster_id(history: &History, internals: Option<&Internals>) -> Vec<Vec<MemberIndex>> {
     let mut by_cluster: BTreeMap<u64, Vec<MemberIndex>> = BTreeMap::new();
-    let answered = history.operations.iter().filter_map(|it| Some((identity(it)?, it.member)));
+    let answered =
+        history.operations.iter().filter_map(|it| Some((reported_cluster(it)?, it.member)));
     let seen =
         internals.into_iter().flat_map(|it| &it.raft).map(|state| (state.cluster, state.member));
     for (cluster, host) in answered.chain(seen) {

@@ -12,7 +12,7 @@ use detsim_spec::errors::ELSEWHERE;
 use detsim_spec::model::bumped_revision;
 use detsim_spec::outcomes::had_no_effect;
 
-use super::owners::identity;
+use super::owners::reported_cluster;
 use super::{Owners, Store, View};
 use crate::check::support::attribution::{doubt, uses_authentication};
 use crate::check::support::concurrency::requested;
@@ -39,21 +39,29 @@ pub(super) fn begin(
     }
 }
 
-/// The cluster that a snapshot was taken from, and the last index of its log whose effects the
-/// snapshot holds.
+/// Where a snapshot was taken.
+#[derive(Clone, Copy)]
+pub(in crate::check) struct Origin {
+    /// The number of the source store.
+    pub store: usize,
+    /// The last index of that store's log whose effects the snapshot holds.
+    pub index: u64,
+}
+
+/// The origin of a restored snapshot. `None` if the history lacks the response that saved it.
 pub(in crate::check) fn origin(
     history: &History,
     restored: &Restored,
     owners: &Owners<'_>,
-) -> Option<(usize, u64)> {
+) -> Option<Origin> {
     let saved = history.operations.get(restored.saved.0 as usize)?;
     let &Body::Snapshot { index, .. } = saved.body()? else { return None };
-    Some((owners.store_of(saved), index))
+    Some(Origin { store: owners.store_of(saved), index })
 }
 
-/// The revision that a restored cluster began at.
-pub(in crate::check) fn begun_at(history: &History, generation: usize) -> Option<i64> {
-    let restored = history.restored.get(generation.checked_sub(1)?)?;
+/// The revision at which a store began. `None` unless it was restored from a known snapshot.
+pub(in crate::check) fn initial_revision(history: &History, store: usize) -> Option<i64> {
+    let restored = history.restored.get(store.checked_sub(1)?)?;
     let saved = history.operations.get(restored.saved.0 as usize)?;
     let Body::Snapshot { revision, .. } = saved.reply()?.body else { return None };
     Some(bumped_revision(revision, restored.bumped))
@@ -65,49 +73,49 @@ fn inherit(
     history: &History,
     store: &mut Store<'_>,
     restored: &Restored,
-    parent: &Store<'_>,
+    source: &Store<'_>,
     index: u64,
 ) -> Result<(), String> {
-    if let Some(unknown) = &parent.unknown {
+    if let Some(unknown) = &source.unknown {
         return Err(unknown.clone());
     }
-    if parent.effects().history.origin.is_some() {
+    if source.effects().history.origin.is_some() {
         return Err("the log of its source cluster does not begin with an empty store".to_owned());
     }
     let Some(own) = store.calls.internals.as_deref() else {
         return Err("no raft log of its initial state was recorded".to_owned());
     };
-    let old = parent.source_log(restored.saved)?;
+    let source_log = source.source_log(restored.saved)?;
     if own.is_inferred && uses_authentication(history) && doubt(history, own).is_some() {
         return Err("the WAL does not show who changed its users and roles".to_owned());
     }
     if own.is_inferred && own.committed.is_empty() {
         return Err("the log of the restored cluster is not known".to_owned());
     }
-    let shift = parent.shift + index;
-    if old.committed.len() < shift as usize {
+    let shift = source.shift + index;
+    if source_log.committed.len() < shift as usize {
         return Err(format!(
             "only {} entries of its source cluster's log are known",
-            old.committed.len()
+            source_log.committed.len()
         ));
     }
 
     // Join the two logs. The inherited entries get the new cluster's ID, and the cluster's own
-    // indexes are shifted past them.
+    // indexes are shifted past them. Its first entry is replaced by the restore itself.
     let cluster = own.committed.first().map_or(0, |entry| entry.cluster);
-    let held = &old.committed[..shift as usize];
+    let held = &source_log.committed[..shift as usize];
     let mut committed: Vec<Committed> =
         held.iter().map(|entry| Committed { cluster, ..entry.clone() }).collect();
-    let begins = Command::Restored {
+    let restore = Command::Restored {
         bumped: restored.bumped,
         size_bytes: snapshot_bytes(history, restored),
     };
     committed.extend(own.committed.iter().map(|entry| Committed {
         index: shift + entry.index,
-        command: if entry.index == 1 { begins.clone() } else { entry.command.clone() },
+        command: if entry.index == 1 { restore.clone() } else { entry.command.clone() },
         ..entry.clone()
     }));
-    let old_states = old.applied.iter().filter(|applied| applied.index <= shift);
+    let old_states = source_log.applied.iter().filter(|applied| applied.index <= shift);
     let mut applied: Vec<Applied> =
         old_states.map(|applied| Applied { cluster, ..*applied }).collect();
     let shifted = |applied: &Applied| Applied { index: shift + applied.index, ..*applied };
@@ -120,9 +128,9 @@ fn inherit(
         own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();
 
     let mut whole = History::clone(&store.calls.history);
-    add_writes(&mut whole, history, &parent.effects().history, held, cluster);
-    if old.is_inferred {
-        add_service_calls(&mut whole, &parent.effects().history, restored);
+    add_writes(&mut whole, history, &source.effects().history, held, cluster);
+    if source_log.is_inferred {
+        add_service_calls(&mut whole, &source.effects().history, restored);
     }
     store.effects = Some(View::owned(
         whole,
@@ -190,7 +198,7 @@ fn from_content<'a>(
         History { origin: Some(restored.clone()), ..History::clone(&store.calls.history) };
     let save = history.operation(restored.saved);
     // If the cluster never answered, the inherited headers get the ID 0, which no checker compares.
-    let cluster_id = store.calls.history.operations.iter().find_map(identity).unwrap_or(0);
+    let cluster_id = store.calls.history.operations.iter().find_map(reported_cluster).unwrap_or(0);
     let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
     for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {
         // The snapshot certainly has a change only if its member had applied the change. Any other

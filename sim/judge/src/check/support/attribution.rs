@@ -18,7 +18,7 @@ use detsim_spec::outcomes::{Completion, completion};
 
 use super::concurrency;
 use super::replay::Replay;
-use crate::check::stores::{Owners, origin};
+use crate::check::stores::{Origin, Owners, origin};
 
 /// The oldest release whose permission checks were compared with the model. Earlier releases may
 /// check permissions differently.
@@ -174,8 +174,8 @@ impl Matching<'_> {
         let Some(restored) = own.checked_sub(1).and_then(|at| history.restored.get(at)) else {
             return;
         };
-        if let Some((parent, index)) =
-            origin(history, restored, owners).filter(|(parent, _)| *parent < own)
+        if let Some(Origin { store: parent, index }) =
+            origin(history, restored, owners).filter(|it| it.store < own)
         {
             self.inherit(history, owners, all, parent);
             for entry in all.iter().filter(|it| it.generation == parent && it.index <= index) {

@@ -24,7 +24,7 @@ use detsim_spec::requests::{Step, taken};
 use crate::check::Checker;
 use crate::check::report::Report;
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::stores::{Owners, Store, origin};
+use crate::check::stores::{Origin, Owners, Store, origin};
 use crate::check::white_box::replicas::Hashed;
 
 /// Checks snapshots, and what clients carry from one cluster to the next.
@@ -35,7 +35,7 @@ pub(in crate::check) fn check(
     timelines: &[Option<&Timeline>],
 ) -> CheckReport {
     let mut report = Report::new(Checker::Restores);
-    let saves = history.operations.iter().filter_map(|save| Some((save, saved(save)?)));
+    let saves = history.operations.iter().filter_map(|save| Some((save, saved_revision(save)?)));
     let saves: Vec<(&Operation, i64)> = saves.collect();
     if saves.is_empty() && history.restored.is_empty() {
         return report.finish();
@@ -51,7 +51,7 @@ pub(in crate::check) fn check(
     for restored in &history.restored {
         let from = origin(history, restored, &owners);
         check_revision_at_index(history, restored.saved, from, stores, timelines, &mut report);
-        if let Some(timeline) = from.and_then(|(parent, _)| *timelines.get(parent)?) {
+        if let Some(timeline) = from.and_then(|it| *timelines.get(it.store)?) {
             check_content(history, restored, timeline, &mut report);
         }
     }
@@ -66,7 +66,7 @@ pub(in crate::check) fn check(
 }
 
 /// The revision that a snapshot claims. `None` unless the operation has saved a snapshot.
-fn saved(operation: &Operation) -> Option<i64> {
+fn saved_revision(operation: &Operation) -> Option<i64> {
     let Body::Snapshot { revision, .. } = operation.reply()?.body else { return None };
     Some(revision)
 }
@@ -80,10 +80,10 @@ fn check_stale(
     revision: i64,
     report: &mut Report,
 ) {
-    let generation = owners.store_of(save);
+    let store = owners.store_of(save);
     let reported = history
         .sent_to(save.member)
-        .filter(|operation| operation.precedes(save) && owners.store_of(operation) == generation);
+        .filter(|operation| operation.precedes(save) && owners.store_of(operation) == store);
     let newest = reported.filter_map(|operation| Some((reported_revision(operation)?, operation)));
     if let Some((newest, earlier)) = newest.max_by_key(|(newest, _)| *newest)
         && newest > revision
@@ -129,7 +129,7 @@ fn check_stale_file(
     // A file with the revision of an earlier snapshot may be a copy of that snapshot.
     let is_first = history.operations[..save.id.0 as usize]
         .iter()
-        .filter_map(saved)
+        .filter_map(saved_revision)
         .all(|earlier| earlier != revision);
     // `None` sorts first, so there is no bound if some member has reported no revision.
     let least = history.processes.iter().filter(|it| it.started < began).map(newest).min();
@@ -194,13 +194,15 @@ fn reported_revision(operation: &Operation) -> Option<i64> {
 fn check_revision_at_index(
     history: &History,
     op: OpId,
-    from: Option<(usize, u64)>,
+    from: Option<Origin>,
     stores: &[Store<'_>],
     timelines: &[Option<&Timeline>],
     report: &mut Report,
 ) {
     let save = history.operation(op);
-    let Some(((source, index), revision)) = from.zip(saved(save)) else { return };
+    let Some((Origin { store: source, index }, revision)) = from.zip(saved_revision(save)) else {
+        return;
+    };
     let log = timelines[source].filter(|_| stores[source].source_log(op).is_ok());
     let entries =
         log.and_then(|timeline| timeline.effects.get(..(stores[source].shift + index) as usize));
@@ -251,6 +253,7 @@ fn check_shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut 
 /// Checks that a revision in the snapshot has the same hash in the source cluster and in the
 /// restored cluster.
 fn check_hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
+    // The first hash for each store, revision and compact revision.
     let mut reported: BTreeMap<(usize, i64, i64), (u32, &Operation)> = BTreeMap::new();
     for operation in &history.operations {
         if let Some(Hashed { revision, compacted, hash }) = Hashed::of(operation) {
@@ -261,14 +264,12 @@ fn check_hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut compared = 0;
     for (number, restored) in (1..).zip(&history.restored) {
         let save = history.operation(restored.saved);
-        let (Some((parent, _)), Some(newest)) = (origin(history, restored, owners), saved(save))
-        else {
-            continue;
-        };
+        let Some(source) = origin(history, restored, owners) else { continue };
+        let Some(newest) = saved_revision(save) else { continue };
         for ((_, revision, compacted), (hash, by)) in
             reported.range((number, 0, i64::MIN)..(number + 1, 0, i64::MIN))
         {
-            let Some((before, first)) = reported.get(&(parent, *revision, *compacted)) else {
+            let Some((before, first)) = reported.get(&(source.store, *revision, *compacted)) else {
                 continue;
             };
             // The two histories differ after the snapshot, and a bumped restore compacts the store.
@@ -296,7 +297,7 @@ fn check_hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
 struct ReportedRevision<'a> {
     at: Time,
     client: ClientId,
-    generation: usize,
+    store: usize,
     revision: i64,
     operation: &'a Operation,
 }
@@ -305,8 +306,8 @@ struct ReportedRevision<'a> {
 fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut all: Vec<ReportedRevision<'_>> = Vec::new();
     let reported = |operation, at, revision| {
-        let generation = owners.store_of(operation);
-        ReportedRevision { at, client: operation.client, generation, revision, operation }
+        let store = owners.store_of(operation);
+        ReportedRevision { at, client: operation.client, store, revision, operation }
     };
     for operation in &history.operations {
         if let Some(revision) = reported_revision(operation) {
@@ -318,7 +319,7 @@ fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut 
         all.push(reported(operation, watched.at, watched.message.revision));
     }
     // Independent clusters have unrelated revisions.
-    all.retain(|reported| reported.generation <= history.restored.len());
+    all.retain(|reported| reported.store <= history.restored.len());
     all.sort_by_cached_key(|reported| reported.at);
     let mut newest: BTreeMap<ClientId, &ReportedRevision<'_>> = BTreeMap::new();
     // The clients that have moved to a restored cluster, and those of them that were reported.
@@ -326,8 +327,7 @@ fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut 
     let mut found = BTreeSet::new();
     for reported in &all {
         let before = newest.entry(reported.client).or_insert(reported);
-        let is_carried =
-            before.generation < reported.generation && before.at <= reported.operation.invoked;
+        let is_carried = before.store < reported.store && before.at <= reported.operation.invoked;
         if is_carried {
             carrying.insert(reported.client);
         }
@@ -357,12 +357,13 @@ fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut 
 /// Checks that a restored cluster does not issue a fencing token again to another contender,
 /// because tokens guard external resources.
 fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Report) {
+    // For each name and token, the contender's key and the response that showed it.
     let mut given = BTreeMap::new();
     for operation in &history.operations {
         let Some(reply) = operation.reply() else { continue };
-        let cluster = owners.store_of(operation);
+        let store = owners.store_of(operation);
         // An independent cluster has its own tokens.
-        if cluster > history.restored.len() {
+        if store > history.restored.len() {
             continue;
         }
         for kv in taken(&operation.call, reply).steps.iter().flat_map(Step::kvs) {
@@ -372,7 +373,7 @@ fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Re
             let Some(name) = kv.key.0.strip_suffix(suffix.as_bytes()) else { continue };
             let token = kv.create_revision;
             let (first, shown) = *given.entry((name, token)).or_insert((&kv.key, operation));
-            if *first != kv.key && owners.store_of(shown) != cluster {
+            if *first != kv.key && owners.store_of(shown) != store {
                 let text = format!(
                     "the fencing token {token} was given to {first:?}, and after the restore \
                      again to {:?}, so a resource that checks this token accepts both holders",

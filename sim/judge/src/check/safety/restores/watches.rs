@@ -11,14 +11,14 @@ use detsim_spec::watches::{delivered_up_to, position, responses};
 
 use crate::check::report::Report;
 use crate::check::safety::linearizability::Timeline;
-use crate::check::stores::{Owners, begun_at};
+use crate::check::stores::{Owners, initial_revision};
 
 /// A client's position in the event stream of a key range.
 struct Cursor<'a> {
     /// The revision up to which the client knows the keys.
     known: i64,
     /// The store that `operation` went to.
-    generation: usize,
+    store: usize,
     /// The range or watch that brought the client to `known`.
     operation: &'a Operation,
 }
@@ -35,7 +35,7 @@ pub(super) fn check(
     let mut carried = 0;
     let mut refused = 0;
     for operation in &history.operations {
-        let cursor = |known| Cursor { known, generation: owners.store_of(operation), operation };
+        let cursor = |known| Cursor { known, store: owners.store_of(operation), operation };
         if let (Call::Range(list), Some(reply)) = (&operation.call, operation.reply()) {
             cursors.insert(
                 (operation.client, &list.key, &list.range_end),
@@ -46,29 +46,27 @@ pub(super) fn check(
         else {
             continue;
         };
-        let generation = owners.store_of(operation);
+        let store = owners.store_of(operation);
         let who = (operation.client, &watch.key, &watch.range_end);
         // Only a watch that resumes exactly where the client had stopped in an older cluster is
         // checked.
         let before = cursors.insert(who, cursor(position(watch, messages)));
-        let before =
-            before.filter(|it| it.generation < generation && watch.start_revision == it.known + 1);
-        let Some((before, begun)) = before.zip(begun_at(history, generation)) else { continue };
+        let before = before.filter(|it| it.store < store && watch.start_revision == it.known + 1);
+        let Some((before, begun)) = before.zip(initial_revision(history, store)) else { continue };
         carried += 1;
         if messages.iter().any(|it| it.message.compact_revision > 0) {
             refused += 1;
             continue;
         }
         // The cache is stale if either cluster changed the watched keys between the snapshot and
-        // the client's position.
+        // the client's position. A cluster without a timeline shows no changes.
         let has_changes = |timeline: &Timeline| {
             let span = Span::new(&watch.key, &watch.range_end);
             timeline.model.changes_in(span, begun + 1, before.known).next().is_some()
         };
-        let differs = [before.generation, generation]
-            .iter()
-            .any(|it| timelines[*it].is_some_and(has_changes));
-        let is_compacted = before.known < begun && history.restored[generation - 1].bumped > 0;
+        let differs =
+            [before.store, store].iter().any(|it| timelines[*it].is_some_and(has_changes));
+        let is_compacted = before.known < begun && history.restored[store - 1].bumped > 0;
         let is_served = messages.iter().any(|it| delivered_up_to(&it.message).is_some());
         let revision = messages[0].message.revision;
         let (rule, though) = if begun.max(revision) < before.known {

@@ -1,6 +1,6 @@
 //! Compares a run in which a member crashed with the same run without the crash.
 //!
-//! Up to the crash, the runs must have identical requests, replies, and committed and applied
+//! Up to the crash, the runs must have identical requests, replies, watch responses and committed
 //! entries; otherwise the harness is not deterministic. Entries applied before the crash are
 //! committed and must survive it: reapplying one yields the same state; keys are unchanged at the
 //! end unless a later request explains the change; and membership matches the uninterrupted run
@@ -58,22 +58,17 @@ impl<'a> Uninterrupted<'a> {
 
     /// Compares the reference with a run that crashed at `until`.
     pub fn compare(&self, other: &RunRecord, until: Time) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        findings.extend(self.difference_before(other, until).map(|what| {
+        let before = self.difference_before(other, until).map(|what| {
             let what = format!("{what}; the two runs must be identical until the crash");
             finding(Rule::AnotherRun, what, Vec::new(), until)
-        }));
-        let after = [
-            (Rule::StateDiffers, self.differing_states(other, until)),
-            (Rule::StateDiffers, self.differing_keys(other, until)),
-            (Rule::MembersDiffer, self.differing_members(other, until)),
+        });
+        let findings = [
+            before,
+            self.differing_states(other, until),
+            self.differing_keys(other, until),
+            self.differing_members(other, until),
         ];
-        let at = other.history.ended;
-        findings.extend(after.into_iter().filter_map(|(rule, differs)| {
-            let (what, members) = differs?;
-            Some(finding(rule, what, members, at))
-        }));
-        findings
+        findings.into_iter().flatten().collect()
     }
 
     /// The first difference before the crash.
@@ -137,11 +132,7 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Finds a member that applies an entry from before the crash and reaches a different state.
-    fn differing_states(
-        &self,
-        other: &RunRecord,
-        until: Time,
-    ) -> Option<(String, Vec<MemberIndex>)> {
+    fn differing_states(&self, other: &RunRecord, until: Time) -> Option<Finding> {
         let owners = Owners::of(&other.history, Some(&other.internals));
         let again = other.internals.applied.iter().filter(|it| it.at >= until);
         for application in again {
@@ -160,19 +151,24 @@ impl<'a> Uninterrupted<'a> {
                      after it: {differs}",
                     application.index
                 );
-                return Some((what, vec![first.member, application.member]));
+                return Some(finding(
+                    Rule::StateDiffers,
+                    what,
+                    vec![first.member, application.member],
+                    other.history.ended,
+                ));
             }
         }
         None
     }
 
     /// Finds a key that differs at the end although no later request touched it.
-    fn differing_keys(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
+    fn differing_keys(&self, other: &RunRecord, until: Time) -> Option<Finding> {
         let last = self.record.history.restored.len();
         if other.history.restored.len() != last {
             return None;
         }
-        let (generation, revision) = self.floor(other, last, until)?;
+        let (generation, revision) = self.preserved_revision(other, last, until)?;
         let model = self.models[generation].as_ref()?;
         let touched = Touched::after(&other.history, revision);
         for sample in keys::last_of_each(other, last) {
@@ -184,7 +180,7 @@ impl<'a> Uninterrupted<'a> {
                      {revision} before the crash",
                     sample.revision
                 );
-                return Some((what, vec![member]));
+                return Some(finding(Rule::StateDiffers, what, vec![member], other.history.ended));
             }
             if let Some(Changed { was, is }) = keys::differing(model, revision, sample, &touched) {
                 let show = |kv: Option<&_>| kv.map_or("nothing".to_owned(), describe::key_value);
@@ -194,7 +190,7 @@ impl<'a> Uninterrupted<'a> {
                     show(is),
                     show(was)
                 );
-                return Some((what, vec![member]));
+                return Some(finding(Rule::StateDiffers, what, vec![member], other.history.ended));
             }
         }
         None
@@ -202,13 +198,18 @@ impl<'a> Uninterrupted<'a> {
 
     /// The highest revision that cluster `generation` must preserve because it was reached before
     /// `until`. Also returns the generation whose history has that revision: the cluster itself, or
-    /// the source of its snapshot.
-    fn floor(&self, other: &RunRecord, generation: usize, until: Time) -> Option<(usize, i64)> {
+    /// the source of its snapshot. `None` if no such revision is known.
+    fn preserved_revision(
+        &self,
+        other: &RunRecord,
+        generation: usize,
+        until: Time,
+    ) -> Option<(usize, i64)> {
         let of_this =
             self.applied.iter().filter(|((store, ..), it)| *store == generation && it.at < until);
         let reached = of_this.map(|(_, it)| it.revision).max();
         let Some(before) = generation.checked_sub(1) else { return Some((0, reached?)) };
-        let begun = stores::begun_at(&self.record.history, generation);
+        let begun = stores::initial_revision(&self.record.history, generation);
         if let Some(reached) = reached {
             return Some((generation, reached.max(begun?)));
         }
@@ -216,20 +217,18 @@ impl<'a> Uninterrupted<'a> {
         // runs' snapshots had of its source.
         let ours = &self.record.history.restored[before];
         let theirs = &other.history.restored[before];
+        // A bump renumbers the revisions. After several restores, the source need not be the
+        // previous generation.
         if ours.bumped > 0 || theirs.bumped > 0 || before > 0 {
             return None;
         }
-        let saved = begun?.min(stores::begun_at(&other.history, generation)?);
-        let (parent, reached) = self.floor(other, before, until)?;
+        let saved = begun?.min(stores::initial_revision(&other.history, generation)?);
+        let (parent, reached) = self.preserved_revision(other, before, until)?;
         Some((parent, reached.min(saved)))
     }
 
     /// Compares the final membership, unless a request may have changed it after the crash.
-    fn differing_members(
-        &self,
-        other: &RunRecord,
-        until: Time,
-    ) -> Option<(String, Vec<MemberIndex>)> {
+    fn differing_members(&self, other: &RunRecord, until: Time) -> Option<Finding> {
         let last = self.record.history.restored.len();
         let changes = |record: &RunRecord| {
             record.history.operations.iter().any(|operation| {
@@ -247,7 +246,7 @@ impl<'a> Uninterrupted<'a> {
         }
         let what =
             format!("the cluster ends with {theirs}, but without the crash it ends with {ours}");
-        Some((what, Vec::new()))
+        Some(finding(Rule::MembersDiffer, what, Vec::new(), other.history.ended))
     }
 }
 

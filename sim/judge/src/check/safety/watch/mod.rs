@@ -16,7 +16,7 @@ use detsim_record::{Call, CheckReport, History, Internals, Operation, Rule, Unkn
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::watches::responses;
 
-use self::require_leader::Leaders;
+use self::require_leader::{Leaders, has_lost_leader};
 use self::silence::Silences;
 pub(in crate::check) use self::state::WatchState;
 use super::linearizability::Timeline;
@@ -60,15 +60,15 @@ pub(in crate::check) fn check(
             violation.evidence.at = at;
             report.violation(violation);
         }
-        let reports = received.iter().filter(|it| it.message.progress).count();
-        report.count(&[Rule::Bookmarkable, Rule::OvertakenProgress], reports);
+        let notifications = received.iter().filter(|it| it.message.progress).count();
+        report.count(&[Rule::Bookmarkable, Rule::OvertakenProgress], notifications);
         // An application reads at its own pace.
         if history.app_of(operation.client).is_some() {
             continue;
         }
         report.count(&[Rule::Undelivered], usize::from(silences.overdue.is_empty()));
         if watch.request_progress_ms > 0 {
-            report.count(&[Rule::ProgressUnanswered], reports);
+            report.count(&[Rule::ProgressUnanswered], notifications);
         }
         if history.external.is_some() {
             silent.extend(silences.overdue.into_iter().find(|it| excuse(health, it).is_none()));
@@ -77,7 +77,12 @@ pub(in crate::check) fn check(
         }
         if let Some(leaders) = &leaders {
             let slow = slow_reader(health, operation);
-            ended += usize::from(leaders.check(operation, watch, received, slow, &mut report));
+            if has_lost_leader(operation) {
+                ended += 1;
+                leaders.check_ended(operation, watch, slow, &mut report);
+            } else if watch.require_leader {
+                leaders.check_kept(operation, received, slow, &mut report);
+            }
         }
     }
     report.checked(

@@ -18,6 +18,11 @@ use crate::check::report::Report;
 /// The error that ends a require-leader watch.
 const NO_LEADER: &str = "etcdserver: no leader";
 
+/// Whether a watch ended with the error `no leader`.
+pub(super) fn has_lost_leader(watch: &Operation) -> bool {
+    matches!(&watch.outcome, Some(Outcome::Fail(text)) if text == NO_LEADER)
+}
+
 /// When each member had a leader.
 pub(super) struct Leaders<'a> {
     history: &'a History,
@@ -54,70 +59,76 @@ impl<'a> Leaders<'a> {
     }
 
     /// Whether a member had a leader throughout `from..=to`.
-    fn had_leader(&self, member: MemberIndex, from: Time, to: Time) -> bool {
+    fn had_leader(&self, member: MemberIndex, mut from: Time, to: Time) -> bool {
         // etcd's server learns of a leader some time after its raft node has logged it.
-        let confirms = |status: &&StatusSample| {
-            status.member == member && status.at <= from && status.leader != 0
-        };
-        let from = match self.statuses.map(|all| all.iter().rfind(confirms)) {
-            None => from,
-            Some(Some(status)) => status.at,
-            Some(None) => return false,
-        };
+        if let Some(statuses) = self.statuses {
+            let confirmation =
+                statuses.iter().rfind(|it| it.member == member && it.at <= from && it.leader != 0);
+            let Some(status) = confirmation else { return false };
+            from = status.at;
+        }
         let states = &self.states[member];
         let first = states.partition_point(|state| state.at <= from);
         let last = states.partition_point(|state| state.at <= to);
         first > 0 && states[first - 1..last].iter().all(|state| state.leader != 0)
     }
 
-    /// Checks a watch and its responses; `slow` is its exemption if it is read slowly. Returns
-    /// whether it ended with `no leader`.
-    pub fn check(
+    /// The exemption for a fault that may have delayed the member within the time for recovery
+    /// before `at`.
+    fn delay(&self, member: MemberIndex, at: Time) -> Option<Waiver> {
+        self.health.delay(member, at.before(self.history.recovery_within(at)), at)
+    }
+
+    /// Checks that a watch had reason to end with `no leader`. `slow` is its exemption if it is
+    /// read slowly.
+    pub fn check_ended(
         &self,
         operation: &Operation,
         watch: &Watch,
+        slow: Option<Waiver>,
+        report: &mut Report,
+    ) {
+        let Operation { member, invoked, completed, .. } = *operation;
+        let mut from = invoked;
+        let mut exemption = None;
+        // A watch that joins a shared stream may get an error raised before it joined.
+        if watch.stream != 0 && watch.require_leader {
+            from = invoked.before(self.history.recovery_within(invoked));
+            exemption = slow.or_else(|| self.delay(member, invoked));
+        }
+        let is_needless = !watch.require_leader || self.had_leader(member, from, completed);
+        if report.is_required(Rule::CancelReason, exemption) && is_needless {
+            let text = "was cancelled for lack of a leader, although its member had a leader or \
+                        the watch did not require one";
+            self.find(Rule::CancelReason, operation, completed, text, report);
+        }
+    }
+
+    /// Checks that a watch with `require-leader` `received` nothing after it had to end. `slow` is
+    /// its exemption if it is read slowly.
+    pub fn check_kept(
+        &self,
+        operation: &Operation,
         received: &[&Watched],
         slow: Option<Waiver>,
         report: &mut Report,
-    ) -> bool {
+    ) {
         let member = operation.member;
-        let bound = |at| self.history.recovery_within(at);
-        let delay = |at: Time| slow.or_else(|| self.health.delay(member, at.before(bound(at)), at));
-        if let Some(Outcome::Fail(text)) = &operation.outcome
-            && text == NO_LEADER
-        {
-            // A watch that joins a shared stream may get an error raised before it joined.
-            let is_shared = watch.stream != 0;
-            let invoked = operation.invoked;
-            let from = if is_shared { invoked.before(bound(invoked)) } else { invoked };
-            let is_needless =
-                !watch.require_leader || self.had_leader(member, from, operation.completed);
-            let exemption = if is_shared && watch.require_leader { delay(invoked) } else { None };
-            if report.is_required(Rule::CancelReason, exemption) && is_needless {
-                let text = "was cancelled for lack of a leader, although its member had a leader \
-                            or the watch did not require one";
-                self.find(Rule::CancelReason, operation, operation.completed, text, report);
-            }
-            return true;
-        }
-        if !watch.require_leader {
-            return false;
-        }
         let is_overdue = |at: &Time| {
-            self.leaderless_since(member, *at).is_some_and(|since| since.after(bound(*at)) < *at)
+            let since = self.leaderless_since(member, *at);
+            since.is_some_and(|since| since.after(self.history.recovery_within(*at)) < *at)
         };
         let overdue = received.iter().map(|message| message.at).filter(is_overdue);
         // `None` sorts first, so this picks a message without an exemption if there is one.
-        let kept = overdue.map(|at| (delay(at), at)).min();
-        if report
-            .is_required(Rule::KeptWithoutLeader, kept.map_or(slow, |(exemption, _)| exemption))
+        let kept = overdue.map(|at| (slow.or_else(|| self.delay(member, at)), at)).min();
+        let exemption = kept.map_or(slow, |(exemption, _)| exemption);
+        if report.is_required(Rule::KeptWithoutLeader, exemption)
             && let Some((_, at)) = kept
         {
             let text = "requires a leader and is still open, although its member has had no \
                         leader for longer than allowed";
             self.find(Rule::KeptWithoutLeader, operation, at, text, report);
         }
-        false
     }
 
     fn find(&self, rule: Rule, operation: &Operation, at: Time, what: &str, report: &mut Report) {

@@ -1,7 +1,8 @@
 //! Finds watches that waited too long. At every moment, a healthy member must send a watch its
 //! confirmation, the events of acknowledged changes, and the responses to progress requests. A
 //! watch that is far behind need not catch up at once, but it must keep receiving events, and catch
-//! up within the time for recovery.
+//! up within the time for recovery. That time is checked only after a long gap and at the end of
+//! the watch.
 
 use std::time::Duration;
 
@@ -58,8 +59,9 @@ impl<'a> Silences<'a> {
                 });
             }
         };
-        let delivery = std::mem::replace(&mut self.last_delivery, until);
+        let delivery = self.last_delivery;
         let Some(response) = self.last_response.replace(until) else {
+            self.last_delivery = until;
             return require(
                 Rule::Undelivered,
                 operation.invoked,
@@ -67,9 +69,12 @@ impl<'a> Silences<'a> {
                 "the response that confirms its creation",
             );
         };
-        if next.is_some_and(|it| it.message.progress) {
-            self.last_delivery = delivery;
-        } else if (next.is_none() || delivery.after(silence) < until)
+        let is_progress = next.is_some_and(|it| it.message.progress);
+        if !is_progress {
+            self.last_delivery = until;
+        }
+        if !is_progress
+            && (next.is_none() || delivery.after(silence) < until)
             && let Some(change) = state.first_undelivered(health.acknowledged().by(until))
         {
             let KeyValue { key, mod_revision, .. } = &change.kv;
@@ -83,11 +88,12 @@ impl<'a> Silences<'a> {
             }
         }
         if watch.request_progress_ms > 0
-            && let Some(next) = state.next()
+            && let Some(next_revision) = state.next_revision()
         {
             // A member ignores a progress request while any watcher of the stream is behind. A
             // watcher whose filters drop all events sends nothing while it catches up.
-            let catch_up = health.bounds.watch_catch_up(health.acknowledged().by(until) - next);
+            let catch_up =
+                health.bounds.watch_catch_up(health.acknowledged().by(until) - next_revision);
             // Two intervals allow for one request that the member has ignored.
             let allowed = silence + catch_up + Duration::from_millis(watch.request_progress_ms) * 2;
             require(

@@ -2,6 +2,7 @@
 
 use detsim_record::{Rule, WatchMessage, words};
 use detsim_spec::errors::is_auth_error;
+use detsim_spec::model::Refusal;
 
 use super::{WatchPhase, WatchState, has_imported_watches};
 use crate::check::support::attribution::uses_authentication;
@@ -9,12 +10,12 @@ use crate::check::support::attribution::uses_authentication;
 /// `cancel_reason` of a watch on an empty range.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 /// `cancel_reason` of a watch from a negative revision.
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+const COMPACTED: &str = Refusal::Compacted.text();
 
 impl WatchState<'_> {
-    /// Checks that a cancellation is justified.
-    pub(super) fn cancel(&mut self, message: &WatchMessage) {
-        self.stage = WatchPhase::Cancelled;
+    /// Ends the watch, and checks that its cancellation is justified.
+    pub(super) fn receive_cancellation(&mut self, message: &WatchMessage) {
+        self.phase = WatchPhase::Cancelled;
         let reason = message.cancel_reason.as_str();
         let fits = match reason {
             // A cancellation must not also carry events, or both a reason and a compact revision.

@@ -16,7 +16,10 @@ use detsim_spec::watches::concerns;
 
 use crate::check::safety::linearizability::{Basis, Timeline};
 
-/// The lifecycle stage of a watch.
+/// The most characters that a finding spends on a list of keys.
+const KEYS_WIDTH_MAX: usize = 70;
+
+/// The lifecycle phase of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WatchPhase {
     /// Nothing was received.
@@ -42,7 +45,7 @@ pub(in crate::check) struct WatchState<'a> {
     pub missed: Option<i64>,
     /// The arrival time of the response that is being checked.
     now: Time,
-    stage: WatchPhase,
+    phase: WatchPhase,
     /// The revision in the header of `created`.
     created: i64,
     /// The first revision to deliver, once it is known.
@@ -118,7 +121,7 @@ impl<'a> WatchState<'a> {
             violations: Vec::new(),
             missed: None,
             now: operation.invoked,
-            stage: WatchPhase::Requested,
+            phase: WatchPhase::Requested,
             created: 0,
             first: watch.start_revision,
             next: watch.start_revision,
@@ -134,34 +137,35 @@ impl<'a> WatchState<'a> {
     }
 
     /// The first revision that may still need delivery, if the watch is open and correct so far.
-    pub fn next(&self) -> Option<i64> {
-        (self.stage == WatchPhase::Open && !self.has_diverged).then_some(self.next)
+    pub fn next_revision(&self) -> Option<i64> {
+        (self.phase == WatchPhase::Open && !self.has_diverged).then_some(self.next)
     }
 
-    /// The first undelivered change up to `revision`.
+    /// The first undelivered change up to `revision`. `None` also without a timeline, and unless
+    /// the watch is open and correct so far.
     pub fn first_undelivered(&self, revision: i64) -> Option<&'a Change> {
-        self.next().and_then(|_| self.undelivered_before(revision + 1))
+        self.next_revision().and_then(|_| self.undelivered_before(revision + 1))
     }
 
     /// Checks the next message.
     pub fn receive(&mut self, watched: &Watched) {
         self.now = watched.at;
         let message = &watched.message;
-        match (self.stage, message.created) {
-            (WatchPhase::Requested, true) => self.create(message),
+        match (self.phase, message.created) {
+            (WatchPhase::Requested, true) => self.receive_creation(message),
             (WatchPhase::Requested, false) => {
                 self.violate(
                     Rule::CreatedFirst,
                     "the first response of the watch is not `created`",
                 );
-                self.stage = WatchPhase::Open;
+                self.phase = WatchPhase::Open;
             }
             (WatchPhase::Open, true) => {
                 self.violate(Rule::CreatedFirst, "the watch received `created` twice");
             }
             (WatchPhase::Open, false) => {}
             (WatchPhase::Cancelled, false) if is_confirmation(message) => {
-                self.stage = WatchPhase::Closed;
+                self.phase = WatchPhase::Closed;
                 return;
             }
             (WatchPhase::Cancelled | WatchPhase::Closed, _) => {
@@ -195,7 +199,7 @@ impl<'a> WatchState<'a> {
             self.check_progress(message);
         }
         if message.canceled {
-            self.cancel(message);
+            self.receive_cancellation(message);
         }
         if let Some(what) = malformation(message)
             && !has_imported_watches(self.history)
@@ -211,8 +215,8 @@ impl<'a> WatchState<'a> {
         self.violations.push((self.now, Disagreement { rule, text: fact.into() }));
     }
 
-    fn create(&mut self, message: &WatchMessage) {
-        self.stage = WatchPhase::Open;
+    fn receive_creation(&mut self, message: &WatchMessage) {
+        self.phase = WatchPhase::Open;
         self.created = message.revision;
         if self.watch.start_revision < 0 && !message.canceled {
             self.violate(
@@ -484,7 +488,7 @@ impl<'a> WatchState<'a> {
             let text = format!(
                 "a response ended in the middle of revision {revision}, with only the changes of \
                  {}",
-                words::cut(&format!("{keys:?}"), 70)
+                words::cut(&format!("{keys:?}"), KEYS_WIDTH_MAX)
             );
             self.violate(Rule::Atomic, text);
         }

@@ -52,9 +52,10 @@ fn states_before_guesses<'t>(
     std::iter::from_fn(move || {
         let changes = timeline.model.changes_between(1, revision);
         let last = changes.iter().rev().find(|change| change.kv.key == *key)?.kv.mod_revision;
-        timeline.is_guessed(last).then(|| {
-            revision = last - 1;
-            timeline.get_at(key, revision)
-        })
+        if !timeline.is_guessed(last) {
+            return None;
+        }
+        revision = last - 1;
+        Some(timeline.get_at(key, revision))
     })
 }

@@ -46,6 +46,7 @@ pub(crate) fn is_false(value: &bool) -> bool {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Read {
+    #[serde(deserialize_with = "null_is_default")]
     id: u64,
     #[serde(rename = "peerURLs", deserialize_with = "null_is_default")]
     peer_urls: Vec<String>,

@@ -245,6 +245,12 @@ fn member_json_uses_go_escapes_and_ignores_unknown_fields() {
     assert_eq!(json::encode_members([]), "[]");
 }
 
+#[test]
+fn a_null_in_member_json_is_the_zero_value() {
+    let text = br#"{"id":null,"peerURLs":null,"isLearner":null,"name":null,"clientURLs":null}"#;
+    assert_eq!(json::decode_member(text).unwrap(), MemberInfo::default());
+}
+
 /// All of `active` have been connected for ten seconds, the rest never.
 fn connected(active: &[u64]) -> (Monotonic, LiteMap<MemberId, Monotonic>) {
     let since = Monotonic::ZERO;

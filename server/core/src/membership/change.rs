@@ -95,7 +95,7 @@ impl MemberChange {
         if kind == ConfChangeType::ConfChangeRemoveNode {
             return Ok(MemberChange::Remove(entry));
         }
-        let read: json::Read =
+        let read: json::DecodedMember =
             serde_json::from_slice(change.context()).map_err(ChangeError::Context)?;
         let is_promote = read.is_promote;
         let member = MemberInfo::from(read);

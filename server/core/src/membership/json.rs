@@ -4,13 +4,13 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-pub use crate::config::json::{list, to_json};
+use crate::config::json::to_json;
 use crate::id::MemberId;
 use crate::membership::MemberInfo;
 
 /// A member in the form in which it is written.
 #[derive(Serialize)]
-struct Written<'a> {
+struct EncodedMember<'a> {
     id: u64,
     #[serde(rename = "peerURLs")]
     peer_urls: Option<&'a [String]>,
@@ -24,9 +24,9 @@ struct Written<'a> {
     is_promote: bool,
 }
 
-impl Written<'_> {
-    fn of(member: &MemberInfo) -> Written<'_> {
-        Written {
+impl EncodedMember<'_> {
+    fn of(member: &MemberInfo) -> EncodedMember<'_> {
+        EncodedMember {
             id: member.id.0,
             peer_urls: if member.peer_urls.is_empty() { None } else { Some(&member.peer_urls) },
             is_learner: member.is_learner,
@@ -45,7 +45,7 @@ pub(crate) fn is_false(value: &bool) -> bool {
 /// A member as it was read. As in Go, a field that is missing or `null` has its zero value.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Read {
+pub(super) struct DecodedMember {
     #[serde(deserialize_with = "null_is_default")]
     id: u64,
     #[serde(rename = "peerURLs", deserialize_with = "null_is_default")]
@@ -60,9 +60,9 @@ pub(super) struct Read {
     pub is_promote: bool,
 }
 
-impl From<Read> for MemberInfo {
-    fn from(read: Read) -> MemberInfo {
-        let Read { id, peer_urls, is_learner, name, client_urls, .. } = read;
+impl From<DecodedMember> for MemberInfo {
+    fn from(decoded: DecodedMember) -> MemberInfo {
+        let DecodedMember { id, peer_urls, is_learner, name, client_urls, .. } = decoded;
         MemberInfo { id: MemberId(id), name, peer_urls, client_urls, is_learner }
     }
 }
@@ -75,13 +75,13 @@ fn null_is_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
 
 /// A member's JSON. Empty fields are omitted, except the peer URLs, which become `null`.
 pub fn encode_member(member: &MemberInfo) -> String {
-    to_json(&Written::of(member))
+    to_json(&EncodedMember::of(member))
 }
 
 /// The context of the configuration change that promotes a learner.
 pub(super) fn encode_promotion(id: MemberId) -> String {
     let member = MemberInfo { id, ..MemberInfo::default() };
-    to_json(&Written { is_promote: true, ..Written::of(&member) })
+    to_json(&EncodedMember { is_promote: true, ..EncodedMember::of(&member) })
 }
 
 /// Parses a member's JSON. Unknown fields are ignored.
@@ -90,7 +90,7 @@ pub(super) fn encode_promotion(id: MemberId) -> String {
 ///
 /// If the text is not JSON in the shape of a member.
 pub fn decode_member(text: &[u8]) -> Result<MemberInfo, serde_json::Error> {
-    serde_json::from_slice::<Read>(text).map(MemberInfo::from)
+    serde_json::from_slice::<DecodedMember>(text).map(MemberInfo::from)
 }
 
 /// A JSON array of members, as `GET /members` returns it, without the final newline.
@@ -105,6 +105,6 @@ pub fn encode_members<'a>(members: impl IntoIterator<Item = &'a MemberInfo>) -> 
 ///
 /// If the text is not a JSON array of members.
 pub fn decode_members(text: &[u8]) -> Result<Vec<MemberInfo>, serde_json::Error> {
-    let members: Vec<Read> = serde_json::from_slice(text)?;
+    let members: Vec<DecodedMember> = serde_json::from_slice(text)?;
     Ok(members.into_iter().map(MemberInfo::from).collect())
 }

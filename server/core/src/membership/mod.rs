@@ -20,6 +20,7 @@ pub(crate) use reconfigure::describe;
 pub use reconfigure::{Connectivity, HEALTH_INTERVAL, Refused, learner_is_ready};
 
 use crate::api::ApiError;
+use crate::config::json::list;
 use crate::exit;
 use crate::id::{ClusterId, MemberId};
 use crate::report::{Level, LogLine, Stop};
@@ -240,13 +241,17 @@ impl Membership {
     }
 
     /// Applies a change that passed `validate`, and returns a line to log.
+    ///
+    /// # Panics
+    ///
+    /// If the change adds a removed ID, or updates an unknown member.
     pub fn apply(&mut self, change: MemberChange, identity: Identity) -> LogLine {
         let line = match change {
             MemberChange::Add(member) => {
                 let line = identity
                     .line(Level::Info, "added member")
                     .with("added-peer-id", member.id)
-                    .with("added-peer-peer-urls", json::list(&member.peer_urls))
+                    .with("added-peer-peer-urls", list(&member.peer_urls))
                     .with("added-peer-is-learner", member.is_learner);
                 assert!(!self.is_removed(member.id), "a removed ID never returns");
                 self.members.insert(member.id, member);
@@ -269,7 +274,7 @@ impl Membership {
                 identity
                     .line(Level::Info, "updated member")
                     .with("updated-remote-peer-id", id)
-                    .with("updated-remote-peer-urls", json::list(&member.peer_urls))
+                    .with("updated-remote-peer-urls", list(&member.peer_urls))
                     .with("updated-remote-peer-is-learner", member.is_learner)
             }
         };
@@ -394,6 +399,6 @@ fn removed_line(identity: Identity, id: MemberId, member: Option<&MemberInfo>) -
     identity
         .line(Level::Info, "removed member")
         .with("removed-remote-peer-id", id)
-        .with("removed-remote-peer-urls", json::list(&member.peer_urls))
+        .with("removed-remote-peer-urls", list(&member.peer_urls))
         .with("removed-remote-peer-is-learner", member.is_learner)
 }

@@ -8,10 +8,10 @@ use prost::Message as _;
 
 use super::{Alarms, State};
 use crate::auth::AuthStore;
-use crate::config::Config;
+use crate::config::{Config, json};
 use crate::id::MemberId;
 use crate::lease::{Lessor, LessorConfig};
-use crate::membership::{Identity, MemberInfo, Membership, json};
+use crate::membership::{Identity, MemberInfo, Membership};
 use crate::message::SnapshotMark;
 use crate::mvcc::{Restore, Store, Written};
 use crate::proto::raftpb::{ConfChange, ConfChangeType, ConfState};

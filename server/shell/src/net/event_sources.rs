@@ -4,8 +4,8 @@ use std::io;
 
 use crossbeam_channel::Receiver;
 use detcd::config::Config;
+use detcd::config::json::list;
 use detcd::config::url::strip_scheme;
-use detcd::membership::json::list;
 use detcd::report::LogLine;
 use detcd_wire::client::PortRole;
 use detcd_wire::node::Port;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::Serialize;
 
+use crate::config::json::to_json;
 use crate::id::MemberId;
 use crate::membership::{MemberInfo, Membership, json};
 use crate::message::SnapshotMark;
@@ -198,7 +199,7 @@ impl MembersImage {
                 let attributes =
                     Attributes { name: &member.name, client_urls: &member.client_urls };
                 let path = format!("/0/members/{}/attributes", member.id);
-                image.put(Action::Set, path, json::to_json(&attributes));
+                image.put(Action::Set, path, to_json(&attributes));
             }
         }
         for id in membership.removed() {
@@ -246,7 +247,7 @@ impl Draft {
             is_learner: member.is_learner,
         };
         let path = format!("/0/members/{}/raftAttributes", member.id);
-        self.put(Action::Create, path, json::to_json(&attributes));
+        self.put(Action::Create, path, to_json(&attributes));
     }
 
     /// Puts a value at a path, creating parent directories.
@@ -290,7 +291,7 @@ impl Draft {
         let queue = Queue { events, size, front, back, capacity: EVENTS_MAX };
         let start_index = if count == 0 { 0 } else { count - size + 1 };
         let event_history = EventHistory { queue, start_index, last_index: count };
-        let json = json::to_json(&Store {
+        let json = to_json(&Store {
             root: &self.root,
             watcher_hub: WatcherHub { event_history },
             current_index: count,

@@ -41,12 +41,13 @@ pub enum MessageError {
     /// Not protobuf, or a value out of range.
     #[error("raft message cannot be decoded: {0}")]
     Malformed(#[from] prost::DecodeError),
-    /// The message type is local-only or unknown.
+    /// The message type is local-only. prost reads an unknown type as 0, which is local-only too.
     #[error("raft message of type {0} is local only")]
     Type(i32),
 }
 
-/// Covers every transmitted field, so that equal digests of two runs imply equal messages.
+/// For the digest of a run. It covers every transmitted field, except those of a snapshot's joint
+/// configuration, which etcd does not use.
 impl Hash for RaftMessage {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let message = &self.0;
@@ -110,9 +111,9 @@ impl RaftMessage {
         self.0.reject
     }
 
-    /// Index, term and payload of the entries it carries.
-    pub fn entries(&self) -> impl Iterator<Item = (u64, u64, &[u8])> {
-        self.0.entries.iter().map(|entry| (entry.index, entry.term, &entry.data[..]))
+    /// The index of the last entry that it carries, if there is one.
+    pub fn last_entry_index(&self) -> Option<u64> {
+        self.0.entries.last().map(|entry| entry.index)
     }
 
     /// The context: a read request's id, or the mark of a forced campaign.
@@ -127,8 +128,8 @@ impl RaftMessage {
 
     /// Attaches the v2 store with the members, which etcd before 3.7 needs in addition to the
     /// snapshot's database.
-    pub(crate) fn add_members(&mut self, image: Bytes) {
-        self.0.mut_snapshot().data = image;
+    pub(crate) fn set_v2_store(&mut self, json: Bytes) {
+        self.0.mut_snapshot().data = json;
     }
 
     /// The JSON of the v2 store in the message's snapshot, if it has one.
@@ -136,6 +137,7 @@ impl RaftMessage {
         Some(&self.0.snapshot.as_ref()?.data[..]).filter(|data| !data.is_empty())
     }
 
+    /// The position of a snapshot in raft-rs's form.
     pub(crate) fn mark_of(snapshot: &eraftpb::Snapshot) -> SnapshotMark {
         let metadata = snapshot.get_metadata();
         SnapshotMark {
@@ -219,24 +221,25 @@ impl RaftMessage {
     }
 }
 
+/// Converts the types that members send to each other, and refuses the others.
 fn message_type(kind: raftpb::MessageType) -> Result<eraftpb::MessageType, MessageError> {
-    use eraftpb::MessageType as To;
-    use raftpb::MessageType as From;
+    use eraftpb::MessageType as RaftRs;
+    use raftpb::MessageType as Etcd;
     Ok(match kind {
-        From::MsgProp => To::MsgPropose,
-        From::MsgApp => To::MsgAppend,
-        From::MsgAppResp => To::MsgAppendResponse,
-        From::MsgVote => To::MsgRequestVote,
-        From::MsgVoteResp => To::MsgRequestVoteResponse,
-        From::MsgSnap => To::MsgSnapshot,
-        From::MsgHeartbeat => To::MsgHeartbeat,
-        From::MsgHeartbeatResp => To::MsgHeartbeatResponse,
-        From::MsgTransferLeader => To::MsgTransferLeader,
-        From::MsgTimeoutNow => To::MsgTimeoutNow,
-        From::MsgReadIndex => To::MsgReadIndex,
-        From::MsgReadIndexResp => To::MsgReadIndexResp,
-        From::MsgPreVote => To::MsgRequestPreVote,
-        From::MsgPreVoteResp => To::MsgRequestPreVoteResponse,
+        Etcd::MsgProp => RaftRs::MsgPropose,
+        Etcd::MsgApp => RaftRs::MsgAppend,
+        Etcd::MsgAppResp => RaftRs::MsgAppendResponse,
+        Etcd::MsgVote => RaftRs::MsgRequestVote,
+        Etcd::MsgVoteResp => RaftRs::MsgRequestVoteResponse,
+        Etcd::MsgSnap => RaftRs::MsgSnapshot,
+        Etcd::MsgHeartbeat => RaftRs::MsgHeartbeat,
+        Etcd::MsgHeartbeatResp => RaftRs::MsgHeartbeatResponse,
+        Etcd::MsgTransferLeader => RaftRs::MsgTransferLeader,
+        Etcd::MsgTimeoutNow => RaftRs::MsgTimeoutNow,
+        Etcd::MsgReadIndex => RaftRs::MsgReadIndex,
+        Etcd::MsgReadIndexResp => RaftRs::MsgReadIndexResp,
+        Etcd::MsgPreVote => RaftRs::MsgRequestPreVote,
+        Etcd::MsgPreVoteResp => RaftRs::MsgRequestPreVoteResponse,
         other => return Err(MessageError::Type(other as i32)),
     })
 }
@@ -250,6 +253,7 @@ fn entry_to_raftpb(entry: &eraftpb::Entry) -> raftpb::Entry {
     }
 }
 
+/// raft-rs cannot represent an unknown entry type. prost reads one as `EntryNormal`.
 fn entry_from_raftpb(entry: raftpb::Entry) -> eraftpb::Entry {
     let mut result = eraftpb::Entry::default();
     result.entry_type = match entry.r#type() {

@@ -252,7 +252,7 @@ impl Server {
             if let Some(mark) = message.snapshot() {
                 let membership = pin.membership.clone();
                 let members = self.snapshots.members_at(&mark, &membership);
-                message.add_members(members.to_json());
+                message.set_v2_store(members.to_json());
             }
             out.push(self.transfer_line("sending merged snapshot", to));
             out.push(Output::Snapshot(SnapshotTask::Send { to, message, pin: id }));

@@ -37,7 +37,7 @@ struct Append {
 
 impl Append {
     fn of(message: &RaftMessage) -> Option<Append> {
-        let (last, ..) = message.entries().last()?;
+        let last = message.last_entry_index()?;
         let append = Append { term: message.term(), after: message.index(), last };
         (message.kind() == MessageType::MsgApp).then_some(append)
     }

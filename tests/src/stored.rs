@@ -8,7 +8,7 @@ use bytes::Bytes;
 use detcd::api::ApiError;
 use detcd::config::Archiving;
 use detcd::lease::{Lessor, LessorConfig};
-use detcd::mvcc::{Counting, Store, View};
+use detcd::mvcc::{CompactionBudget, Counting, Store, View};
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::mvccpb::KeyValue;
 use detcd::storage::backend::{BoltEngine, Database};
@@ -118,7 +118,7 @@ impl Run {
     fn compact_but(&mut self, kept: i64) {
         for store in [&mut self.store, &mut self.twin] {
             store.compact(store.revision() - kept).unwrap();
-            assert!(store.compact_within(u64::MAX, u64::MAX).1);
+            assert!(store.compact_within(&mut CompactionBudget::of_changes(u64::MAX)));
         }
         self.commit();
         assert_eq!(self.store.compaction_hashes().last(), self.twin.compaction_hashes().last());

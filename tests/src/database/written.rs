@@ -9,7 +9,7 @@ use detcd::config::CompatVersion;
 use detcd::id::MemberId;
 use detcd::lease::{Lessor, LessorConfig};
 use detcd::membership::MemberInfo;
-use detcd::mvcc::Store;
+use detcd::mvcc::{CompactionBudget, Store};
 use detcd::planted::Planted;
 use detcd::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use detcd::storage::bolt::{Bolt, BoltOptions};
@@ -87,14 +87,14 @@ pub(super) fn save_snapshot(
         if index % 150 == 0 {
             store.compact(store.revision() - 40).unwrap();
         }
-        store.compact_within(1 + below(4), u64::MAX);
+        store.compact_within(&mut CompactionBudget::of_changes(1 + below(4)));
         changes.extend(store.take_changes());
         if index % 40 == 0 {
             changes.extend(schema::consistent(index, 2));
             bolt.commit(std::mem::take(&mut changes)).unwrap();
         }
     }
-    while !store.compact_within(50, u64::MAX).1 {}
+    while !store.compact_within(&mut CompactionBudget::of_changes(50)) {}
     changes.extend(store.take_changes());
     let version = Version::parse(compat.cluster_version()).unwrap();
     let old = MemberInfo {

@@ -28,25 +28,33 @@ pub(super) struct Compaction {
     next: Revision,
 }
 
-/// The work that is left to a slice of compaction.
+/// Limits the work of one call of `Store::compact_within`.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub struct CompactionBudget {
     changes_left: u64,
     units_max: u64,
     units: u64,
 }
 
-impl Budget {
-    pub fn new(changes: u64, units: u64) -> Budget {
-        Budget { changes_left: changes, units_max: units, units: 0 }
+impl CompactionBudget {
+    /// A budget for visiting this many changes, whatever they cost.
+    pub fn of_changes(changes: u64) -> CompactionBudget {
+        CompactionBudget { changes_left: changes, units_max: u64::MAX, units: 0 }
     }
 
-    pub fn is_spent(&self) -> bool {
-        self.changes_left == 0 || self.units >= self.units_max
+    /// Also limits the units of work (see `cost`). The last change may exceed the limit.
+    #[must_use]
+    pub fn with_units_max(self, units_max: u64) -> CompactionBudget {
+        CompactionBudget { units_max, ..self }
     }
 
-    pub fn spent(&self) -> u64 {
+    /// The units of work that were spent so far.
+    pub fn units_spent(&self) -> u64 {
         self.units
+    }
+
+    pub(super) fn is_spent(&self) -> bool {
+        self.changes_left == 0 || self.units >= self.units_max
     }
 
     /// Accounts for a change that is visited.
@@ -76,7 +84,7 @@ impl Compaction {
     pub fn advance(
         &mut self,
         state: &mut StoreState,
-        budget: &mut Budget,
+        budget: &mut CompactionBudget,
         on_removed: &mut dyn FnMut(&Change),
     ) -> bool {
         while !budget.is_spent() {

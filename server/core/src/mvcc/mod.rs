@@ -32,6 +32,7 @@ mod written;
 mod tests;
 
 pub use change::Change;
+pub use compaction::CompactionBudget;
 pub use cost::units_of;
 pub use hash::CompactionHash;
 pub use keys::KeyRange;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::change::Change;
-use super::compaction::{Budget, Compaction};
+use super::compaction::{Compaction, CompactionBudget};
 use super::counts::StoreCounts;
 use super::hash::CompactionHash;
 use super::keys::KeyRange;
@@ -206,20 +206,18 @@ impl Store {
         self.compactions.push_back(compaction);
     }
 
-    /// Continues physical compaction until it has visited `changes` changes or spent `units` of
-    /// work. Returns the units spent, and whether all compactions are finished.
-    pub fn compact_within(&mut self, changes: u64, units: u64) -> (u64, bool) {
-        let mut budget = Budget::new(changes, units);
+    /// Continues physical compaction until the budget is spent. Returns whether all compactions are
+    /// finished.
+    pub fn compact_within(&mut self, budget: &mut CompactionBudget) -> bool {
         while let Some(compaction) = self.compactions.front_mut() {
             if budget.is_spent() {
-                return (budget.spent(), false);
+                return false;
             }
-            let written = &mut self.written;
             let mut on_removed = |change: &Change| {
                 self.counts.compacted += 1;
-                written.add(|| Written::Removed(change.clone()));
+                self.written.add(|| Written::Removed(change.clone()));
             };
-            if compaction.advance(&mut self.state, &mut budget, &mut on_removed) {
+            if compaction.advance(&mut self.state, budget, &mut on_removed) {
                 let revision = compaction.revision();
                 let hash = compaction.hash();
                 self.compactions.pop_front();
@@ -229,7 +227,7 @@ impl Store {
         let finished = self.finished_compact_revision;
         let scheduled = self.state.compact_revision;
         assert_eq!(finished, scheduled, "every scheduled compaction is queued until it finishes");
-        (budget.spent(), true)
+        true
     }
 
     fn finish_compaction(&mut self, revision: i64, hash: Option<CompactionHash>) {

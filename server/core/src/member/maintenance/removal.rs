@@ -10,7 +10,7 @@ use crate::id::RequestId;
 use crate::member::io::{Note, Output, Outputs};
 use crate::member::part::{Action, Facts};
 use crate::member::work::SLICE_BUDGET;
-use crate::mvcc::Store;
+use crate::mvcc::{CompactionBudget, Store};
 use crate::report::LogLine;
 use crate::storage::database::DatabaseSize;
 use crate::time::Monotonic;
@@ -54,9 +54,10 @@ impl Removal {
         now: Monotonic,
         out: &mut Outputs,
     ) -> Vec<Action> {
-        let (spent, done) =
-            store.compact_within(config.compaction_batch_limit as u64, SLICE_BUDGET);
-        out.spend(spent);
+        let mut budget = CompactionBudget::of_changes(config.compaction_batch_limit as u64)
+            .with_units_max(SLICE_BUDGET);
+        let done = store.compact_within(&mut budget);
+        out.spend(budget.units_spent());
         self.next_at = now.after(config.compaction_sleep_interval);
         if done { self.answer_all(Ok(())) } else { Vec::new() }
     }

@@ -2,7 +2,7 @@
 
 use super::language::World;
 use crate::api::ApiError;
-use crate::mvcc::{Counting, Written};
+use crate::mvcc::{CompactionBudget, Counting, Written};
 
 fn world() -> World {
     let mut world = World::new();
@@ -61,8 +61,9 @@ fn slices_spend_no_more_than_their_budget() {
     world.store.note_written();
     let mut slices = 0;
     loop {
-        let (spent, is_done) = world.store.compact_within(1, u64::MAX);
-        assert!(spent <= 1);
+        let mut budget = CompactionBudget::of_changes(1);
+        let is_done = world.store.compact_within(&mut budget);
+        assert!(budget.units_spent() <= 1);
         slices += 1;
         if is_done {
             break;
@@ -75,7 +76,9 @@ fn slices_spend_no_more_than_their_budget() {
         _ => None,
     });
     assert_eq!(removed.collect::<Vec<_>>(), [2, 3, 5]);
-    assert_eq!(world.store.compact_within(100, u64::MAX), (0, true));
+    let mut budget = CompactionBudget::of_changes(100);
+    assert!(world.store.compact_within(&mut budget));
+    assert_eq!(budget.units_spent(), 0);
     assert_eq!(world.store.finished_compact_revision(), 6);
 }
 

@@ -2,7 +2,7 @@
 
 use super::language::World;
 use crate::api::ApiError;
-use crate::mvcc::CompactionHash;
+use crate::mvcc::{CompactionBudget, CompactionHash};
 
 /// The requests of the contract's vector.
 fn vector() -> World {
@@ -47,7 +47,7 @@ fn hashes_do_not_depend_on_physical_compaction_progress() {
     world.compact(6);
     for _ in 0..20 {
         assert_eq!(hash(&world, 8), Ok((2_730_413_920, 6, 8)));
-        world.store.compact_within(1, u64::MAX);
+        world.store.compact_within(&mut CompactionBudget::of_changes(1));
     }
     assert_eq!(world.store.finished_compact_revision(), 6);
     assert_eq!(world.store.compaction_hashes()[0].hash, 2_800_989_244);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::language::{World, lessor, show_kv};
-use crate::mvcc::{Restore, RestoreError, Revision, Store};
+use crate::mvcc::{CompactionBudget, Restore, RestoreError, Revision, Store};
 use crate::proto::mvccpb::KeyValue;
 use crate::time::Monotonic;
 
@@ -91,11 +91,11 @@ fn an_interrupted_compaction_is_resumed_without_a_hash() {
         world.check(&format!("put a {value}"), &format!("rev {}", value + 1));
     }
     world.compact(5);
-    world.store.compact_within(3, u64::MAX);
+    world.store.compact_within(&mut CompactionBudget::of_changes(3));
     let mut copy = restored(&world.store, -1, 5);
     assert_eq!(copy.store.compact_revision(), 5);
     assert_eq!(copy.store.digest(), world.store.digest());
-    assert!(copy.store.compact_within(u64::MAX, u64::MAX).1);
+    assert!(copy.store.compact_within(&mut CompactionBudget::of_changes(u64::MAX)));
     assert_eq!(copy.store.finished_compact_revision(), 5);
     assert!(copy.store.compaction_hashes().is_empty());
     copy.check("get a rev=5", "rev 6 count 1 a=4@2/5/4");
@@ -115,7 +115,7 @@ fn a_bumped_revision_compacts_all_before_it() {
     let mut world = World { store, lessor: lessor() };
     world.check("get a rev=1002", "mvcc: required revision has been compacted");
     world.check("get a", "rev 1003 count 1 a=1@3/3/1");
-    assert!(world.store.compact_within(u64::MAX, u64::MAX).1);
+    assert!(world.store.compact_within(&mut CompactionBudget::of_changes(u64::MAX)));
     world.check("put a 2", "rev 1004");
 }
 
@@ -147,6 +147,6 @@ fn extreme_numbers_in_a_database_do_not_overflow() {
     let row = KeyValue { key: "a".into(), version: i64::MAX, ..KeyValue::default() };
     restore.pair(&Revision::new(3, 0).bucket_key(), row.encode_to_vec().into()).unwrap();
     let mut world = World { store: restore.finish(&mut lessor()), lessor: lessor() };
-    assert!(world.store.compact_within(u64::MAX, u64::MAX).1);
+    assert!(world.store.compact_within(&mut CompactionBudget::of_changes(u64::MAX)));
     world.check("put a 2", "rev 4");
 }

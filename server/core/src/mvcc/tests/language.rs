@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::api::ApiError;
 use crate::lease::{Lessor, LessorConfig};
-use crate::mvcc::Store;
+use crate::mvcc::{CompactionBudget, Store};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -76,7 +76,7 @@ impl World {
 
     pub(super) fn compact_fully(&mut self, revision: i64) {
         self.compact(revision);
-        assert!(self.store.compact_within(u64::MAX, u64::MAX).1);
+        assert!(self.store.compact_within(&mut CompactionBudget::of_changes(u64::MAX)));
     }
 }
 

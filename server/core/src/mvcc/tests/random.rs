@@ -10,7 +10,7 @@ use super::history::restored;
 use super::language::World;
 use super::model::{Entry, Model};
 use crate::api::ApiError;
-use crate::mvcc::{Counting, View};
+use crate::mvcc::{CompactionBudget, Counting, View};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
@@ -209,9 +209,10 @@ impl Run {
             2 => self.pinned = Some((self.sliced.store.view(), self.model.clone())),
             3 if self.draw.one_in(3) => self.restart(),
             4..7 => {
-                let budget = self.draw.below(6);
-                let (spent, _) = self.sliced.store.compact_within(budget, u64::MAX);
-                assert!(spent <= budget);
+                let changes = self.draw.below(6);
+                let mut budget = CompactionBudget::of_changes(changes);
+                self.sliced.store.compact_within(&mut budget);
+                assert!(budget.units_spent() <= changes);
             }
             _ => self.request(),
         }
@@ -257,7 +258,7 @@ impl Run {
         for world in self.worlds() {
             assert_eq!(world.store.compact(revision).err(), expected, "{revision}");
         }
-        assert!(self.eager.store.compact_within(u64::MAX, u64::MAX).1);
+        assert!(self.eager.store.compact_within(&mut CompactionBudget::of_changes(u64::MAX)));
         let newest = self.model.hashes.iter().rev().take(10).rev();
         let hashes = self.eager.store.compaction_hashes().iter();
         assert!(
@@ -286,7 +287,7 @@ impl Run {
         let scheduled = store.compact_revision();
         self.reborn = restored(store, finished, scheduled);
         let budget = self.draw.below(20);
-        self.reborn.store.compact_within(budget, u64::MAX);
+        self.reborn.store.compact_within(&mut CompactionBudget::of_changes(budget));
     }
 
     fn check(&mut self) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::lease::{Lessor, LessorConfig};
 use crate::member::watch::{Changes, History};
-use crate::mvcc::{Change, Revision, Store};
+use crate::mvcc::{Change, CompactionBudget, Revision, Store};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 use pb::request_op::Request as Op;
@@ -171,7 +171,7 @@ impl Written for Stored {
             writes.iter().map(|write| pb::RequestOp { request: Some(op(write)) }).collect();
         let request = pb::TxnRequest { success, ..Default::default() };
         self.store.txn(&request, &mut self.lessor).expect("nothing forbids these writes");
-        self.store.compact_within(5, u64::MAX);
+        self.store.compact_within(&mut CompactionBudget::of_changes(5));
     }
 
     fn compact(&mut self, revision: i64) {

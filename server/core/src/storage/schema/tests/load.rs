@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::*;
 use crate::lease::CheckpointStorage;
 use crate::membership::Membership;
-use crate::mvcc::{Change, Counting};
+use crate::mvcc::{Change, CompactionBudget, Counting};
 use crate::state::Alarms;
 use crate::time::Monotonic;
 
@@ -122,7 +122,7 @@ impl Written {
             16 => self.compact(),
             _ => {
                 let budget = 1 + self.below(6);
-                self.store.compact_within(budget, u64::MAX);
+                self.store.compact_within(&mut CompactionBudget::of_changes(budget));
             }
         }
         let changes = self.store.take_changes();
@@ -207,7 +207,7 @@ fn a_loaded_store_continues_like_the_original() {
                 assert_eq!(rest.digest(), written.store.digest(), "seed {seed}, step {step}");
             }
         }
-        while !written.store.compact_within(3, u64::MAX).1 {}
+        while !written.store.compact_within(&mut CompactionBudget::of_changes(3)) {}
         let changes = written.store.take_changes();
         written.image.apply(&changes);
         check_equal(&written, &format!("seed {seed}, at the end"));
@@ -232,7 +232,7 @@ fn a_bumped_revision_is_compacted_up_to_itself() {
     let (mut store, _) = written.loaded();
     assert_eq!((store.revision(), store.compact_revision()), (last + 1000, last + 1000));
     store.note_written();
-    while !store.compact_within(4, u64::MAX).1 {}
+    while !store.compact_within(&mut CompactionBudget::of_changes(4)) {}
     written.image.apply(&store.take_changes());
     assert_eq!(written.image.finished_compact_revision().unwrap(), Some(last + 1000));
     let live = KEYS.iter().filter(|key| store.is_live(key.as_bytes())).count();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::change::Change;
 use super::cost::units_of;
+use super::fork::LeaseMove;
 use super::keys::KeyRange;
 use super::range::{self, Counting};
 use super::revision::Revision;
@@ -295,7 +296,7 @@ impl Store {
         if lease != lease_before
             && let Some(moves) = &mut self.moves
         {
-            moves.push((change.owned_key(), lease_before, lease));
+            moves.push(LeaseMove { key: change.owned_key(), from: lease_before, to: lease });
         }
         self.written.add(|| Written::Recorded(change.clone()));
         self.last.push(change);

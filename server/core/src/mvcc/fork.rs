@@ -7,6 +7,17 @@ use bytes::Bytes;
 
 use super::store::Store;
 
+/// A key's change from one lease to another. Lease 0 means none.
+#[derive(Debug)]
+pub struct LeaseMove {
+    /// The key.
+    pub key: Bytes,
+    /// The lease that the key was attached to.
+    pub from: i64,
+    /// The lease that the key is attached to now.
+    pub to: i64,
+}
+
 impl Store {
     /// Makes a store with the same keys and history, for one request. Until the fork is joined or
     /// dropped, `self` must be neither written nor compacted.
@@ -28,8 +39,8 @@ impl Store {
         self.moves = Some(Vec::new());
     }
 
-    /// Takes the recorded moves in order, as (key, old lease, new lease). Lease 0 means none.
-    pub fn take_moves(&mut self) -> Vec<(Bytes, i64, i64)> {
+    /// Takes the recorded moves in order, and stops recording.
+    pub fn take_moves(&mut self) -> Vec<LeaseMove> {
         self.moves.take().unwrap_or_default()
     }
 

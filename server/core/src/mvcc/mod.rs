@@ -34,6 +34,7 @@ mod tests;
 pub use change::Change;
 pub use compaction::CompactionBudget;
 pub use cost::units_of;
+pub use fork::LeaseMove;
 pub use hash::CompactionHash;
 pub use keys::KeyRange;
 pub use range::Counting;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::change::Change;
 use super::compaction::{Compaction, CompactionBudget};
 use super::counts::StoreCounts;
+use super::fork::LeaseMove;
 use super::hash::CompactionHash;
 use super::keys::KeyRange;
 use super::range::{self, Counting};
@@ -37,8 +38,8 @@ pub struct Store {
     /// Prefix sums of the history's digests: at the compacted revision, then per later change.
     pub(super) trail: VecDeque<u32>,
     pub(super) written: WrittenLog,
-    /// The lease changes as (key, old lease, new lease), or `None` until `note_moves` is called.
-    pub(super) moves: Option<Vec<(Bytes, i64, i64)>>,
+    /// The keys whose lease has changed, or `None` until `note_moves` is called.
+    pub(super) moves: Option<Vec<LeaseMove>>,
     /// The length of the longest value ever stored, for cost bounds.
     pub(super) value_bytes_max: usize,
     /// Whether older changes are archived once the store is loaded from a database.

@@ -11,7 +11,7 @@ use pb::request_op::Request as Op;
 use super::{Applied, Applier, Command, State, change_keys};
 use crate::api::{ApiError, Response};
 use crate::lease::{LeaseId, Lessor};
-use crate::mvcc::Store;
+use crate::mvcc::{LeaseMove, Store};
 use crate::proto::etcdserverpb as pb;
 use crate::storage::database::{BucketChange, concat_changes};
 use crate::stored::Pins;
@@ -47,8 +47,6 @@ pub struct Forked {
     store: Store,
     answer: Result<Option<Response>, ApiError>,
     rows: Vec<BucketChange>,
-    /// The lease changes as (key, old lease, new lease).
-    moved: Vec<(Bytes, LeaseId, LeaseId)>,
 }
 
 impl State {
@@ -97,15 +95,15 @@ impl State {
 
     /// Applies a command by taking over the result of its fork.
     pub fn join(&mut self, command: &Command, forked: Forked) -> Applied {
-        let Forked { store, mut answer, rows, moved } = forked;
-        self.store.join(store);
-        self.rows = self.rows.take().map(|own| concat_changes(own, rows));
-        for (key, before, after) in moved {
-            self.lessor.detach(before, &key);
-            if after != 0 {
-                self.lessor.attach(after, &key);
+        let Forked { mut store, mut answer, rows } = forked;
+        for LeaseMove { key, from, to } in store.take_moves() {
+            self.lessor.detach(from, &key);
+            if to != 0 {
+                self.lessor.attach(to, &key);
             }
         }
+        self.store.join(store);
+        self.rows = self.rows.take().map(|own| concat_changes(own, rows));
         if let Command::LeaseRevoke(revoke) = command {
             self.lessor.revoke(revoke.id).expect("a lease with keys exists");
             answer = Ok(Some(Response::LeaseRevoke(self.revoked(revoke.id))));
@@ -123,17 +121,18 @@ impl Fork {
     /// Runs the command.
     pub fn run(self) -> Forked {
         let Fork { command, mut store, task } = self;
-        let (answer, moved) = match task {
+        let answer = match task {
             Task::Change { mut lessor, is_answered } => {
                 store.note_moves();
-                (change_keys(&mut store, &mut lessor, &command, is_answered), store.take_moves())
+                change_keys(&mut store, &mut lessor, &command, is_answered)
             }
             Task::Revoke(keys) => {
                 store.delete_leased(&keys);
-                (Ok(None), Vec::new())
+                // `State::join` answers, once it has removed the lease.
+                Ok(None)
             }
         };
-        Forked { rows: store.take_changes(), store, answer, moved }
+        Forked { rows: store.take_changes(), store, answer }
     }
 }
 

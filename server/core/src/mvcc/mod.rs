@@ -14,7 +14,6 @@ mod cost;
 mod counts;
 mod fork;
 mod hash;
-mod head;
 mod index;
 mod keys;
 mod log;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use prost::encoding::{decode_varint, encode_varint};
 use triomphe::ThinArc;
 
-use crate::mvcc::head::Head;
+use crate::mvcc::change::head::Head;
 use crate::mvcc::revision::{Revision, Stamp};
 use crate::stored::{Places, StoredRow};
 

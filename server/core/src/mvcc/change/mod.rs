@@ -4,6 +4,8 @@
 //! database and readers use without a copy. An **archived** one is a record in a segment, and its
 //! value is only in the database's file.
 
+pub(super) mod head;
+
 use std::fmt;
 use std::ops::Range;
 
@@ -12,7 +14,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use prost::{DecodeError, Message};
 use triomphe::ThinArc;
 
-use super::head::Head;
+use self::head::Head;
 use super::log::segment::Record;
 use super::revision::{Revision, Stamp};
 use crate::proto::mvccpb::KeyValue;

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::revision::Stamp;
 use crate::digest::{Digest, Part};
+use crate::mvcc::revision::Stamp;
 use crate::proto::mvccpb::KeyValue;
 
 /// The fixed-size fields of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(in crate::mvcc) struct Head {
     pub stamp: Stamp,
     pub create_revision: i64,
     /// The stamp's revision, except in the row that a revision bump writes.

@@ -329,7 +329,7 @@ impl Store {
         // different times.
         if change.revision().main > self.state.compact_revision {
             let link = Digest::of(Part::Change).u64(head.digest()).u64(replaced).finish();
-            self.trail.push_back(self.trail_end().wrapping_add(link as u32));
+            self.history_digest.push(link as u32);
         }
         self.state.log.push(change.clone());
         change

@@ -1,8 +1,6 @@
 //! Forks the store, so that a worker can apply one large request while the original serves reads. A
 //! fork shares the store's copy-on-write maps, so forking and merging back copy almost nothing.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 
 use super::store::Store;
@@ -26,7 +24,6 @@ impl Store {
         fork.state = self.state.clone();
         fork.finished_compact_revision = self.finished_compact_revision;
         fork.live_digest = self.live_digest;
-        fork.trail = VecDeque::from([self.trail_end()]);
         if self.written.is_recording() {
             fork.note_written();
         }
@@ -57,7 +54,7 @@ impl Store {
         assert_eq!(own.log.removed, forked.log.removed, "no compaction went on beside a fork");
         assert_eq!(own.compact_revision, forked.compact_revision, "a fork is not compacted");
         assert!(fork.take_written().is_empty(), "a fork's changes are taken before it is joined");
-        self.trail.extend(fork.trail.into_iter().skip(1));
+        self.history_digest.join(&fork.history_digest);
         self.live_digest = fork.live_digest;
         self.value_bytes_max = self.value_bytes_max.max(fork.value_bytes_max);
         self.counts.add(&fork.counts);

@@ -14,6 +14,7 @@ mod cost;
 mod counts;
 mod fork;
 mod hash;
+mod history_digest;
 mod index;
 mod keys;
 mod log;

@@ -116,7 +116,11 @@ impl Restore {
             store.begin_compaction(Compaction::resumed(finished, scheduled));
         }
         let later = store.state.log.count_after(store.state.compact_revision);
-        assert_eq!(store.trail.len(), later + 1, "the digest covers the uncompacted changes");
+        assert_eq!(
+            store.history_digest.changes(),
+            later,
+            "the digest covers the uncompacted changes"
+        );
         if store.defect().is(Defect::LeaseRestoreKeyless) {
             leased.clear();
         }

@@ -13,6 +13,7 @@ use super::compaction::{Compaction, CompactionBudget};
 use super::counts::StoreCounts;
 use super::fork::LeaseMove;
 use super::hash::CompactionHash;
+use super::history_digest::HistoryDigest;
 use super::keys::KeyRange;
 use super::range::{self, Counting};
 use super::state::{NEVER_COMPACTED, StoreState};
@@ -33,10 +34,9 @@ pub struct Store {
     pub(super) last: Vec<Change>,
     pub(super) compactions: VecDeque<Compaction>,
     pub(super) finished_compact_revision: i64,
-    /// Sum of the digests of all live keys.
+    /// The wrapping sum of the digests of all live keys.
     pub(super) live_digest: u64,
-    /// Prefix sums of the history's digests: at the compacted revision, then per later change.
-    pub(super) trail: VecDeque<u32>,
+    pub(super) history_digest: HistoryDigest,
     pub(super) written: WrittenLog,
     /// The keys whose lease has changed, or `None` until `note_moves` is called.
     pub(super) moves: Option<Vec<LeaseMove>>,
@@ -63,7 +63,7 @@ impl Store {
             compactions: VecDeque::new(),
             finished_compact_revision: NEVER_COMPACTED,
             live_digest: 0,
-            trail: VecDeque::from([0]),
+            history_digest: HistoryDigest::default(),
             written: WrittenLog::default(),
             moves: None,
             value_bytes_max: 0,
@@ -199,9 +199,7 @@ impl Store {
             revision <= self.state.revision || self.defect().is(Defect::MvccRevFromRows),
             "only a revision that was reached is compacted"
         );
-        let later = self.state.log.count_after(revision);
-        assert!(later < self.trail.len(), "the digest covers the uncompacted changes");
-        self.trail.drain(..self.trail.len() - 1 - later);
+        self.history_digest.keep_newest(self.state.log.count_after(revision));
         self.state.compact_revision = revision;
         self.state.log.begin_era();
         self.compactions.push_back(compaction);
@@ -307,14 +305,10 @@ impl Store {
     pub fn digest(&self) -> u64 {
         Digest::of(Part::Store)
             .u64(self.live_digest)
-            .u64(self.trail_end().wrapping_sub(self.trail[0]).into())
+            .u64(self.history_digest.sum().into())
             .i64(self.state.revision)
             .i64(self.state.compact_revision)
             .finish()
-    }
-
-    pub(super) fn trail_end(&self) -> u32 {
-        self.trail[self.trail.len() - 1]
     }
 
     pub(super) fn spend(&self, units: u64) {

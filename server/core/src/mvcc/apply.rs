@@ -26,7 +26,7 @@ use crate::proto::mvccpb::KeyValue;
 #[derive(Clone, Copy, Debug)]
 struct Execution {
     /// The revision before the request.
-    begin: i64,
+    revision_before: i64,
     /// Whether a client of this member is waiting for the response.
     is_answered: bool,
 }
@@ -36,7 +36,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// If the lease does not exist, or the put keeps the value or lease of a key that does not.
+    /// If the lease does not exist, or if the put keeps the value or the lease of a missing key.
+    /// `Stopped` if a stored value cannot be read.
     pub fn put(
         &mut self,
         request: &pb::PutRequest,
@@ -57,7 +58,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Only if a stored value cannot be read.
+    /// Only `Stopped`, if a stored value cannot be read.
     pub fn delete_range(
         &mut self,
         request: &pb::DeleteRangeRequest,
@@ -71,7 +72,8 @@ impl Store {
     /// # Errors
     ///
     /// If an operation of the chosen branch is invalid in this state, such as a put with an unknown
-    /// lease; nothing is changed then.
+    /// lease; nothing is changed then. `Stopped` if a stored value cannot be read, which may leave
+    /// the transaction half applied.
     pub fn txn(
         &mut self,
         request: &pb::TxnRequest,
@@ -85,8 +87,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// If an operation of the chosen branch is invalid in this state, such as a put with an unknown
-    /// lease; nothing is changed then.
+    /// As `txn`.
     pub fn txn_unanswered(
         &mut self,
         request: &pb::TxnRequest,
@@ -111,7 +112,7 @@ impl Store {
     }
 
     fn begin(&self) -> Execution {
-        Execution { begin: self.state.revision, is_answered: true }
+        Execution { revision_before: self.state.revision, is_answered: true }
     }
 
     fn apply_txn(
@@ -174,7 +175,8 @@ impl Store {
         execution: Execution,
     ) -> Result<pb::RangeResponse, ApiError> {
         if self.state.defect.is(Defect::TxnStaleRange) && request.revision == 0 {
-            let before = pb::RangeRequest { revision: execution.begin, ..request.clone() };
+            let before =
+                pb::RangeRequest { revision: execution.revision_before, ..request.clone() };
             return self.execute_range(&before, execution);
         }
         let mut units = 0;
@@ -259,11 +261,15 @@ impl Store {
     /// Records a put of a value and a lease, or the delete of a live key. Returns the lease that
     /// the key was attached to.
     fn record(&mut self, execution: Execution, key: &Bytes, put: Option<(&Bytes, i64)>) -> i64 {
-        if self.state.revision == execution.begin {
+        if self.state.revision == execution.revision_before {
             self.state.revision += 1;
             self.last.clear();
         }
-        assert_eq!(self.state.revision, execution.begin + 1, "a request makes one revision");
+        assert_eq!(
+            self.state.revision,
+            execution.revision_before + 1,
+            "a request makes one revision"
+        );
         assert!(
             self.state.revision > self.state.compact_revision
                 || self.state.defect.is(Defect::MvccRevFromRows),

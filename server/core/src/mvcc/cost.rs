@@ -1,7 +1,8 @@
 //! Computes an upper bound on a request's cost before it runs. A member hands costly requests to a
 //! worker, so that they do not block its event loop.
 //!
-//! The unit is a key visited, or a kibibyte that is hashed, copied or compared.
+//! The unit is a key visited, or a kibibyte that is hashed, copied or compared. The bounds leave
+//! out reads of the database's file (`FILE_READ_UNITS`), which `pins` rules out separately.
 
 use super::index::FANOUT;
 use super::keys::KeyRange;
@@ -75,8 +76,10 @@ impl Store {
 
     /// Like `range_weight`, for a read-only transaction.
     pub fn txn_weight(&self, request: &pb::TxnRequest) -> u64 {
-        let compared =
-            request.compare.iter().map(|compare| self.visited(&compare.key, &compare.range_end, 0));
+        let compared = request
+            .compare
+            .iter()
+            .map(|compare| self.visited_max(&compare.key, &compare.range_end, 0));
         let ops = request.success.iter().chain(&request.failure).map(|op| match &op.request {
             Some(Request::RequestRange(range)) => self.range_weight(range),
             Some(Request::RequestTxn(nested)) => self.txn_weight(nested),
@@ -87,7 +90,7 @@ impl Store {
 
     /// The most units that a deletion would spend.
     pub fn delete_cost(&self, request: &pb::DeleteRangeRequest) -> u64 {
-        self.visited(&request.key, &request.range_end, 0)
+        self.visited_max(&request.key, &request.range_end, 0)
     }
 
     /// The most units that a transaction would spend, or any number above `enough` if that is more.
@@ -102,7 +105,7 @@ impl Store {
     fn add_cost(&self, request: &pb::TxnRequest, enough: u64, sum: &mut Sum) {
         for compare in &request.compare {
             let reads_values = compare.target() == CompareTarget::Value;
-            sum.units += self.visited(&compare.key, &compare.range_end, 0)
+            sum.units += self.visited_max(&compare.key, &compare.range_end, 0)
                 * self.key_units(reads_values && !compare.range_end.is_empty());
         }
         for op in request.success.iter().chain(&request.failure) {
@@ -113,14 +116,14 @@ impl Store {
                 Some(Request::RequestRange(range)) => {
                     // Each key may be visited twice: once to read it and once to count it.
                     let units = 1 + self.key_units(range.sort_target() == SortTarget::Value);
-                    sum.units += self.visited(&range.key, &range.range_end, sum.puts) * units;
+                    sum.units += self.visited_max(&range.key, &range.range_end, sum.puts) * units;
                 }
                 Some(Request::RequestPut(put)) => {
                     sum.units += self.key_units(put.ignore_value);
                     sum.puts += 1;
                 }
                 Some(Request::RequestDeleteRange(delete)) => {
-                    sum.units += self.visited(&delete.key, &delete.range_end, sum.puts);
+                    sum.units += self.visited_max(&delete.key, &delete.range_end, sum.puts);
                 }
                 Some(Request::RequestTxn(nested)) => self.add_cost(nested, enough, sum),
                 None => {}
@@ -129,14 +132,14 @@ impl Store {
     }
 
     /// How many keys a walk of a range visits at most, after `puts` more puts.
-    fn visited(&self, key: &[u8], range_end: &[u8], puts: u64) -> u64 {
+    fn visited_max(&self, key: &[u8], range_end: &[u8], puts: u64) -> u64 {
         match KeyRange::new(key, range_end) {
             KeyRange::One(_) | KeyRange::Empty => 1,
             range => 1 + puts + self.state.count(range, self.state.revision).keys,
         }
     }
 
-    /// The most that one key costs.
+    /// The most that one key costs, with or without the work on its value.
     fn key_units(&self, reads_value: bool) -> u64 {
         1 + if reads_value { units_of(self.value_bytes_max) } else { 0 }
     }

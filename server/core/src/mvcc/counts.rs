@@ -19,11 +19,12 @@ pub(crate) struct StoreCounts {
 }
 
 impl StoreCounts {
+    /// The number of puts, deletes and ranges.
     pub fn operations(&self) -> u64 {
         self.puts + self.deletes + self.ranges.get()
     }
 
-    /// Adds the operations of a fork.
+    /// Adds the operations of a fork. A fork never compacts.
     pub fn add(&mut self, fork: &StoreCounts) {
         self.puts += fork.puts;
         self.put_bytes += fork.put_bytes;
@@ -43,7 +44,8 @@ impl StoreCounts {
         self.end_txn(before);
     }
 
-    /// As in etcd, a transaction counts only if it had several operations.
+    /// Counts a transaction that began when `operations` was `operations_before`. As in etcd, a
+    /// transaction counts only if it had several operations.
     pub fn end_txn(&self, operations_before: u64) {
         if self.operations() - operations_before > 1 {
             self.txns.update(|txns| txns + 1);

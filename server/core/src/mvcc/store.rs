@@ -81,7 +81,7 @@ impl Store {
     }
 
     /// An empty store for a member with this configuration.
-    pub fn of(config: &Config) -> Store {
+    pub fn from_config(config: &Config) -> Store {
         let mut store = Store::with_defect(config.planted).archiving(config.archiving);
         store.state.checks_puts_first = config.compat == CompatVersion::V3_5;
         store
@@ -137,6 +137,8 @@ impl Store {
     /// # Errors
     ///
     /// If the revision is compacted or in the future, or the sort option is unknown.
+    /// `Stopped` if a stored value cannot be read. `read_failure` then says why, and the member
+    /// must stop.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ApiError> {
         self.range_counting(request, Counting::Range)
     }
@@ -164,6 +166,12 @@ impl Store {
     ///
     /// If a range of the chosen branch has a compacted or future revision, or an unknown sort
     /// option.
+    /// `Stopped` if a stored value cannot be read. `read_failure` then says why, and the member
+    /// must stop.
+    ///
+    /// # Panics
+    ///
+    /// If the transaction is not read-only.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
         let mut units = 0;
         let response = txn::read(&self.state, request, &mut units);
@@ -192,6 +200,7 @@ impl Store {
         Ok(pb::CompactionResponse { header: self.state.header() })
     }
 
+    /// Raises the compacted revision, and queues the removal of what that makes unreadable.
     pub(super) fn begin_compaction(&mut self, compaction: Compaction) {
         let revision = compaction.revision();
         assert!(revision > self.state.compact_revision, "the compacted revision only rises");

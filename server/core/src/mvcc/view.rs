@@ -47,6 +47,8 @@ impl View {
     /// # Errors
     ///
     /// If the revision is compacted or in the future, or the sort option is unknown.
+    /// `Stopped` if a stored value cannot be read. `read_failure` then says why, and the member
+    /// must stop.
     pub fn range(
         &self,
         request: &pb::RangeRequest,
@@ -61,6 +63,12 @@ impl View {
     ///
     /// If a range of the chosen branch has a compacted or future revision, or an unknown sort
     /// option.
+    /// `Stopped` if a stored value cannot be read. `read_failure` then says why, and the member
+    /// must stop.
+    ///
+    /// # Panics
+    ///
+    /// If the transaction is not read-only.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
         txn::read(&self.state, request, &mut 0)
     }

@@ -49,7 +49,7 @@ impl Recovered {
     pub fn load(image: &DatabaseImage, config: &Config) -> Result<Recovered, SchemaError> {
         let lessor = Lessor::restore(LessorConfig::of(config), image)?;
         let mut lessor = lessor.with_defect(config.planted);
-        let store = Store::restore(Store::of(config), image, &mut lessor)?;
+        let store = Store::restore(Store::from_config(config), image, &mut lessor)?;
         let membership = Membership::restore(image)?;
         let alarms = Alarms::restore(image)?;
         let auth = AuthStore::restore(image)?.with_defect(config.planted);

@@ -125,7 +125,7 @@ impl State {
     /// An empty state.
     pub fn new(config: &Config) -> State {
         State {
-            store: Store::of(config),
+            store: Store::from_config(config),
             lessor: Lessor::new(LessorConfig::of(config)).with_defect(config.planted),
             membership: Membership::default(),
             alarms: Alarms::default(),

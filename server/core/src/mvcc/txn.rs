@@ -53,7 +53,7 @@ impl Path {
         Ok(())
     }
 
-    /// Whether the transaction that is entered next succeeded.
+    /// Advances to the next transaction on the path, and returns whether it succeeded.
     pub fn enter(&mut self) -> bool {
         self.walked += 1;
         self.outcomes[self.walked - 1]
@@ -76,43 +76,50 @@ pub(super) fn succeeds(
     request: &pb::TxnRequest,
     units: &mut u64,
 ) -> Result<bool, ApiError> {
-    all(request.compare.iter().map(|compare| holds(state, compare, units)))
+    for compare in &request.compare {
+        if !holds(state, compare, units)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
-/// Like `Iterator::all`, but also stops at the first error.
-fn all(mut outcomes: impl Iterator<Item = Result<bool, ApiError>>) -> Result<bool, ApiError> {
-    outcomes.find(|outcome| *outcome != Ok(true)).unwrap_or(Ok(true))
-}
-
+/// Whether a comparison holds for every key of its range. A range without keys compares like a
+/// missing key.
 fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<bool, ApiError> {
-    let holds_for = |kv: KeyValue| satisfies(compare, ordering(compare, &kv));
-    let is_of_value = compare.target == i32::from(CompareTarget::Value);
-    // A missing key compares as zeros, except that every comparison of its value fails.
-    let missing = || Ok(!is_of_value && holds_for(KeyValue::default()));
-    let mut read_units = 0;
-    let mut present = |change: &Change| {
-        if is_of_value {
-            Ok(holds_for(state.read(change, &mut read_units)?))
-        } else {
-            Ok(holds_for(change.head().to_kv(Bytes::new(), Bytes::new())))
+    let range = KeyRange::new(&compare.key, &compare.range_end);
+    if let KeyRange::One(key) = range {
+        *units += 1;
+        return holds_for(state, compare, state.live(key), units);
+    }
+    let mut visited = 0;
+    let mut outcome = holds_for(state, compare, None, units);
+    for put in state.live_range(range, state.revision, &mut visited) {
+        outcome = holds_for(state, compare, Some(&put), units);
+        if outcome != Ok(true) {
+            break;
         }
-    };
-    let outcome = match KeyRange::new(&compare.key, &compare.range_end) {
-        KeyRange::One(key) => {
-            *units += 1;
-            state.live(key).map_or_else(missing, present)
-        }
-        range => {
-            let mut found = state.live_range(range, state.revision, units).peekable();
-            if found.peek().is_none() {
-                missing()
-            } else {
-                all(found.map(|change| present(&change)))
-            }
-        }
-    };
-    *units += read_units;
+    }
+    *units += visited;
     outcome
+}
+
+/// Whether a comparison holds for a key with this current version, or for a missing key.
+fn holds_for(
+    state: &StoreState,
+    compare: &pb::Compare,
+    put: Option<&Change>,
+    units: &mut u64,
+) -> Result<bool, ApiError> {
+    let is_of_value = compare.target() == CompareTarget::Value;
+    let kv = match put {
+        Some(put) if is_of_value => state.read(put, units)?,
+        Some(put) => put.head().to_kv(Bytes::new(), Bytes::new()),
+        // A missing key compares as zeros, except that every comparison of its value fails.
+        None if is_of_value => return Ok(false),
+        None => KeyValue::default(),
+    };
+    Ok(satisfies(compare, ordering(compare, &kv)))
 }
 
 /// Compares the stored field with the operand. An operand for another target counts as zero.
@@ -157,23 +164,25 @@ pub(super) fn check(
     path: &mut Path,
     lessor: &Lessor,
 ) -> Result<(), ApiError> {
-    let mut ranges = Ok(());
-    walk(request, path, &mut |operation| match operation {
+    if state.checks_puts_first {
+        walk(request, path, &|operation| match operation {
+            Request::RequestPut(put) => check_put(state, put, lessor),
+            _ => Ok(()),
+        })?;
+        path.rewind();
+    }
+    walk(request, path, &|operation| match operation {
         Request::RequestPut(put) => check_put(state, put, lessor),
-        Request::RequestRange(range) if ranges.is_ok() => {
-            ranges = range::check_in_txn(state, range);
-            if state.checks_puts_first { Ok(()) } else { ranges }
-        }
+        Request::RequestRange(range) => range::check_in_txn(state, range),
         _ => Ok(()),
-    })?;
-    ranges
+    })
 }
 
 /// Visits the puts, ranges and deletions on the taken path, until one gives an error.
 fn walk(
     request: &pb::TxnRequest,
     path: &mut Path,
-    visit: &mut impl FnMut(&Request) -> Result<(), ApiError>,
+    visit: &impl Fn(&Request) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     for op in branch(request, path.enter()) {
         match &op.request {
@@ -200,7 +209,7 @@ fn check_put(
     Ok(())
 }
 
-/// Serves a read-only transaction.
+/// Serves a read-only transaction, which has only ranges and nests no other transaction.
 pub(super) fn read(
     state: &StoreState,
     request: &pb::TxnRequest,

@@ -48,7 +48,7 @@ impl Store {
         // Each later change may hide a key from the walk, and outdate the census of a split leaf.
         let later = state.log.count_after(revision) as u64;
         let hidden = count.keys - count.live + later;
-        let walked = count.keys.min((range::fetched(request) as u64).saturating_add(hidden));
+        let walked = count.keys.min((range::fetched_max(request) as u64).saturating_add(hidden));
         let counted = match counting {
             // A count visits the leaves at both ends of the range, and those that are outdated.
             Counting::Range => count.keys.min(2 * FANOUT as u64 * (1 + later)),
@@ -64,7 +64,7 @@ impl Store {
         let state = &self.state;
         let range = KeyRange::new(&request.key, &request.range_end);
         let count = state.count(range, state.revision);
-        let found = count.live.min(range::fetched(request) as u64);
+        let found = count.live.min(range::fetched_max(request) as u64);
         // The estimate assumes that deleted keys are spread evenly.
         let walked = if found == count.live { count.keys } else { found * count.keys / count.live };
         let returned = if request.limit > 0 { found.min(request.limit as u64) } else { found };

@@ -7,8 +7,9 @@ use std::borrow::Cow;
 use super::change::Change;
 use super::cost::units_of;
 use super::keys::KeyRange;
+use super::range::{self, Lookup};
 use super::store::Store;
-use super::{range, txn};
+use super::txn;
 use crate::api::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::compare::CompareTarget;
@@ -25,7 +26,7 @@ struct Pinner<'a> {
     is_answered: bool,
     /// Whether the request reads a past revision. It may overwrite a value and then read the old
     /// one from the archive, so the archived copy must be pinned too.
-    rereads: bool,
+    reads_past: bool,
 }
 
 impl Store {
@@ -40,6 +41,7 @@ impl Store {
     }
 
     /// Answers a range request for one key, or returns `None` if that would wait for the disk.
+    /// The request must have no `range_end`.
     pub fn try_get(
         &self,
         request: &pb::RangeRequest,
@@ -47,19 +49,22 @@ impl Store {
         if request.keys_only {
             return Some(self.range(request));
         }
-        let mut pins = Pins::default();
-        // `Stopped` only signals here that the value is not cached. It never reaches the client.
-        let read = |change: &Change| change.try_kv(&mut pins).ok_or(ApiError::Stopped);
-        let response = range::get(&self.state, request, read);
-        self.spend(1 + units_of(pins.read_bytes()));
-        if matches!(response, Err(ApiError::Stopped)) {
-            return None;
-        }
+        self.spend(1);
+        let response = match range::look_up(&self.state, request) {
+            Ok(Lookup { response, put: Some(put) }) => {
+                let mut pins = Pins::default();
+                let kv = put.try_kv(&mut pins);
+                self.spend(units_of(pins.read_bytes()));
+                Ok(pb::RangeResponse { kvs: vec![kv?], ..response })
+            }
+            other => other.map(|lookup| lookup.response),
+        };
         self.counts.add_range();
         Some(response)
     }
 
-    /// Pins the values that a put reads.
+    /// Pins the values that a put reads. `is_answered` says whether a client waits for the
+    /// response, which may return further values.
     pub fn pin_put(&self, request: &pb::PutRequest, is_answered: bool) -> Option<Pins> {
         self.pin(0, is_answered, |pinner| pinner.put(request))
     }
@@ -71,10 +76,11 @@ impl Store {
 
     /// Pins the values that a transaction reads.
     pub fn pin_txn(&self, request: &pb::TxnRequest, is_answered: bool) -> Option<Pins> {
-        self.pin(named_revision(request), is_answered, |pinner| pinner.txn(request))
+        self.pin(highest_revision(request), is_answered, |pinner| pinner.txn(request))
     }
 
-    /// `revision` is positive if the request reads the past.
+    /// Runs `add`, unless all values that the request can read are in memory. `revision` is
+    /// positive if the request reads the past.
     #[inline]
     fn pin(
         &self,
@@ -82,8 +88,8 @@ impl Store {
         is_answered: bool,
         add: impl FnOnce(&mut Pinner<'_>) -> bool,
     ) -> Option<Pins> {
-        let rereads = revision > 0;
-        let mut pinner = Pinner { store: self, pins: Pins::default(), is_answered, rereads };
+        let reads_past = revision > 0;
+        let mut pinner = Pinner { store: self, pins: Pins::default(), is_answered, reads_past };
         let is_pinned = !self.has_stored_values_at(revision) || add(&mut pinner);
         self.spend(units_of(pinner.pins.read_bytes()));
         is_pinned.then_some(pinner.pins)
@@ -91,10 +97,10 @@ impl Store {
 }
 
 /// The highest revision that a range of a transaction names; 0 if none does.
-fn named_revision(request: &pb::TxnRequest) -> i64 {
+fn highest_revision(request: &pb::TxnRequest) -> i64 {
     let named = request.success.iter().chain(&request.failure).map(|op| match &op.request {
         Some(Request::RequestRange(range)) => range.revision,
-        Some(Request::RequestTxn(nested)) => named_revision(nested),
+        Some(Request::RequestTxn(nested)) => highest_revision(nested),
         _ => 0,
     });
     named.max().unwrap_or(0)
@@ -141,11 +147,12 @@ impl Pinner<'_> {
         })
     }
 
+    /// Pins the values of the keys in a range at a revision.
     fn pin_values(&mut self, key: &[u8], range_end: &[u8], revision: i64) -> bool {
         let state = &self.store.state;
         let pin = |change: Cow<'_, Change>| {
             change.try_pin(&mut self.pins)
-                && (!self.rereads || state.logged(change.revision()).try_pin(&mut self.pins))
+                && (!self.reads_past || state.logged(change.revision()).try_pin(&mut self.pins))
         };
         match KeyRange::new(key, range_end) {
             KeyRange::One(key) => state.live_at(key, revision).is_none_or(pin),

@@ -1,6 +1,8 @@
 //! Range reads: `limit`, filters, sorting and counting as etcd combines them
 //! (contract-api.md, section 2.4).
 
+use std::borrow::Cow;
+
 use super::change::Change;
 use super::keys::KeyRange;
 use super::state::StoreState;
@@ -76,31 +78,32 @@ impl Sort {
         wanted: usize,
         fields: impl Fn(&T) -> (F, &'k [u8]),
     ) {
-        let order = |a: &T, b: &T| {
+        let compare = |a: &T, b: &T| {
             let (a, a_key) = fields(a);
             let (b, b_key) = fields(b);
-            let order = if self.order == SortOrder::Descend { b.cmp(&a) } else { a.cmp(&b) };
-            order.then_with(|| a_key.cmp(b_key))
+            let by_target = if self.order == SortOrder::Descend { b.cmp(&a) } else { a.cmp(&b) };
+            by_target.then_with(|| a_key.cmp(b_key))
         };
         if wanted >= found.len() {
-            return found.sort_by(order);
-        }
-        if wanted == 1 {
+            found.sort_by(compare);
+        } else if wanted == 1 {
             // Locks and elections want one key of many.
-            let first = (0..found.len()).min_by(|a, b| order(&found[*a], &found[*b]));
-            return found.swap(0, first.expect("there are more than are wanted"));
+            let first = (0..found.len()).min_by(|a, b| compare(&found[*a], &found[*b]));
+            found.swap(0, first.expect("there are more than are wanted"));
+        } else {
+            let (first, ..) = found.select_nth_unstable_by(wanted, compare);
+            first.sort_by(compare);
         }
-        let (first, ..) = found.select_nth_unstable_by(wanted, order);
-        first.sort_by(order);
     }
 }
 
+/// Whether a put is within the request's bounds on revisions. A bound of 0 means none.
 fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
     let within =
         |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
-    let pair = change.head();
-    within(pair.mod_revision, request.min_mod_revision, request.max_mod_revision)
-        && within(pair.create_revision, request.min_create_revision, request.max_create_revision)
+    let head = change.head();
+    within(head.mod_revision, request.min_mod_revision, request.max_mod_revision)
+        && within(head.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
 /// Which keys the `count` of a response includes.
@@ -112,8 +115,8 @@ pub enum Counting {
     Chunk,
 }
 
-/// How many keys a request takes from the index before it sorts them.
-pub(super) fn fetched(request: &pb::RangeRequest) -> usize {
+/// The most keys that a request takes from the index before it sorts them.
+pub(super) fn fetched_max(request: &pb::RangeRequest) -> usize {
     let limits_first =
         Sort::of(request).is_ok_and(Sort::limits_first) && !has_revision_filter(request);
     match usize::try_from(request.limit) {
@@ -133,7 +136,11 @@ pub(super) fn range(
 ) -> Result<pb::RangeResponse, ApiError> {
     if request.range_end.is_empty() {
         *units += 1;
-        return get(state, request, |change| kv_for(state, request, change, units));
+        let Lookup { mut response, put } = look_up(state, request)?;
+        if let Some(put) = put {
+            response.kvs = vec![kv_for(state, request, &put, units)?];
+        }
+        return Ok(response);
     }
     let sort = Sort::of(request)?;
     let revision = state.readable(request.revision)?;
@@ -141,12 +148,12 @@ pub(super) fn range(
     let mut response = pb::RangeResponse { header: state.header(), ..Default::default() };
 
     let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
-    let fetch = fetched(request);
-    let fetched: Vec<_> = state.live_range(range, revision, units).take(fetch).collect();
+    let fetched_max = fetched_max(request);
+    let fetched: Vec<_> = state.live_range(range, revision, units).take(fetched_max).collect();
     let mut found: Vec<&Change> = fetched.iter().map(|change| &**change).collect();
     response.count = found.len() as i64;
     // If the walk stopped early, the census supplies the total.
-    if found.len() == fetch && counting == Counting::Range {
+    if found.len() == fetched_max && counting == Counting::Range {
         let count = state.count(range, revision);
         *units += count.visited;
         response.count = count.live as i64;
@@ -172,24 +179,30 @@ pub(super) fn range(
     Ok(response)
 }
 
-/// Answers a range request for one key, and calls `read` to get the key-value pair.
-pub(super) fn get(
-    state: &StoreState,
-    request: &pb::RangeRequest,
-    read: impl FnOnce(&Change) -> Result<KeyValue, ApiError>,
-) -> Result<pb::RangeResponse, ApiError> {
-    Sort::of(request)?;
-    let revision = state.readable(request.revision)?;
-    let mut response = pb::RangeResponse { header: state.header(), ..Default::default() };
-    if let Some(change) = state.live_at(&request.key, revision) {
-        response.count = 1;
-        if !request.count_only && passes_filters(request, &change) {
-            response.kvs = vec![read(&change)?];
-        }
-    }
-    Ok(response)
+/// The answer to a range request for one key, before any value is read.
+pub(super) struct Lookup<'a> {
+    /// The response, still without its key-value pair.
+    pub response: pb::RangeResponse,
+    /// The put whose pair the response must return, if any.
+    pub put: Option<Cow<'a, Change>>,
 }
 
+/// Looks up the one key of a range request.
+pub(super) fn look_up<'a>(
+    state: &'a StoreState,
+    request: &pb::RangeRequest,
+) -> Result<Lookup<'a>, ApiError> {
+    // One key needs no sorting, but an unknown sort option is still an error.
+    Sort::of(request)?;
+    let put = state.live_at(&request.key, state.readable(request.revision)?);
+    let count = put.is_some().into();
+    Ok(Lookup {
+        response: pb::RangeResponse { header: state.header(), count, ..Default::default() },
+        put: put.filter(|put| !request.count_only && passes_filters(request, put)),
+    })
+}
+
+/// A put's key-value pair, without the value if the request wants only keys.
 #[inline]
 fn kv_for(
     state: &StoreState,

@@ -2,6 +2,9 @@
 
 use crate::stored::RowId;
 
+/// The suffix of a tombstone's key in the `key` bucket.
+pub(super) const TOMBSTONE_MARK: &[u8] = b"t";
+
 /// A main revision, shared by all changes of one request, and a sub revision within it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
@@ -28,7 +31,7 @@ impl Revision {
         Revision { main, sub }
     }
 
-    /// The 17 bytes that name this revision in the `key` bucket; tombstones append a `t`.
+    /// The 17 bytes that name this revision in the `key` bucket; tombstones append their mark.
     pub fn bucket_key(self) -> [u8; Revision::BUCKET_KEY_LEN] {
         let mut key = [b'_'; Revision::BUCKET_KEY_LEN];
         key[..8].copy_from_slice(&self.main.to_be_bytes());
@@ -41,13 +44,14 @@ impl Revision {
         [self.main as u64, self.sub as u64]
     }
 
-    /// The revision that a key of the `key` bucket names, and whether it is a tombstone.
+    /// The revision that a key of the `key` bucket names, and whether it is a tombstone. Returns
+    /// `None` if the key is malformed.
     pub fn from_bucket_key(key: &[u8]) -> Option<(Revision, bool)> {
         let (main, rest) = key.split_first_chunk()?;
         let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
         let is_tombstone = match mark {
             b"" => false,
-            b"t" => true,
+            TOMBSTONE_MARK => true,
             _ => return None,
         };
         Some((Revision::new(i64::from_be_bytes(*main), i64::from_be_bytes(*sub)), is_tombstone))

@@ -75,15 +75,15 @@ impl StoreState {
     /// will find the `read_failure`, and stop.
     #[inline]
     pub fn read(&self, change: &Change, units: &mut u64) -> Result<KeyValue, ApiError> {
-        let (kv, was_read) = change.read().map_err(|error| {
+        let loaded = change.load().map_err(|error| {
             let revision = change.revision().main;
             self.read_failure.get_or_init(|| format!("revision {revision}: {error}"));
             ApiError::Stopped
         })?;
-        if was_read {
+        if loaded.is_from_file {
             *units += FILE_READ_UNITS;
         }
-        Ok(kv)
+        Ok(loaded.kv)
     }
 
     /// The current version of `key`, if the key exists.
@@ -133,7 +133,8 @@ impl StoreState {
         self.keys.count(start, end, revision)
     }
 
-    /// The revision that a read at `requested` sees.
+    /// The revision that a read at `requested` sees: the current one, unless `requested` is
+    /// positive. Fails if that revision is compacted or in the future.
     pub fn readable(&self, requested: i64) -> Result<i64, ApiError> {
         if requested > self.revision {
             return Err(ApiError::FutureRevision);

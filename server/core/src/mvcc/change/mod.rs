@@ -16,7 +16,7 @@ use triomphe::ThinArc;
 
 use self::head::Head;
 use super::log::segment::Record;
-use super::revision::{Revision, Stamp};
+use super::revision::{Revision, Stamp, TOMBSTONE_MARK};
 use crate::proto::mvccpb::KeyValue;
 use crate::stored::{Pins, ReadError, StoredRow};
 
@@ -58,6 +58,13 @@ impl AsRef<[u8]> for Whole {
     fn as_ref(&self) -> &[u8] {
         &self.0.slice
     }
+}
+
+/// A key-value pair, and how it was obtained.
+pub(super) struct Loaded {
+    pub kv: KeyValue,
+    /// Whether the value had to be read from the database's file.
+    pub is_from_file: bool,
 }
 
 impl From<Record> for Change {
@@ -183,7 +190,9 @@ impl Change {
     ///
     /// If its value is neither in memory nor pinned.
     pub fn kv(&self) -> KeyValue {
-        let Ok((kv, false)) = self.read() else { panic!("a value is pinned before it is read") };
+        let Ok(Loaded { kv, is_from_file: false }) = self.load() else {
+            panic!("a value is pinned before it is read")
+        };
         kv
     }
 
@@ -201,21 +210,25 @@ impl Change {
         Some(head.to_kv(self.owned_key(), value))
     }
 
-    /// The key-value pair, and whether it had to be read from the database's file.
+    /// The key-value pair. Blocks on the database's file unless the value is in memory or pinned.
     #[inline]
-    pub(super) fn read(&self) -> Result<(KeyValue, bool), ReadError> {
+    pub(super) fn load(&self) -> Result<Loaded, ReadError> {
         let head = self.head();
-        let (key, (row, was_read)) = match &self.0 {
+        let (key, row, is_from_file) = match &self.0 {
             Layout::Whole(whole) => {
                 let row = Bytes::from_owner(whole.clone());
-                (row.slice(whole.decoded().key.clone()), (row, false))
+                (row.slice(whole.decoded().key.clone()), row, false)
             }
-            Layout::Archived(record) => match record.stored_row(&head) {
-                Some(row) => (self.owned_key(), row.read()?),
-                None => return Ok((self.key_only(), false)),
-            },
+            Layout::Archived(record) => {
+                // An empty value needs no row.
+                let Some(stored) = record.stored_row(&head) else {
+                    return Ok(Loaded { kv: self.key_only(), is_from_file: false });
+                };
+                let (row, is_from_file) = stored.read()?;
+                (self.owned_key(), row, is_from_file)
+            }
         };
-        Ok((head.to_kv(key, row.slice(head.value.clone())), was_read))
+        Ok(Loaded { kv: head.to_kv(key, row.slice(head.value.clone())), is_from_file })
     }
 
     /// The key-value pair without its value, which is not read.
@@ -225,7 +238,7 @@ impl Change {
 
     /// The key of the change's row in the `key` bucket.
     pub fn bucket_key(&self) -> Vec<u8> {
-        let mark: &[u8] = if self.is_delete() { b"t" } else { b"" };
+        let mark = if self.is_delete() { TOMBSTONE_MARK } else { &[] };
         [&self.revision().bucket_key(), mark].concat()
     }
 
@@ -255,8 +268,8 @@ impl fmt::Debug for Change {
 
 impl KeyValue {
     /// Encodes the pair without copying its possibly large value. The encoding is the bytes added
-    /// to `head`, then the returned value, then the bytes added to `tail`.
-    pub fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> &Bytes {
+    /// to `before`, then the returned value, then the bytes added to `after`.
+    pub fn encode_around_value(&self, before: &mut Vec<u8>, after: &mut Vec<u8>) -> &Bytes {
         let field = |tag, wire_type, number: i64, to: &mut Vec<u8>| {
             if number != 0 {
                 encode_key(tag, wire_type, to);
@@ -264,13 +277,13 @@ impl KeyValue {
             }
         };
         // The tags are those of `mvccpb.KeyValue`.
-        field(1, WireType::LengthDelimited, self.key.len() as i64, head);
-        head.extend_from_slice(&self.key);
-        field(2, WireType::Varint, self.create_revision, head);
-        field(3, WireType::Varint, self.mod_revision, head);
-        field(4, WireType::Varint, self.version, head);
-        field(5, WireType::LengthDelimited, self.value.len() as i64, head);
-        field(6, WireType::Varint, self.lease, tail);
+        field(1, WireType::LengthDelimited, self.key.len() as i64, before);
+        before.extend_from_slice(&self.key);
+        field(2, WireType::Varint, self.create_revision, before);
+        field(3, WireType::Varint, self.mod_revision, before);
+        field(4, WireType::Varint, self.version, before);
+        field(5, WireType::LengthDelimited, self.value.len() as i64, before);
+        field(6, WireType::Varint, self.lease, after);
         &self.value
     }
 }

@@ -101,6 +101,8 @@ pub(super) fn hash_kv(state: &StoreState, revision: i64) -> Result<pb::HashKvRes
     })
 }
 
+/// Hashes the changes up to a revision, unless the last call has computed the same hash. As in
+/// etcd, a negative revision is no error: it covers no change.
 fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError> {
     if revision > 0 && revision < state.compact_revision {
         return Err(ApiError::Compacted);
@@ -113,8 +115,9 @@ fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError
     let is_reusable = |last: &CompactionHash| {
         (last.revision, last.compact_revision) == (revision, state.compact_revision)
     };
-    let last = || state.last_hash.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(last) = last().filter(is_reusable) {
+    // The lock is not held while the hash is computed.
+    let lock_last_hash = || state.last_hash.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(last) = lock_last_hash().filter(is_reusable) {
         return Ok(last);
     }
     let mut hasher = KeyHasher::new(state.compact_revision, revision);
@@ -126,13 +129,13 @@ fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError
         }
     }
     let hash = hasher.finish();
-    *last() = Some(hash);
+    *lock_last_hash() = Some(hash);
     Ok(hash)
 }
 
 /// Multiplies a CRC-32C by x^(8 * bytes). XORing the result with the checksum of `bytes` more bytes
 /// gives the checksum of the concatenation. The `crc32c` crate does this by squaring matrices,
-/// which is slower than reading the bytes.
+/// which is slower than reading the bytes. `bytes` must be below 2^32, as the size of a row is.
 fn shifted(checksum: u32, bytes: usize) -> u32 {
     /// x^(8 * digit * 256^place), by place and digit. Polynomials are bit-reflected, so 1 is bit 31
     /// and x^8 is bit 23.
@@ -143,9 +146,12 @@ fn shifted(checksum: u32, bytes: usize) -> u32 {
         while at < 4 * 256 {
             let place = at / 256;
             let digit = at % 256;
-            match product(powers[place][digit], unit) {
-                next if digit == 255 => unit = next,
-                next => powers[place][digit + 1] = next,
+            let next = product(powers[place][digit], unit);
+            if digit < 255 {
+                powers[place][digit + 1] = next;
+            } else {
+                // This is the power for digit 1 of the next place.
+                unit = next;
             }
             at += 1;
         }

@@ -111,7 +111,8 @@ impl History {
         older.later.push_back(before.stamp());
     }
 
-    /// Removes the earliest change, unless that is also the newest. Returns whether it did.
+    /// Removes the earliest change, unless that is also the newest. Returns whether it did: if not,
+    /// the caller must remove the whole history.
     pub(in crate::mvcc) fn remove_oldest(&mut self) -> bool {
         let Some(older) = &mut self.older else { return false };
         let Older { earlier, later, .. } = Arc::make_mut(older);

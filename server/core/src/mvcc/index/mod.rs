@@ -62,7 +62,8 @@ impl Index {
                 IndexNode::Leaf(leaf) => return (leaf, next),
                 IndexNode::Branch { bounds, children } => {
                     let at = child_for(bounds, key);
-                    (node, next) = (&children[at].node, bounds.items.get(at).or(next));
+                    node = &children[at].node;
+                    next = bounds.items.get(at).or(next);
                 }
             }
         }
@@ -103,7 +104,8 @@ impl Index {
         found
     }
 
-    /// The history of a key. Only `append` may change its newest change, which the census counts.
+    /// The history of a key. The caller must not change whether the key exists, which the census
+    /// counts: only `append` does that.
     pub fn get_mut(&mut self, key: &[u8]) -> Option<&mut History> {
         let mut node = &mut self.root.node;
         loop {
@@ -141,7 +143,7 @@ impl Index {
         }
     }
 
-    /// Removes the history of a deleted key.
+    /// Removes the history of a deleted key. The key must be in the index.
     pub fn remove(&mut self, key: &[u8]) {
         self.root.remove(key);
         while let IndexNode::Branch { children, .. } = &*self.root.node
@@ -159,22 +161,15 @@ impl Index {
         start: &'k [u8],
         end: Bound<&'k [u8]>,
     ) -> impl Iterator<Item = &'a History> + use<'a, 'k> {
-        let first @ (first_leaf, _) = self.leaf(start);
-        let mut skipped = Some(first_leaf.search(start).unwrap_or_else(|at| at));
-        successors(Some(first), |(_, next)| next.map(|bound| self.leaf(bound.bytes())))
-            .flat_map(move |(leaf, _)| match skipped.take() {
-                Some(skipped) => &leaf.items[skipped..],
-                // A range that leaves its first leaf is likely long: let its cache misses overlap.
-                None => {
-                    for history in &leaf.items {
-                        touch(history.key());
-                    }
-                    &leaf.items[..]
-                }
-            })
-            .take_while(move |history| {
-                RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), history.key())
-            })
+        let (first, next) = self.leaf(start);
+        let skipped = first.search(start).unwrap_or_else(|at| at);
+        let leaf_from = move |bound: &IndexKey| self.leaf(bound.bytes());
+        let later = successors(next.map(leaf_from), move |(_, next)| next.map(leaf_from));
+        // A range that leaves its first leaf is likely long: let its cache misses overlap.
+        let later = later.flat_map(|(leaf, _)| leaf.prefetched());
+        first.items[skipped..].iter().chain(later).take_while(move |history| {
+            RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), history.key())
+        })
     }
 }
 
@@ -299,8 +294,8 @@ struct Sorted<T> {
 
 impl<T: Keyed> Sorted<T> {
     fn new(items: Vec<T>) -> Sorted<T> {
-        let [first, last] = [items.first(), items.last()].map(|item| item.map_or(&[][..], T::key));
-        let prefix_len = shared_len(first, last);
+        let ends = items.first().zip(items.last());
+        let prefix_len = ends.map_or(0, |(first, last)| shared_len(first.key(), last.key()));
         let head_at = |at| items.get(at).map_or(u32::MAX, |item: &T| head(item.key(), prefix_len));
         Sorted { heads: std::array::from_fn(head_at), prefix_len, items }
     }
@@ -327,6 +322,15 @@ impl<T: Keyed> Sorted<T> {
         less.fold(0, u32::wrapping_add) as usize
     }
 
+    /// All items, after loading their keys into the CPU's cache.
+    fn prefetched(&self) -> &[T] {
+        for item in &self.items {
+            touch(item.key());
+        }
+        &self.items
+    }
+
+    /// The prefix that all keys share, or `None` if the node is empty.
     fn prefix(&self) -> Option<&[u8]> {
         self.items.first().map(|first| &first.key()[..self.prefix_len])
     }
@@ -356,8 +360,9 @@ impl<T: Keyed> Sorted<T> {
             "heads are in the order of their keys"
         );
         self.items.insert(at, item);
-        let upper = (self.items.len() == FANOUT).then(|| self.items.split_off(middle(&self.heads)));
-        if upper.is_some() || !has_prefix {
+        let is_full = self.items.len() == FANOUT;
+        let upper = if is_full { Some(self.items.split_off(middle(&self.heads))) } else { None };
+        if is_full || !has_prefix {
             // Copy to a new vector, because shrinking in place may not free any memory.
             *self = Sorted::new(self.items.to_vec());
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use self::segment::Segment;
+use self::segment::{RecordSource, Segment};
 use super::change::Change;
 use super::index::Index;
 use super::revision::Revision;
@@ -61,6 +61,7 @@ struct Mark {
 struct Chunk {
     whole: Vec<Change>,
     segment: Option<Segment>,
+    /// The number of changes, in either form.
     len: usize,
     /// `Log::total` after the chunk's last change was appended.
     end: Mark,
@@ -190,10 +191,11 @@ impl Log {
         let Some(first) = removed.first() else { return };
         let (&bound, chunk) = self.chunks.get_next(&first.revision()).expect("it is in the log");
         self.removed += removed.len();
-        let mut removed = removed.iter().map(Change::revision).peekable();
-        let is_kept = |change: &Change| removed.next_if_eq(&change.revision()).is_none();
+        let is_kept = |change: &Change| {
+            removed.binary_search_by_key(&change.revision(), Change::revision).is_err()
+        };
         let kept: Vec<Change> = chunk.changes().filter(is_kept).collect();
-        assert_eq!(removed.next(), None, "all removed changes are in one chunk");
+        assert_eq!(kept.len() + removed.len(), chunk.len, "all removed changes are in one chunk");
         let end = chunk.end;
         if kept.is_empty() {
             self.chunks.remove(&bound);
@@ -221,18 +223,20 @@ impl Log {
         // For each change: whether the index must point to the new record, because the change is
         // its key's newest and its value does not stay in memory.
         let mut is_replaced = Vec::with_capacity(changes.len());
-        let described = changes.iter().map(|change| {
-            let history = keys.get(change.key()).expect("a change stands under its key");
+        let mut sources = Vec::with_capacity(changes.len());
+        for change in &changes {
+            let key = change.key();
+            let history = keys.get(key).expect("a change stands under its key");
             let newest = history.newest();
             let head = change.head();
             let is_resident = !newest.is_archived()
                 && head.value.len() <= resident_value_bytes_max
                 && keys.len() <= resident_keys_max;
             is_replaced.push(newest.stamp() == head.stamp && !is_resident);
-            (head, change.key(), history.shared_key())
-        });
+            sources.push(RecordSource { head, key, shared_key: history.shared_key() });
+        }
         let era = self.era.as_ref().expect("only a log with a database archives");
-        let segment = Segment::of(described, &era.places);
+        let segment = Segment::encode(&sources, &era.places);
         for (record, is_replaced) in segment.records(Revision::default()).zip(is_replaced) {
             if is_replaced {
                 keys.get_mut(record.key())

@@ -1,7 +1,9 @@
 //! Archived changes: immutable records without values, of about 15 bytes and a key each.
 //!
-//! A record is a series of varints: its length, its stamp, its key, and the rest of its `Head`. A
-//! key with one version is stored in the record. A key with several versions is shared, and the
+//! A record is a series of varints: its length, its stamp, its key, and the rest of its `Head`,
+//! of which only the checksum has a fixed size.
+//!
+//! A key with one version is stored in the record. A key with several versions is shared, and the
 //! record holds its position in `Context::keys`. The last numbers are usually zero, and are then
 //! left out.
 
@@ -38,42 +40,37 @@ pub(in crate::mvcc) struct Record {
     at: usize,
 }
 
+/// A change that is about to be archived.
+pub(super) struct RecordSource<'a> {
+    pub head: Head,
+    pub key: &'a [u8],
+    /// The copy of the key that its versions share, if it has several.
+    pub shared_key: Option<&'a SharedKey>,
+}
+
 impl Segment {
-    /// Encodes changes, each given as its head, its key, and the shared copy of the key, if any.
-    pub(in crate::mvcc) fn of<'a>(
-        changes: impl Iterator<Item = (Head, &'a [u8], Option<&'a SharedKey>)>,
-        places: &Places,
-    ) -> Segment {
+    /// Encodes changes, which must be in order. There must be at least one.
+    pub(super) fn encode(sources: &[RecordSource<'_>], places: &Places) -> Segment {
+        let base = sources[0].head.stamp.revision().main;
         let mut records = Vec::new();
         let mut record = Vec::new();
         let mut keys = Vec::new();
-        let mut first = None;
-        for (head, key, shared) in changes {
+        for RecordSource { head, key, shared_key } in sources {
             let Revision { main, sub } = head.stamp.revision();
-            encode_varint((main - *first.get_or_insert(main)) as u64, &mut record);
+            encode_varint((main - base) as u64, &mut record);
             encode_varint((sub as u64) << 1 | u64::from(head.stamp.is_delete()), &mut record);
             // The lowest bit says whether the rest is a position in `keys` or the key's length.
-            let key_field = if shared.is_some() { keys.len() << 1 | 1 } else { key.len() << 1 };
-            encode_varint(key_field as u64, &mut record);
-            match shared {
-                Some(shared) => keys.push(Arc::clone(shared)),
-                None => record.extend_from_slice(key),
+            if let Some(shared_key) = shared_key {
+                encode_varint((keys.len() as u64) << 1 | 1, &mut record);
+                keys.push(Arc::clone(shared_key));
+            } else {
+                encode_varint((key.len() as u64) << 1, &mut record);
+                record.extend_from_slice(key);
             }
-            record.extend_from_slice(&head.checksum.to_le_bytes());
-            let Head { create_revision, mod_revision, version, lease, row_bytes, value, .. } = head;
-            let [start, len, tail] =
-                [value.start, value.len(), row_bytes - value.end].map(|size| size as i64);
-            // XOR with `main` makes a revision zero where it equals the change's own.
-            let numbers =
-                [start, len, version, create_revision ^ main, tail, lease, mod_revision ^ main];
-            let count = numbers.iter().rposition(|number| *number != 0).map_or(0, |last| last + 1);
-            for &number in &numbers[..count] {
-                encode_varint(number as u64, &mut record);
-            }
+            encode_head(head, &mut record);
             encode_varint(record.len() as u64, &mut records);
             records.append(&mut record);
         }
-        let base = first.expect("a segment has a change");
         let context = Context { places: places.clone(), base, keys: keys.as_slice().into() };
         Segment(ThinArc::from_header_and_slice(context, &records))
     }
@@ -91,7 +88,7 @@ impl Segment {
     #[inline]
     fn span(&self, at: usize) -> Range<usize> {
         let mut rest = &self.0.slice[at..];
-        let len = number(&mut rest) as usize;
+        let len = take_varint(&mut rest) as usize;
         let start = self.0.slice.len() - rest.len();
         start..start + len
     }
@@ -109,8 +106,8 @@ impl Segment {
     /// Consumes the stamp at the start of a record.
     #[inline]
     fn take_stamp(&self, record: &mut &[u8]) -> Stamp {
-        let main = self.context().base + number(record) as i64;
-        let sub = number(record);
+        let main = self.context().base + take_varint(record) as i64;
+        let sub = take_varint(record);
         Stamp::new(Revision::new(main, (sub >> 1) as i64), sub & 1 == 1)
     }
 }
@@ -131,7 +128,7 @@ impl Record {
         let Record { segment, at } = self;
         let mut rest = &segment.0.slice[segment.span(*at)];
         let stamp = segment.take_stamp(&mut rest);
-        let key_field = number(&mut rest) as usize;
+        let key_field = take_varint(&mut rest) as usize;
         let (key, rest) = match key_field & 1 {
             0 => rest.split_at(key_field >> 1),
             _ => (&segment.context().keys[key_field >> 1][..], rest),
@@ -143,18 +140,18 @@ impl Record {
         let (stamp, _, rest) = self.split();
         let (checksum, mut rest) = rest.split_first_chunk().expect("a record has a checksum");
         let main = stamp.revision().main;
-        // The numbers come in the order in which `Segment::of` writes them.
-        let [start, len] = [(); 2].map(|()| number(&mut rest) as usize);
-        let [version, created, tail, lease, bump] = [(); 5].map(|()| number(&mut rest) as i64);
+        // The numbers come in the order in which `encode_head` writes them.
+        let start = take_varint(&mut rest) as usize;
+        let end = start + take_varint(&mut rest) as usize;
         Head {
             stamp,
-            create_revision: main ^ created,
-            mod_revision: main ^ bump,
-            version,
-            lease,
             checksum: u32::from_le_bytes(*checksum),
-            row_bytes: start + len + tail as usize,
-            value: start..start + len,
+            value: start..end,
+            version: take_varint(&mut rest) as i64,
+            create_revision: take_varint(&mut rest) as i64 ^ main,
+            row_bytes: end + take_varint(&mut rest) as usize,
+            lease: take_varint(&mut rest) as i64,
+            mod_revision: take_varint(&mut rest) as i64 ^ main,
         }
     }
 
@@ -169,8 +166,28 @@ impl Record {
     }
 }
 
+/// Appends the fields of a head other than its stamp. `Record::head` decodes them.
+fn encode_head(head: &Head, record: &mut Vec<u8>) {
+    record.extend_from_slice(&head.checksum.to_le_bytes());
+    // XOR with `main` makes a revision zero where it equals the change's own.
+    let main = head.stamp.revision().main;
+    let numbers = [
+        head.value.start as i64,
+        head.value.len() as i64,
+        head.version,
+        head.create_revision ^ main,
+        (head.row_bytes - head.value.end) as i64,
+        head.lease,
+        head.mod_revision ^ main,
+    ];
+    let count = numbers.iter().rposition(|number| *number != 0).map_or(0, |last| last + 1);
+    for &number in &numbers[..count] {
+        encode_varint(number as u64, record);
+    }
+}
+
 /// Consumes a varint. Returns zero at the end, because records omit their trailing zeros.
 #[inline]
-fn number(bytes: &mut &[u8]) -> u64 {
+fn take_varint(bytes: &mut &[u8]) -> u64 {
     if bytes.is_empty() { 0 } else { decode_varint(bytes).expect("a number is complete") }
 }

@@ -29,17 +29,19 @@ impl Alarms {
         self.active.iter().map(|&(alarm, member_id)| pb::AlarmMember { member_id, alarm })
     }
 
-    /// Applies an alarm request, and returns the alarms that it listed or affected.
+    /// Applies an alarm request, and returns the alarms that it listed or affected. An unknown
+    /// action counts as `Get`, which changes nothing.
     pub(super) fn apply(&mut self, request: &pb::AlarmRequest) -> Vec<pb::AlarmMember> {
         let alarm = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         let key = (request.alarm, request.member_id);
-        let is_for_all = request.alarm == pb::AlarmType::None as i32;
+        // The accessor `alarm()` would turn an unknown type into `None`.
+        let has_no_type = request.alarm == pb::AlarmType::None as i32;
         match request.action() {
             pb::alarm_request::AlarmAction::Get => {
-                self.all().filter(|active| is_for_all || active.alarm == request.alarm).collect()
+                self.all().filter(|active| has_no_type || active.alarm == request.alarm).collect()
             }
             pb::alarm_request::AlarmAction::Activate => {
-                if request.alarm() == pb::AlarmType::None {
+                if has_no_type {
                     return Vec::new();
                 }
                 self.active.insert(key);
@@ -61,5 +63,24 @@ impl Alarms {
             digest = digest.u64(kind as u64).u64(member);
         }
         digest.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn activation(alarm: i32) -> pb::AlarmRequest {
+        let action = pb::alarm_request::AlarmAction::Activate.into();
+        pb::AlarmRequest { action, member_id: 7, alarm }
+    }
+
+    #[test]
+    fn an_alarm_of_an_unknown_type_is_raised_but_one_without_a_type_is_not() {
+        let mut alarms = Alarms::default();
+        assert!(alarms.apply(&activation(pb::AlarmType::None.into())).is_empty());
+        let unknown = [pb::AlarmMember { member_id: 7, alarm: 9 }];
+        assert_eq!(alarms.apply(&activation(9)), unknown);
+        assert_eq!(alarms.all().collect::<Vec<_>>(), unknown);
     }
 }

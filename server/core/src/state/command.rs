@@ -83,7 +83,7 @@ impl Proposal {
                 // Old entries have no header, and carry their ID in the request itself.
                 let header = request.header.take().unwrap_or_default();
                 let id = if request.id == 0 { header.id } else { request.id };
-                (id, header, Command::of(request))
+                (id, header, Command::from_request(request))
             }
             Err(_) => match DeepTxn::decode(data) {
                 Some((header, txn)) => (header.id, header, Command::DeepTxn(txn)),
@@ -99,9 +99,9 @@ impl Proposal {
 
     /// Decodes a v2 store request, as written by 3.4 and 3.5.
     fn decode_v2(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
-        let never = |why: String| Unreadable(format!("unmarshal should never fail ({why})"));
+        let unreadable = |why: String| Unreadable(format!("unmarshal should never fail ({why})"));
         let request =
-            v2pb::Request::decode(data.clone()).map_err(|error| never(error.to_string()))?;
+            v2pb::Request::decode(data.clone()).map_err(|error| unreadable(error.to_string()))?;
         let path = request.path();
         let member = path
             .strip_prefix("/0/members/")
@@ -109,8 +109,8 @@ impl Proposal {
             .and_then(|hex| u64::from_str_radix(hex, 16).ok());
         let command = match (request.method(), member) {
             ("PUT", Some(id)) => {
-                let parsed: Result<OldAttributes, _> = serde_json::from_str(request.val());
-                let OldAttributes { name, client_urls } =
+                let parsed: Result<V2Attributes, _> = serde_json::from_str(request.val());
+                let V2Attributes { name, client_urls } =
                     parsed.map_err(|error| Unreadable(format!("failed to unmarshal: {error}")))?;
                 Command::Attributes(MemberId(id), pb::Attributes { name, client_urls })
             }
@@ -118,7 +118,7 @@ impl Proposal {
                 Command::ClusterVersion(request.val().to_owned())
             }
             ("SYNC" | "QGET" | "DELETE" | "POST" | "PUT", _) => Command::NoOp,
-            (method, _) => return Err(never(format!("unknown method {method:?}"))),
+            (method, _) => return Err(unreadable(format!("unknown method {method:?}"))),
         };
         Ok(Proposal { id: request.id(), caller: Caller::default(), command })
     }
@@ -143,7 +143,8 @@ impl Proposal {
 }
 
 impl Command {
-    fn of(mut request: pb::InternalRaftRequest) -> Command {
+    /// The command in a request. A valid request has only one.
+    fn from_request(mut request: pb::InternalRaftRequest) -> Command {
         if let Some(set) = request.cluster_version_set {
             Command::ClusterVersion(set.ver)
         } else if let Some(set) = request.cluster_member_attr_set {
@@ -180,6 +181,7 @@ impl Command {
         }
     }
 
+    /// The request without a header. It is empty for the commands that a member never proposes.
     fn into_request(self) -> pb::InternalRaftRequest {
         let mut request = pb::InternalRaftRequest::default();
         match self {
@@ -241,7 +243,7 @@ impl Command {
 
 /// A member's attributes as encoded in the v2 store.
 #[derive(Deserialize)]
-struct OldAttributes {
+struct V2Attributes {
     #[serde(default)]
     name: String,
     #[serde(default, rename = "clientURLs")]

@@ -3,6 +3,7 @@
 //! member keeps running. Installing the result is a swap.
 //!
 //! The lessor is loaded before the store, so that keys can be attached to their leases.
+//! `Store::take_changes` is the inverse of `Store::restore`: it turns changes into rows.
 
 use prost::Message as _;
 
@@ -45,7 +46,7 @@ impl Recovered {
     ///
     /// # Errors
     ///
-    /// If a row of any bucket is malformed.
+    /// If a row is malformed, other than that of the storage version.
     pub fn load(image: &DatabaseImage, config: &Config) -> Result<Recovered, SchemaError> {
         let lessor = Lessor::restore(LessorConfig::of(config), image)?;
         let mut lessor = lessor.with_defect(config.planted);
@@ -73,22 +74,25 @@ impl Recovered {
     /// The database's own `ConfState` is ignored: it has no checksum, and after a restore it
     /// describes the source cluster until the first membership change.
     pub(crate) fn conf_state(&self, snapshot: &SnapshotMark, entries: &[LogEntry]) -> ConfState {
-        let mut state = snapshot.conf_state.clone().unwrap_or_else(|| self.listed());
+        let mut state = snapshot.conf_state.clone().unwrap_or_else(|| self.listed_conf_state());
         let covered = entries.iter().take_while(|entry| entry.index <= self.mark.index);
         let changes = covered.filter(|entry| entry.kind == EntryKind::ConfChange);
         // The database covers these entries, so they were decoded when they were applied.
         for change in changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
             let id = change.node_id();
-            // An addition may have been rejected while another for the same member was accepted,
-            // so the member list gives the role.
-            let listed = match (change.r#type(), self.state.membership.get(MemberId(id))) {
-                (ConfChangeType::ConfChangeRemoveNode, _) => None,
-                (ConfChangeType::ConfChangeUpdateNode, _) | (_, None) => continue,
-                (_, listed) => listed,
+            let member = match change.r#type() {
+                ConfChangeType::ConfChangeUpdateNode => continue,
+                ConfChangeType::ConfChangeRemoveNode => None,
+                // An addition may have been rejected while another for the same member was
+                // accepted, so the member list gives the role.
+                _ => match self.state.membership.get(MemberId(id)) {
+                    None => continue,
+                    member => member,
+                },
             };
             state.voters.retain(|known| *known != id);
             state.learners.retain(|known| *known != id);
-            match listed {
+            match member {
                 Some(member) if member.is_learner => state.learners.push(id),
                 Some(_) => state.voters.push(id),
                 None => {}
@@ -98,7 +102,7 @@ impl Recovered {
     }
 
     /// The configuration derived from the member list. Snapshot records lack it before 3.5.
-    fn listed(&self) -> ConfState {
+    fn listed_conf_state(&self) -> ConfState {
         let (learners, voters): (Vec<_>, Vec<_>) =
             self.state.membership.members().partition(|member| member.is_learner);
         let ids = |members: Vec<&MemberInfo>| members.iter().map(|member| member.id.0).collect();
@@ -156,7 +160,7 @@ impl Store {
     pub fn take_changes(&mut self) -> Vec<BucketChange> {
         let written = self.take_written();
         // Spare capacity lets the other changes of the same commit be added without copying a long
-        // list.
+        // list. An eighth is a chosen margin, which affects only speed.
         let mut changes: Vec<BucketChange> = Vec::with_capacity(written.len() + written.len() / 8);
         changes.extend(written.into_iter().map(|written| match written {
             Written::Recorded(change) => schema::change_recorded(&change),

@@ -112,12 +112,12 @@ impl Applied {
         Applied { lines: line.into_iter().collect(), ..Applied::nothing() }
     }
 
-    fn then(self, consequence: Consequence) -> Applied {
+    fn with_consequence(self, consequence: Consequence) -> Applied {
         Applied { consequence: Some(consequence), ..self }
     }
 
     fn stop(stop: Stop) -> Applied {
-        Applied::nothing().then(Consequence::Stop(stop))
+        Applied::nothing().with_consequence(Consequence::Stop(stop))
     }
 }
 
@@ -146,6 +146,7 @@ impl State {
         concat_changes(rows, self.store.take_changes())
     }
 
+    /// Adds a pending database write, if recording is on.
     fn record(&mut self, row: impl FnOnce() -> BucketChange) {
         if let Some(rows) = &mut self.rows {
             rows.push(row());
@@ -197,6 +198,7 @@ impl State {
         self.allows(command, by.caller, by.config.compat)
     }
 
+    /// Applies a command that has passed `admits`.
     fn apply_allowed(&mut self, command: Command, by: &Applier<'_>) -> Applied {
         match command {
             Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::DeepTxn(_) => {
@@ -207,7 +209,7 @@ impl State {
             Command::Compact(request) => match self.store.compact(request.revision) {
                 Ok(response) => {
                     let next = Consequence::Compacting { is_physical: request.physical };
-                    Applied::answer(Ok(Response::Compact(response))).then(next)
+                    Applied::answer(Ok(Response::Compact(response))).with_consequence(next)
                 }
                 Err(error) => Applied::answer(Err(error)),
             },
@@ -240,7 +242,7 @@ impl State {
         let user = login.name;
         let response = pb::AuthenticateResponse { header: self.header(), token: token.clone() };
         let answer = Ok(Response::Auth(AuthResponse::Authenticate(response)));
-        Applied::answer(answer).then(Consequence::LoggedIn { token, user })
+        Applied::answer(answer).with_consequence(Consequence::LoggedIn { token, user })
     }
 
     /// Applies a request of the auth service, and records the rows that it changes.
@@ -318,13 +320,13 @@ impl State {
 
     fn set_checkpoints(&mut self, request: &pb::LeaseCheckpointRequest, by: &Applier<'_>) {
         let is_kept = self.keeps_checkpoints(by.config);
-        let keeping =
+        let storage =
             if is_kept { CheckpointStorage::InDatabase } else { CheckpointStorage::InMemory };
         for checkpoint in &request.checkpoints {
             let id = checkpoint.id;
             let remaining = checkpoint.remaining_ttl;
             // A checkpoint for a revoked lease is ignored.
-            self.lessor.set_checkpoint(id, remaining, keeping, by.now);
+            self.lessor.set_checkpoint(id, remaining, storage, by.now);
             if is_kept && let Some((ttl, remaining)) = self.lessor.stored(id) {
                 self.record(|| schema::lease_granted(id, ttl, remaining));
             }
@@ -361,20 +363,18 @@ impl State {
         Ok(())
     }
 
+    /// Lists, raises or disarms alarms, and records the rows that change.
     fn set_alarm(&mut self, request: &pb::AlarmRequest, by: &Applier<'_>) -> Applied {
         use pb::alarm_request::AlarmAction;
         let alarms = self.alarms.apply(request);
-        let (row, text): (fn(&pb::AlarmMember) -> BucketChange, _) = match request.action() {
-            AlarmAction::Activate => (schema::alarm_activated, "alarm raised"),
-            AlarmAction::Deactivate => (schema::alarm_deactivated, "alarm disarmed"),
-            AlarmAction::Get => {
-                let response = pb::AlarmResponse { header: self.header(), alarms };
-                return Applied::answer(Ok(Response::Alarm(response)));
-            }
-        };
         let mut lines = Vec::new();
         for alarm in &alarms {
-            self.record(|| row(alarm));
+            let (row, text) = match request.action() {
+                AlarmAction::Activate => (schema::alarm_activated(alarm), "alarm raised"),
+                AlarmAction::Deactivate => (schema::alarm_deactivated(alarm), "alarm disarmed"),
+                AlarmAction::Get => continue,
+            };
+            self.record(|| row);
             // Later versions do not log this.
             if by.config.compat == CompatVersion::V3_5 {
                 let line = LogLine::warn(text)
@@ -387,7 +387,8 @@ impl State {
         Applied { lines, ..Applied::answer(Ok(Response::Alarm(response))) }
     }
 
-    /// Sets the cluster version.
+    /// Sets the cluster version. The member stops if the version is malformed or newer than its
+    /// own.
     fn set_cluster_version(&mut self, text: &str, by: &Applier<'_>) -> Applied {
         let Ok(version) = Version::parse(text) else {
             return Applied::stop(exit::panic(format!("{text} is not in dotted-tri format")));
@@ -397,7 +398,7 @@ impl State {
         match self.membership.set_cluster_version(version.clone(), by.identity, compat) {
             Ok(line) => {
                 self.record(|| schema::cluster_version(&version));
-                Applied::line(Some(line)).then(Consequence::VersionSet(before))
+                Applied::line(Some(line)).with_consequence(Consequence::VersionSet(before))
             }
             Err(stop) => Applied::stop(stop),
         }

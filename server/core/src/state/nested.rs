@@ -2,6 +2,9 @@
 //! etcd commits as many levels as its `--max-txn-ops` allows. They are decoded level by level into
 //! a flat list and processed without recursion, so no depth can overflow the stack. All other
 //! messages keep the recursion limit.
+//!
+//! `Entry`, `Txn` and `Op` repeat field numbers of the definitions in `server/proto`, and must stay
+//! in step with them.
 
 use std::collections::VecDeque;
 

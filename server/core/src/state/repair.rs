@@ -75,6 +75,7 @@ impl Repair {
         if repair.rows.is_empty() { None } else { Some(repair) }
     }
 
+    /// The writes that turn the `stored` membership into the `actual` one.
     fn between(stored: &Membership, actual: &Membership) -> Repair {
         let mut repair = Repair::default();
         let ids = stored.members().chain(actual.members()).map(|member| member.id);
@@ -113,6 +114,7 @@ fn promoted(stored: &Membership, conf_state: &ConfState, entries: &[LogEntry]) -
     let mut learners: BTreeSet<_> = conf_state.learners.iter().copied().map(MemberId).collect();
     for change in entries.iter().filter_map(member_change) {
         match change {
+            // A new voter may count as a learner here, because promoting it has no effect.
             MemberChange::Add(member) => {
                 learners.insert(member.id);
             }
@@ -139,17 +141,14 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
+    /// The membership after `entries`, given the v2 store and raft's configuration before them.
     fn run(&self, v2: &Membership, conf_state: &ConfState, entries: &[LogEntry]) -> Membership {
         // Old releases list a learner as a voter once its peer URLs were updated, and then reject
         // its promotion. Raft keeps it as a learner.
-        let is_learner = |member: &MemberInfo| conf_state.learners.contains(&member.id.0);
-        let mislisted = v2.voters().filter(|member| is_learner(member));
-        let mut updated: BTreeSet<MemberId> = mislisted.map(|member| member.id).collect();
-        let members = v2.members().map(|member| MemberInfo {
-            is_learner: is_learner(member)
-                || member.is_learner && !conf_state.voters.contains(&member.id.0),
-            ..member.clone()
-        });
+        let voters = v2.voters().map(|member| member.id);
+        let mut updated: BTreeSet<_> =
+            voters.filter(|id| conf_state.learners.contains(&id.0)).collect();
+        let members = v2.members().map(|member| with_raft_role(member, conf_state));
         let mut actual = Membership::from_parts(members, v2.removed(), None, Default::default());
         let mut version = v2.cluster_version().cloned();
         let last_additions: BTreeMap<MemberId, u64> = entries.iter().filter_map(addition).collect();
@@ -174,12 +173,13 @@ impl Replay<'_> {
                         actual.set_attributes(id, attributes.name, attributes.client_urls, NOBODY);
                 }
                 Some(Command::ClusterVersion(text)) => {
+                    // A malformed version stops a member, so it never took effect.
                     version = Version::parse(&text).ok().or(version);
                 }
                 _ => {}
             }
         }
-        let members = actual.members().map(|member| self.named(member));
+        let members = actual.members().map(|member| self.with_stored_name(member));
         Membership::from_parts(members, actual.removed(), version, Default::default())
     }
 
@@ -198,7 +198,7 @@ impl Replay<'_> {
     }
 
     /// The v2 store lacks the name of a founding member until it publishes its attributes.
-    fn named(&self, member: &MemberInfo) -> MemberInfo {
+    fn with_stored_name(&self, member: &MemberInfo) -> MemberInfo {
         match self.stored.get(member.id) {
             Some(stored) if member.name.is_empty() => {
                 MemberInfo { name: stored.name.clone(), ..member.clone() }
@@ -206,6 +206,14 @@ impl Replay<'_> {
             _ => member.clone(),
         }
     }
+}
+
+/// The member with the role that raft gives it. If raft does not know it, its role stays.
+fn with_raft_role(member: &MemberInfo, conf_state: &ConfState) -> MemberInfo {
+    let id = member.id.0;
+    let is_learner = conf_state.learners.contains(&id)
+        || (member.is_learner && !conf_state.voters.contains(&id));
+    MemberInfo { is_learner, ..member.clone() }
 }
 
 /// The change of members in an entry. An unreadable entry is skipped here and in `command`: the
@@ -225,6 +233,7 @@ fn addition(entry: &LogEntry) -> Option<(MemberId, u64)> {
     Some((member.id, entry.index))
 }
 
+/// The command in a normal entry.
 fn command(entry: &LogEntry) -> Option<Command> {
     match entry.kind {
         EntryKind::Normal => Some(Proposal::decode(&entry.data).ok()?.command),

@@ -73,12 +73,9 @@ fn flipped_bits(sample: &Sample, model: &Model) -> Option<u32> {
     sample.keys.iter().zip(model.live()).map(bits).sum()
 }
 
-/// A row in which the list that was found differs from the expected list.
-enum Row<'a, T> {
-    Extra(&'a T),
-    Missing(&'a T),
-    Changed { found: &'a T, expected: &'a T },
-}
+/// A differing row, as found and as expected; `None` where a list lacks it. At least one list has
+/// the row.
+type Row<'a, T> = (Option<&'a T>, Option<&'a T>);
 
 /// The first differing row of two lists sorted by `key`.
 fn first_differing_row<'a, T: PartialEq, K: Ord + 'a>(
@@ -90,22 +87,24 @@ fn first_differing_row<'a, T: PartialEq, K: Ord + 'a>(
         match (found.next(), expected.next()) {
             (Some(one), Some(other)) => match key(one).cmp(key(other)) {
                 _ if one == other => {}
-                Ordering::Less => return Some(Row::Extra(one)),
-                Ordering::Equal => return Some(Row::Changed { found: one, expected: other }),
-                Ordering::Greater => return Some(Row::Missing(other)),
+                Ordering::Less => return Some((Some(one), None)),
+                Ordering::Equal => return Some((Some(one), Some(other))),
+                Ordering::Greater => return Some((None, Some(other))),
             },
-            (one, other) => return one.map(Row::Extra).or(other.map(Row::Missing)),
+            (None, None) => return None,
+            row => return Some(row),
         }
     }
 }
 
 fn describe_part<T>(part: &str, row: Row<'_, T>, show: impl Fn(&T) -> String) -> String {
     match row {
-        Row::Changed { found, expected } => {
+        (Some(found), Some(expected)) => {
             format!("its {part}: {} instead of {}", show(found), show(expected))
         }
-        Row::Extra(found) => format!("its {part}: {} should not be there", show(found)),
-        Row::Missing(expected) => format!("its {part}: {} is missing", show(expected)),
+        (Some(found), None) => format!("its {part}: {} should not be there", show(found)),
+        (None, Some(expected)) => format!("its {part}: {} is missing", show(expected)),
+        (None, None) => unreachable!("one of the lists has a differing row"),
     }
 }
 
@@ -175,10 +174,6 @@ fn describe_difference(
     let members = first_differing_row(one.members.iter(), other.members.iter(), |it| &it.id);
     let extra = one.alarms.iter().find(|it| !other.alarms.contains(it));
     let lacking = other.alarms.iter().find(|it| !one.alarms.contains(it));
-    let alarms = match (extra, lacking) {
-        (Some(found), Some(expected)) => Some(Row::Changed { found, expected }),
-        _ => extra.map(Row::Extra).or(lacking.map(Row::Missing)),
-    };
     // The two samples may be from different indexes, so a part is comparable only if no entry
     // between them changes it.
     if let Some(row) = members
@@ -187,8 +182,8 @@ fn describe_difference(
         describe_part("members", row, describe_member)
     } else if has_changed(internals, one, other, is_about_alarms) {
         "members or alarms".to_owned()
-    } else if let Some(row) = alarms {
-        describe_part("alarms", row, describe_alarm)
+    } else if extra.or(lacking).is_some() {
+        describe_part("alarms", (extra, lacking), describe_alarm)
     } else {
         "the history of its keys; the current values are equal".to_owned()
     }

@@ -79,12 +79,9 @@ impl<'a> Replay<'a> {
         let mark = model.mark();
         let result = model.apply_command(&entry.command)?;
         let may_be_refused = match (&entry.command, &mut self.expired_since_auth) {
-            (Command::LeaseExpired { id }, Some(expired)) => {
-                // Only a lease's first expiry can lack a user, because the leader retries as root.
-                let is_first = !expired.contains(id);
-                expired.insert(*id);
-                is_first
-            }
+            // Only a lease's first expiry can lack a user, because the leader retries as root.
+            // `insert` records this expiry, and tells whether it is the first.
+            (Command::LeaseExpired { id }, Some(expired)) => expired.insert(*id),
             _ => has_failed || completion == Some(Completion::Unknown),
         };
         // An entry that makes no revision in the model counts as refused only if its operation

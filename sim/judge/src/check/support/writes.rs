@@ -55,8 +55,15 @@ impl<'a> Writes<'a> {
             for (key, puts) in bounds.into_iter().flat_map(|it| self.puts.range::<Blob, _>(it)) {
                 let Some((write, put)) = last_before(puts, read) else { continue };
                 let is_missed = match shown.get(key) {
+                    // Compare values and not revisions, because members that have diverged may also
+                    // number their revisions differently.
                     Some(kv) if kv.value != put.value && !range.keys_only && !put.ignore_value => {
-                        is_older_value(&kv.value, write, puts)
+                        // The read misses `write` if every put of the value that it shows came
+                        // earlier, or if there is no such put.
+                        let mut sources =
+                            puts.iter().rev().filter(|(_, other)| other.value == kv.value);
+                        sources
+                            .all(|(source, _)| source.reply().is_some() && source.precedes(write))
                     }
                     Some(_) => false,
                     None => is_whole(range, reply) && !self.may_be_deleted((write, put), read),
@@ -79,14 +86,6 @@ impl<'a> Writes<'a> {
             || self.deletions.iter().rev().any(|(it, span)| is_between(it) && span.holds(&put.key))
             || self.of_key(&put.key).iter().any(|(it, other)| is_leased(other) && is_between(it))
     }
-}
-
-/// Whether all of a key's `puts` of this value were acknowledged before `write` began. That is also
-/// true if there is no such put. Values are compared instead of revisions, because members that
-/// have diverged may also number their revisions differently.
-fn is_older_value(value: &Blob, write: &Operation, puts: &[Write<'_>]) -> bool {
-    let mut sources = puts.iter().rev().filter(|(_, put)| put.value == *value);
-    sources.all(|(source, _)| source.reply().is_some() && source.precedes(write))
 }
 
 /// The last of a key's puts that was carried out and acknowledged before a read.

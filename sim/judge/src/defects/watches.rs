@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Call, LastingFault, Operation, Time, Watch, WatchMessage, Watched};
+use detsim_record::{Call, Event, LastingFault, Operation, Time, Watch, WatchMessage, Watched};
 use detsim_spec::requests::revision_before;
 
 use super::evidence::{Case, IN_PROGRESS};
@@ -73,9 +73,9 @@ impl<'a> Case<'a> {
         self.installs(operation.member).any(|at| open.contains(&at))
     }
 
-    /// The revisions of the watch's events, in the order in which they came.
-    fn revisions(&self) -> impl Iterator<Item = i64> {
-        self.received().flat_map(|it| it.message.events.iter().map(|event| event.kv.mod_revision))
+    /// The events that the watch had received, in the order in which they came.
+    fn events(&self) -> impl Iterator<Item = &'a Event> {
+        self.received().flat_map(|it| it.message.events.iter())
     }
 
     /// Whether a watch that was cancelled as compacted then got only further cancellations, and its
@@ -95,8 +95,7 @@ impl<'a> Case<'a> {
     /// Whether the watch has received two events for the same key and revision.
     pub fn watch_repeats_an_event(&self) -> bool {
         let mut seen = BTreeSet::new();
-        let mut events = self.received().flat_map(|it| it.message.events.iter());
-        events.any(|it| !seen.insert((it.kv.mod_revision, &it.kv.key)))
+        self.events().any(|it| !seen.insert((it.kv.mod_revision, &it.kv.key)))
     }
 
     /// Whether a watch from a future revision got a progress notification from before its start, or
@@ -134,9 +133,8 @@ impl<'a> Case<'a> {
     pub fn watch_missed_a_compacted_deletion(&self) -> bool {
         let Some(start) = self.start() else { return false };
         self.compacted_deletions().any(|(_, revision)| {
-            let mut events = self.received().flat_map(|it| it.message.events.iter());
-            (revision == start || self.revisions().any(|it| it + 1 == revision))
-                && !events.any(|it| it.is_delete && it.kv.mod_revision == revision)
+            (revision == start || self.events().any(|it| it.kv.mod_revision + 1 == revision))
+                && !self.events().any(|it| it.is_delete && it.kv.mod_revision == revision)
         })
     }
 

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
 
+use super::derived::Derived;
 use super::keys::{Effect, Key, Shape, file_keys};
-use super::start::Derived;
 use super::{ConfigError, DefaultHost, Features, FlagStage, Settings, configure, find};
 use crate::quote::quote;
 use crate::report::LogLine;

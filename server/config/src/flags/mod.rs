@@ -5,10 +5,12 @@
 //! Source: contract-cluster.md, sections 1.1 to 1.4.
 
 mod arguments;
+mod derived;
 mod environment;
 mod features;
 mod file;
 mod keys;
+mod member;
 mod settings;
 mod start;
 mod startup;
@@ -33,7 +35,7 @@ pub use table::{Flag, TABLE};
 pub use tracing::Tracing;
 pub use warnings::warnings;
 
-use self::start::Derived;
+use self::derived::Derived;
 use self::verify::verify;
 use super::quote::quote;
 use super::value::{self, Value, ValueKind};
@@ -187,7 +189,7 @@ fn configure(
     start::clear_unused_certificates(&mut settings);
     let compaction = start::check_and_parse_compaction(&settings)
         .map_err(|text| ConfigError::new(FlagStage::Start, text))?;
-    Ok(start::config(settings, &features, derived, compaction, compat))
+    Ok(member::config(settings, &features, derived, compaction, compat))
 }
 
 /// The etcd version whose flags apply. The last `compat-version` wins.

@@ -1,8 +1,7 @@
 //! Validation across flags, in etcd's order and with its messages. Source: contract-cluster.md,
 //! section 1.4, and each version's source code where they differ.
 
-use super::start::Derived;
-use super::{Features, FlagStage, Settings, Tracing};
+use super::{Derived, Features, FlagStage, Settings, Tracing};
 use crate::CompatVersion::{self, V3_5, V3_6, V3_7};
 use crate::quote::{duration, quote};
 use crate::rotation::Rotation;

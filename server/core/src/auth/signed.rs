@@ -292,20 +292,6 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_revocation_covers_only_the_earlier_tokens_of_its_user() {
-        let mut tokens = tokens("a", true);
-        tokens.revoke("anna", 8);
-        let mut present = |user: &str, revision| {
-            let token = tokens.issue(&Caller { user: user.to_owned(), revision }, at(0)).unwrap();
-            tokens.verify(token.as_bytes(), at(0)).unwrap();
-            tokens.caller(token.as_bytes()).err()
-        };
-        assert_eq!(present("anna", 7), Some(ApiError::AuthRevisionOld));
-        assert_eq!(present("anna", 8), None);
-        assert_eq!(present("ben", 7), None);
-    }
-
-    #[test]
     fn expired_tokens_are_evicted() {
         let mut tokens = tokens("a", true);
         for second in 1..3_000 {

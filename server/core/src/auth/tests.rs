@@ -248,3 +248,18 @@ fn a_store_rebuilt_from_its_records_is_identical() {
     assert_ne!(AuthStore::default().digest(), store.digest());
     assert_eq!(AuthStore::default().digest(), 0);
 }
+
+#[test]
+fn a_revocation_covers_only_the_earlier_signed_tokens_of_its_user() {
+    let now = crate::time::Wall::from_unix_nanos(0);
+    let mut tokens = SignedTokens::new(signer("a", true));
+    tokens.revoke("anna", 8);
+    let mut present = |user: &str, revision| {
+        let token = tokens.issue(&Caller { user: user.to_owned(), revision }, now).unwrap();
+        tokens.verify(token.as_bytes(), now).unwrap();
+        tokens.caller(token.as_bytes()).err()
+    };
+    assert_eq!(present("anna", 7), Some(ApiError::AuthRevisionOld));
+    assert_eq!(present("anna", 8), None);
+    assert_eq!(present("ben", 7), None);
+}

@@ -79,27 +79,27 @@ pub struct Case {
     /// The case's name.
     pub name: String,
     /// Whether the case passed, failed or was skipped.
-    pub state: CaseResult,
+    pub result: CaseResult,
 }
 
 /// Renders an XML document that has a single suite with these cases.
 pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
     let count = |predicate: fn(&CaseResult) -> bool| {
-        cases.iter().filter(|case| predicate(&case.state)).count()
+        cases.iter().filter(|case| predicate(&case.result)).count()
     };
     let counts = format!(
         "name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"0\" skipped=\"{}\"",
         attribute(name),
         cases.len(),
-        count(|state| matches!(state, CaseResult::Failed { .. })),
-        count(|state| matches!(state, CaseResult::Skipped(_)))
+        count(|result| matches!(result, CaseResult::Failed { .. })),
+        count(|result| matches!(result, CaseResult::Skipped(_)))
     );
     let mut text = format!("{DECLARATION}<testsuites {counts}>\n  <testsuite {counts}>\n");
     text += &properties(None, tally);
-    for Case { class, name, state } in cases {
+    for Case { class, name, result } in cases {
         let class = attribute(class);
         let name = attribute(name);
-        let ending = match state {
+        let ending = match result {
             CaseResult::Passed => PASSED.to_owned(),
             CaseResult::Skipped(why) => skipped(why),
             CaseResult::Failed { message, details } => format!(

@@ -47,15 +47,16 @@ impl Report<'_> {
         for history in &failures {
             let message = history.failure.explanation.clone();
             let details = format!("{}\n{}", self.status(history), history.failure.command);
-            let state = if history.is_red { Failed { message, details } } else { Skipped(details) };
-            cases.push(Case { class: "failures", name: title(history), state });
+            let result =
+                if history.is_red { Failed { message, details } } else { Skipped(details) };
+            cases.push(Case { class: "failures", name: title(history), result });
         }
         for fault in night.harness_faults() {
-            let state = Failed { message: fault.to_owned(), details: String::new() };
-            cases.push(Case { class: "failures", name: fault.to_owned(), state });
+            let result = Failed { message: fault.to_owned(), details: String::new() };
+            cases.push(Case { class: "failures", name: fault.to_owned(), result });
         }
         for (test, runs) in &night.tests {
-            let state = match failures
+            let result = match failures
                 .iter()
                 .find(|history| history.is_red && history.failure.test == *test)
             {
@@ -63,7 +64,7 @@ impl Report<'_> {
                 None if *runs == 0 => Skipped("no run was done".to_owned()),
                 None => Passed,
             };
-            cases.push(Case { class: "scenarios", name: test_title(test), state });
+            cases.push(Case { class: "scenarios", name: test_title(test), result });
         }
         junit::suite("detsim nightly", &cases, &night.tally)
     }

@@ -362,7 +362,7 @@ impl Report {
         self.rows.iter().map(|row| row.outcome).max().unwrap_or_default()
     }
 
-    /// The overall result in one or two sentences. Every format of the report begins with it.
+    /// The overall result in one or two sentences. The text and the HTML report begin with it.
     pub fn answer(&self) -> String {
         let worst = self.worst();
         let loses_data = self.decisions.iter().any(|decision| decision.loses_data);
@@ -399,7 +399,8 @@ impl Report {
     }
 
     /// Pairs each step's result with its result after the recommended changes, if those were
-    /// rehearsed.
+    /// rehearsed. The steps are then those of the second rehearsal, and one that the first did not
+    /// have counts as skipped there.
     fn pairs(&self) -> Vec<(Row, Option<&Row>)> {
         if self.after.is_empty() {
             return self.rows.iter().map(|row| (row.clone(), None)).collect();
@@ -467,14 +468,14 @@ impl Report {
             lines.extend(row.run.iter().map(|run| run.command.clone()));
             let message = lines.first().cloned().unwrap_or_default();
             let details = lines.join("\n");
-            let state = match row.outcome {
+            let result = match row.outcome {
                 Outcome::Passed => CaseResult::Passed,
                 Outcome::Warning if !is_strict => CaseResult::Passed,
                 Outcome::Skipped => CaseResult::Skipped(message),
                 Outcome::Allowed => CaseResult::Skipped(format!("allowed: {message}")),
                 _ => CaseResult::Failed { message, details },
             };
-            Case { class: "rehearsal", name: row.name.to_owned(), state }
+            Case { class: "rehearsal", name: row.name.to_owned(), result }
         };
         junit::suite(&self.subject, &self.rows.iter().map(case).collect::<Vec<_>>(), &self.tally)
     }

@@ -1,5 +1,6 @@
-//! Extracts two measurements from the record of a benchmark's run: the write outage after a fault,
-//! and the cost of a request in messages or syncs.
+//! Extracts the measurements of `bench --outages` from the record of a run. A run with a fault
+//! yields the times of its recovery. A run without one yields its number of elections, and the cost
+//! of a request in messages or syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,38 +24,48 @@ pub struct Recovery {
     pub outage: Option<u64>,
     /// Whether the fault hit the leader. This is false if the leader is not known.
     pub hits_leader: bool,
-    /// Time from the failed member's restart until it first serves a write or linearizable read.
-    pub returns: Option<u64>,
+    /// The time from the first start of a process after the fault, which is taken to be the failed
+    /// member's restart, until that member first serves a write or a linearizable read. It is
+    /// `None` if no process started, or if the member served no such request.
+    pub catch_up: Option<u64>,
 }
 
 impl Recovery {
     /// Measures the recovery from a run's first fault. Returns `None` if the run has no fault.
     pub fn of(run: &RunRecord) -> Option<Recovery> {
-        let history = &run.history;
         let fault = first_fault(run)?;
-        // Only puts count, because a database that has exceeded its quota still accepts deletes.
-        let writes = history.operations.iter().filter(|request| request.call.may_put());
-        let outage = first_success(writes.clone(), fault.at).map(|recovered| {
-            if !is_interrupted(run, &fault, recovered) {
-                return 0;
-            }
-            let all = outages(writes, &(fault.at..recovered));
-            let longest = all.iter().take_while(|outage| outage.from < recovered).max();
-            longest.map_or(0, |outage| outage.lasts.as_nanos() as u64)
-        });
-        let restart = history.facts().processes.uptimes.iter().find(|up| fault.at < up.from);
-        let returns = restart.and_then(|up| {
-            let own = history.operations.iter().filter(|request| request.member == up.host);
-            let served =
-                first_success(own.filter(|request| request.call.is_linearizable()), up.from)?;
-            Some(served.0 - up.from.0)
-        });
-        let leaderships = history.facts().leaderships(&run.internals.raft);
+        let leaderships = run.history.facts().leaderships(&run.internals.raft);
         let leader =
             leaderships.iter().filter(|led| led.from < fault.at).max_by_key(|led| led.term);
         let hits_leader = leader.is_some_and(|led| fault.members.contains(&led.member));
-        Some(Recovery { outage, hits_leader, returns })
+        Some(Recovery {
+            outage: write_outage(run, &fault),
+            hits_leader,
+            catch_up: catch_up_time(run, &fault),
+        })
     }
+}
+
+/// Measures [`Recovery::outage`].
+fn write_outage(run: &RunRecord, fault: &Fault) -> Option<u64> {
+    // Only puts count, because a database that has exceeded its quota still accepts deletes.
+    let writes = run.history.operations.iter().filter(|request| request.call.may_put());
+    let recovered = first_success(writes.clone(), fault.at)?;
+    if !is_interrupted(run, fault, recovered) {
+        return Some(0);
+    }
+    let all = outages(writes, &(fault.at..recovered));
+    let longest = all.iter().take_while(|outage| outage.from < recovered).max();
+    Some(longest.map_or(0, |outage| outage.lasts.as_nanos() as u64))
+}
+
+/// Measures [`Recovery::catch_up`].
+fn catch_up_time(run: &RunRecord, fault: &Fault) -> Option<u64> {
+    let restart = run.history.facts().processes.uptimes.iter().find(|up| fault.at < up.from)?;
+    let requests = run.history.operations.iter();
+    let own =
+        requests.filter(|request| request.member == restart.host && request.call.is_linearizable());
+    Some(first_success(own, restart.from)?.0 - restart.from.0)
 }
 
 /// The time of the first success among the requests that were invoked at or after `since`.
@@ -65,17 +76,16 @@ fn first_success<'a>(requests: impl Iterator<Item = &'a Operation>, since: Time)
 
 /// Counts the elections in the measured period, as the growth of the Raft term in the responses.
 pub fn elections(run: &RunRecord) -> u64 {
-    let measured = run
-        .history
-        .operations
-        .iter()
-        .filter(|request| request.call.is_linearizable() && request.completed >= begins(run));
+    let measured =
+        run.history.operations.iter().filter(|request| {
+            request.call.is_linearizable() && request.completed >= warm_up_end(run)
+        });
     let terms = measured.filter_map(|request| request.reply()).map(|reply| reply.header.raft_term);
     terms.clone().max().zip(terms.min()).map_or(0, |(last, first)| last - first)
 }
 
 /// The start of the measured period, which follows the warm-up.
-fn begins(run: &RunRecord) -> Time {
+fn warm_up_end(run: &RunRecord) -> Time {
     run.history.load.begins.unwrap_or(Time::ZERO)
 }
 
@@ -83,7 +93,7 @@ fn begins(run: &RunRecord) -> Time {
 ///
 /// Requests to the failed members are ignored, unless all members failed. The normal latency is the
 /// higher of those before and after the fault, because the new quorum may be farther away.
-fn is_interrupted(run: &RunRecord, fault: &Failure, to: Time) -> bool {
+fn is_interrupted(run: &RunRecord, fault: &Fault, to: Time) -> bool {
     let from = fault.at;
     let operations = &run.history.operations;
     // A period without a successful write has no usual latency, so only the other period counts.
@@ -114,7 +124,7 @@ pub fn cost(
     counted: fn(&ResourceSample) -> u64,
     is_counted: fn(&Call) -> bool,
 ) -> Option<f64> {
-    let period = begins(run)..run.history.load.ends.unwrap_or(run.history.ended);
+    let period = warm_up_end(run)..run.history.load.ends.unwrap_or(run.history.ended);
     // The first and the last sample of each member.
     let mut ends: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
     for sample in run.internals.measured.iter().filter(|sample| period.contains(&sample.at)) {
@@ -141,19 +151,19 @@ fn succeeded(operation: &Operation) -> bool {
 }
 
 /// A moment at which members were killed, lost power or were asked to stop.
-struct Failure {
+struct Fault {
     at: Time,
     members: BTreeSet<MemberIndex>,
 }
 
 /// Finds the first kill, power loss or stop after the warm-up. Earlier ones are part of the setup.
-fn first_fault(run: &RunRecord) -> Option<Failure> {
+fn first_fault(run: &RunRecord) -> Option<Fault> {
     let Processes { downtimes, shutdowns, .. } = &run.history.facts().processes;
     let stops = shutdowns.iter().map(|shutdown| (shutdown.from, shutdown.host));
     let all = stops.chain(downtimes.iter().map(|down| (down.from, down.host)));
-    let at = all.clone().map(|(at, _)| at).filter(|at| begins(run) <= *at).min()?;
+    let at = all.clone().map(|(at, _)| at).filter(|at| warm_up_end(run) <= *at).min()?;
     let members = all.filter(|(when, _)| *when == at).map(|(_, host)| host).collect();
-    Some(Failure { at, members })
+    Some(Fault { at, members })
 }
 
 #[cfg(test)]
@@ -231,7 +241,7 @@ mod tests {
         }
         let mut run = history.run;
         run.history.load.ends = Some(ms(2_500));
-        assert_eq!(Recovery::of(&run).unwrap().returns, Some(320_000_000));
+        assert_eq!(Recovery::of(&run).unwrap().catch_up, Some(320_000_000));
         // 30 messages and 8 syncs a second, for two writes in 2.5 s.
         let costs = (
             cost(&run, |sample| sample.sent, Call::is_linearizable),

@@ -78,7 +78,7 @@ impl Fault {
         let (index, time) = match self.kind {
             FaultKind::Zone if !recovery.hits_leader => (1, recovery.outage),
             FaultKind::Zone | FaultKind::Member => (0, recovery.outage),
-            FaultKind::Absence => (0, recovery.returns),
+            FaultKind::Absence => (0, recovery.catch_up),
         };
         [(self.names().swap_remove(index), time.map(|nanos| nanos as f64))].into()
     }
@@ -180,7 +180,8 @@ impl Report {
     }
 
     /// Whether a setting's rate of spurious elections is below the tolerated rate, with 95%
-    /// confidence. Returns `None` if the observation was too short to decide.
+    /// confidence. Returns `None` if the observation was too short to decide, or if no rate is
+    /// given as tolerated.
     pub fn is_stable(&self, setting: usize) -> Option<bool> {
         let (elections, time) = observed(&self.subjects[setting]);
         is_rarer(elections, time.div_duration_f64(self.tolerated?))

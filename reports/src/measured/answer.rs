@@ -49,11 +49,14 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
             _ => format!("In {}, an outage lasted until the run ended.", counted(open, "runs")),
         });
     }
-    let [gets, writes] = ["get.p50_ns", "write.p50_ns"].map(|key| subject.median(key).map(rounded));
-    if writes.is_some() && gets > writes {
+    if let Some(gets) = subject.median("get.p50_ns")
+        && let Some(writes) = subject.median("write.p50_ns")
+        && rounded(gets) > rounded(writes)
+    {
         sentences.push(SLOW_GETS.to_owned());
     }
     if let [Some(bytes), Some(syncs)] = WRITTEN.map(|key| subject.median(key)) {
+        // As in the sizes of a scenario, a megabyte has 2^20 bytes.
         let megabytes = rounded(bytes / f64::from(1 << 20));
         let syncs = rounded(syncs);
         sentences
@@ -94,8 +97,8 @@ fn verdict(subject: &Subject) -> String {
     }
 }
 
-/// Whether no run's most frequent error is anything but a timeout. A history keeps only the text of
-/// an error. The result selects a wording, and affects no verdict.
+/// Whether the most frequent error is a timeout in every run that had errors. A history keeps only
+/// the text of an error. The result selects a wording, and affects no verdict.
 fn has_only_timeouts(subject: &Subject) -> bool {
     let mut errors = subject.runs.iter().filter_map(|run| run.usual_error.as_ref());
     errors.all(|error| error.contains("deadline") || error.contains("timed out"))

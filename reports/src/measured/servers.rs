@@ -58,7 +58,8 @@ pub struct Load {
     pub clients: usize,
     /// The offered calls per second of an open loop, or `None` for a closed loop.
     pub offered: Option<u64>,
-    /// The measurements, indexed by server and then by round.
+    /// The measurements, indexed by server and then by round. Rendering panics unless each of
+    /// the report's servers has at least one round.
     pub rounds: Vec<Vec<Round>>,
 }
 
@@ -149,11 +150,27 @@ impl Load {
         format!("{median:.digits$} ±{:.0}%", if reach.is_finite() { reach } else { 0.0 })
     }
 
+    /// Divides a server's medians by those of the first server, where they differ significantly.
+    /// `differences` has an entry for each metric of `COMPARED`. [`LEGEND`] explains the symbols.
+    fn ratios(&self, server: usize, differences: &[Difference]) -> Vec<String> {
+        let ratio = |(metric, difference): (&Metric, &Difference)| match difference {
+            Difference::TooFewSamples => "?".to_owned(),
+            Difference::NotShown => "~".to_owned(),
+            _ => format!(
+                "× {:.2}",
+                self.estimate(server, metric).median / self.estimate(0, metric).median
+            ),
+        };
+        COMPARED.iter().zip(differences).map(ratio).collect()
+    }
+
     /// Percentile curves of the servers, each over all of its rounds.
     fn curves(&self, servers: &[String]) -> Markup {
         let mut pooled = vec![Latencies::default(); servers.len()];
         for (all, rounds) in pooled.iter_mut().zip(&self.rounds) {
-            rounds.iter().for_each(|round| all.add(&round.latencies));
+            for round in rounds {
+                all.add(&round.latencies);
+            }
         }
         plots::percentiles(&Vec::from_iter(servers.iter().cloned().zip(&pooled)))
     }
@@ -164,33 +181,22 @@ impl Load {
 type Ratios = Vec<Vec<Vec<String>>>;
 
 impl Report {
-    /// Tests whether a server differs from the first server. The result has one entry for each load
-    /// and metric of `COMPARED`, ordered by load.
-    fn differences(&self, server: usize) -> Vec<Difference> {
-        let both = |load: &Load| {
-            COMPARED.each_ref().map(|metric| [0, server].map(|server| load.samples(server, metric)))
-        };
-        statistics::compare(&Vec::from_iter(self.loads.iter().flat_map(both)))
+    /// Compares a server with the first one, and formats the ratios by load and by metric.
+    fn ratios_of(&self, server: usize) -> Vec<Vec<String>> {
+        let mut samples = Vec::new();
+        for load in &self.loads {
+            for metric in &COMPARED {
+                samples.push([load.samples(0, metric), load.samples(server, metric)]);
+            }
+        }
+        // One call tests all loads and metrics, so that it can correct for their number.
+        let differences = statistics::compare(&samples);
+        let by_load = self.loads.iter().zip(differences.chunks(COMPARED.len()));
+        by_load.map(|(load, differences)| load.ratios(server, differences)).collect()
     }
 
-    /// Divides each server's medians by those of the first server, where they differ significantly.
     fn ratios(&self) -> Ratios {
-        let of_server = |server| {
-            let differences = self.differences(server);
-            let of_load = |(load, differences): (&Load, &[Difference])| {
-                let ratio = |(metric, difference): (&Metric, &Difference)| match difference {
-                    Difference::TooFewSamples => "?".to_owned(),
-                    Difference::NotShown => "~".to_owned(),
-                    _ => format!(
-                        "× {:.2}",
-                        load.estimate(server, metric).median / load.estimate(0, metric).median
-                    ),
-                };
-                COMPARED.iter().zip(differences).map(ratio).collect()
-            };
-            self.loads.iter().zip(differences.chunks(COMPARED.len())).map(of_load).collect()
-        };
-        (0..self.servers.len()).map(of_server).collect()
+        (0..self.servers.len()).map(|server| self.ratios_of(server)).collect()
     }
 
     /// Adds one row per server for the load at `index`. Each server but the first also gets a row

@@ -13,6 +13,8 @@ const RIGHT: f64 = 8.0;
 /// The maximum size of a label's character.
 const CHARACTER_WIDTH: f64 = 7.0;
 const CHARACTER_HEIGHT: f64 = 15.0;
+/// The free space on each side of a label of the horizontal axis.
+const LABEL_PADDING: f64 = 3.0;
 
 /// The number of line colours in `base.css`.
 pub const COLOURS: usize = 6;
@@ -60,23 +62,29 @@ impl Plot<'_> {
         let named =
             Vec::from_iter(self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty()));
         let half_width = |label: &str| label.chars().count() as f64 * CHARACTER_WIDTH / 2.0;
-        let x_labels = self.x_labels.iter().map(|(position, label)| {
-            let half = half_width(label);
-            (x(*position).min(WIDTH - half), half + 3.0, label)
+        let x_labels = self.x_labels.iter().map(|(position, text)| {
+            let half = half_width(text);
+            Label { centre: x(*position).min(WIDTH - half), reach: half + LABEL_PADDING, text }
         });
-        let events = self.events.iter().map(|(position, label)| {
-            let half = half_width(label);
-            ((x(*position) + half).min(WIDTH - half), half, label)
+        let events = self.events.iter().map(|(position, text)| {
+            let reach = half_width(text);
+            Label { centre: (x(*position) + reach).min(WIDTH - reach), reach, text }
         });
-        let y_labels =
-            self.y_labels.iter().map(|(at, label)| (y(*at), CHARACTER_HEIGHT / 2.0, label));
+        let y_labels = self.y_labels.iter().map(|(position, text)| Label {
+            centre: y(*position),
+            reach: CHARACTER_HEIGHT / 2.0,
+            text,
+        });
+        // SVG places text by its baseline. The small offsets below move each label from its anchor,
+        // so that it lines up with its grid line or stays inside the figure.
         html! {
             div.scrolls {
                 svg.plot viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="img"
                     aria-label=(self.label) {
-                    @for (y, label) in spaced(y_labels) {
+                    @for label in spaced(y_labels) {
+                        @let y = label.centre;
                         line.grid x1=(LEFT) x2=(x(1.0)) y1=(short(y)) y2=(short(y)) {}
-                        text.left x=(LEFT - 6.0) y=(short(y + 4.0)) { (label) }
+                        text.left x=(LEFT - 6.0) y=(short(y + 4.0)) { (label.text) }
                     }
                     @if let Some((from, to)) = self.marked {
                         rect.marked x=(short(x(from))) y=(TOP) height=(y(0.0) - TOP)
@@ -88,11 +96,11 @@ impl Plot<'_> {
                         }
                     }
                     @for (number, line) in self.lines.iter().enumerate() { (line.svg(number)) }
-                    @for (x, label) in spaced(events) {
-                        text.event x=(short(x)) y=(TOP + 10.0) { (label) }
+                    @for label in spaced(events) {
+                        text.event x=(short(label.centre)) y=(TOP + 10.0) { (label.text) }
                     }
-                    @for (x, label) in spaced(x_labels) {
-                        text x=(short(x)) y=(HEIGHT - 4.0) { (label) }
+                    @for label in spaced(x_labels) {
+                        text x=(short(label.centre)) y=(HEIGHT - 4.0) { (label.text) }
                     }
                 }
             }
@@ -121,16 +129,24 @@ impl Line {
     }
 }
 
-/// Drops each label that would overlap an earlier one. A label is given as its centre, half its
-/// extent, and its text.
-fn spaced<'a>(labels: impl Iterator<Item = (f64, f64, &'a String)>) -> Vec<(f64, &'a String)> {
-    let mut kept: Vec<(f64, f64, &String)> = Vec::new();
-    for (centre, half, label) in labels {
-        if kept.iter().all(|(other, reach, _)| (centre - other).abs() >= half + reach) {
-            kept.push((centre, half, label));
+/// A label's text and the stretch of an axis that it takes up, in pixels.
+struct Label<'a> {
+    centre: f64,
+    /// Half of the label's extent, including any gap that it keeps to its neighbours.
+    reach: f64,
+    text: &'a str,
+}
+
+/// Drops each label that would overlap an earlier one.
+fn spaced<'a>(labels: impl Iterator<Item = Label<'a>>) -> Vec<Label<'a>> {
+    let mut kept: Vec<Label<'_>> = Vec::new();
+    for label in labels {
+        if kept.iter().all(|other| (label.centre - other.centre).abs() >= label.reach + other.reach)
+        {
+            kept.push(label);
         }
     }
-    kept.into_iter().map(|(centre, _, label)| (centre, label)).collect()
+    kept
 }
 
 /// Formats a coordinate with one decimal, to keep the SVG small.

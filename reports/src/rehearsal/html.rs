@@ -47,15 +47,16 @@ fn decision(decision: &Decision) -> Markup {
 fn bar(row: &Row, limit: Duration) -> Markup {
     let Some(outage) = row.outage else { return html! { td {} td {} } };
     let share = outage.share(limit);
+    let is_over = row.limit.is_some() && share > 1.0;
     let class = match row.limit {
-        Some(_) if share > 1.0 => "over",
+        _ if is_over => "over",
         Some(_) if row.outcome <= Outcome::Warning => "within",
         _ => "unjudged",
     };
     let width = format!("width: {:.1}%", share.min(BAR_MAX) / BAR_MAX * 100.0);
     html! {
         td.track { div.(class) style=(width) {} }
-        td.safety[class == "over"] { (outage.words()) }
+        td.safety[is_over] { (outage.words()) }
     }
 }
 

@@ -32,7 +32,8 @@ impl Report {
             for (kind, line) in merged_lines(decision) {
                 // The first line of each kind outranks its repetitions. The patch file has the
                 // edits.
-                let is_repeated = previous.replace(kind) == Some(kind);
+                let is_repeated = previous == Some(kind);
+                previous = Some(kind);
                 let rank = match kind {
                     LineKind::Why if is_repeated => Rank::Aside,
                     LineKind::Patch => Rank::Detail,
@@ -122,6 +123,7 @@ fn fitted(mut lines: Vec<(Rank, String)>) -> Vec<String> {
             let least = (0..lines.len()).max_by_key(|at| lines[*at].0).expect("there are lines");
             lines.remove(least);
         }
+        // The command prints the path of the report after the colon.
         lines.push((Rank::Answer, format!("The report has {more} more lines:")));
     }
     lines.into_iter().map(|(_, line)| line).collect()

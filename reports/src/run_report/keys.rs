@@ -34,7 +34,7 @@ pub struct Write {
     pub entry: Option<(u64, u64)>,
     /// The description of a lease's expiry or revocation, if that caused the write. Otherwise it is
     /// empty.
-    pub by: String,
+    pub cause: String,
     /// The first operations that observed the write, and those that a finding cites.
     pub readers: Vec<OpId>,
     /// The number of times that a read or a watch observed the write.
@@ -49,8 +49,8 @@ struct Entry {
     index: u64,
     term: u64,
     op: Option<OpId>,
-    /// See [`Write::by`].
-    by: String,
+    /// See [`Write::cause`].
+    cause: String,
 }
 
 /// Log entries by cluster ID and revision.
@@ -66,21 +66,20 @@ type Changes = Vec<(Blob, Option<Blob>)>;
 /// findings cite as evidence.
 pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
     let entries = entries(run);
-    let seen = observed::all(&run.history);
     let mut rows = Rows::new();
     for operation in &run.history.operations {
-        acknowledged(&mut rows, operation);
+        add_acknowledged(&mut rows, operation);
     }
-    for seen in &seen {
-        let at = (seen.cluster, seen.revision, seen.value.cloned());
-        let row = rows.entry(seen.key.clone()).or_default().entry(at).or_default();
+    for seen in observed::observations(&run.history) {
+        let row =
+            row(&mut rows, seen.key.clone(), seen.cluster, seen.revision, seen.value.cloned());
         row.seen += 1;
         if row.readers.len() < READERS_MAX || cited_ids.contains(&seen.by) {
             row.readers.push(seen.by);
         }
     }
-    logged(&mut rows, run, &entries);
-    ranges_deleted(&mut rows, run, &entries);
+    add_logged(&mut rows, run, &entries);
+    add_range_deletes(&mut rows, run, &entries);
     let mut keys = Keys::new();
     let mut doubtful = doubtful(run);
     for (key, rows) in rows {
@@ -91,20 +90,25 @@ pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
             if let Some(entry) = entries.get(&(cluster, revision)) {
                 write.entry = Some((entry.index, entry.term));
                 write.op = write.op.or(entry.op);
-                write.by.clone_from(&entry.by);
+                write.cause.clone_from(&entry.cause);
             }
             attribute(&mut write, &key, &mut doubtful);
             writes.push(write);
         }
         keys.insert(key, writes);
     }
-    never_seen(&mut keys, doubtful);
+    add_never_seen(&mut keys, doubtful);
     // List the keys that a finding involves even if they were never written.
     for key in cited(run, cited_ids).flat_map(|operation| observed::touched(operation, usize::MAX))
     {
         keys.entry(key.clone()).or_default();
     }
     keys
+}
+
+/// Returns the row of a write, and creates it if no source has shown that write yet.
+fn row(rows: &mut Rows, key: Blob, cluster: u64, revision: i64, value: Option<Blob>) -> &mut Write {
+    rows.entry(key).or_default().entry((cluster, revision, value)).or_default()
 }
 
 /// Maps each cluster ID and revision to the log entry that created that revision.
@@ -122,27 +126,27 @@ fn entries(run: &RunRecord) -> Entries {
         if before.map_or(1, |(_, before)| *before) >= *revision {
             continue;
         }
-        let by = match &committed.command {
+        let cause = match &committed.command {
             Command::LeaseExpired { id } => format!("lease {id} expired"),
             Command::Client(Call::LeaseRevoke { id }) => format!("lease {id} was revoked"),
             _ => String::new(),
         };
-        let entry = Entry { index: committed.index, term: committed.term, op: committed.op, by };
+        let entry = Entry { index: committed.index, term: committed.term, op: committed.op, cause };
         entries.entry((committed.cluster, *revision)).or_insert(entry);
     }
     entries
 }
 
 /// Appends to `writes` what a transaction wrote, according to its response.
-fn written(txn: &Txn, reply: &TxnReply, writes: &mut Changes) {
+fn collect_txn_changes(txn: &Txn, reply: &TxnReply, writes: &mut Changes) {
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     for (op, reply) in branch.iter().zip(&reply.responses) {
         match (op, reply) {
             (TxnOp::Put(put), _) => writes.extend(put_change(put)),
             (TxnOp::DeleteRange(delete), TxnOpReply::DeleteRange { deleted, prev_kvs, .. }) => {
-                deletions(delete, *deleted, prev_kvs, writes);
+                collect_deletions(delete, *deleted, prev_kvs, writes);
             }
-            (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => written(txn, reply, writes),
+            (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => collect_txn_changes(txn, reply, writes),
             _ => {}
         }
     }
@@ -154,7 +158,12 @@ fn put_change(put: &Put) -> Option<(Blob, Option<Blob>)> {
 }
 
 /// Appends to `writes` the keys that the response to a delete shows to be gone.
-fn deletions(delete: &DeleteRange, deleted: i64, prev_kvs: &[KeyValue], writes: &mut Changes) {
+fn collect_deletions(
+    delete: &DeleteRange,
+    deleted: i64,
+    prev_kvs: &[KeyValue],
+    writes: &mut Changes,
+) {
     if deleted > 0 && delete.range_end.is_empty() {
         writes.push((delete.key.clone(), None));
     } else {
@@ -163,27 +172,27 @@ fn deletions(delete: &DeleteRange, deleted: i64, prev_kvs: &[KeyValue], writes: 
 }
 
 /// Adds the writes that an operation's reply acknowledges.
-fn acknowledged(rows: &mut Rows, operation: &Operation) {
+fn add_acknowledged(rows: &mut Rows, operation: &Operation) {
     let Some(reply) = operation.reply() else { return };
     let mut writes = Vec::new();
     match (&operation.call, &reply.body) {
         (Call::Put(put), _) => writes.extend(put_change(put)),
         (Call::DeleteRange(delete), Body::DeleteRange { deleted, prev_kvs }) => {
-            deletions(delete, *deleted, prev_kvs, &mut writes);
+            collect_deletions(delete, *deleted, prev_kvs, &mut writes);
         }
-        (Call::Txn(txn), Body::Txn(reply)) => written(txn, reply, &mut writes),
+        (Call::Txn(txn), Body::Txn(reply)) => collect_txn_changes(txn, reply, &mut writes),
         _ => {}
     }
     for (key, value) in writes {
-        let at = (reply.header.cluster_id, reply.header.revision, value);
-        let row = rows.entry(key).or_default().entry(at).or_default();
+        let row = row(rows, key, reply.header.cluster_id, reply.header.revision, value);
         row.op = Some(operation.id);
         row.is_acknowledged = true;
     }
 }
 
-/// Adds the writes in the log, including unacknowledged ones.
-fn logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
+/// Adds the puts and the deletes of single keys that are in the log, including unacknowledged ones.
+/// A transaction is left out, because its entry does not show which branch ran.
+fn add_logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
     for ((cluster, revision), entry) in entries {
         let Some(operation) = operation(run, entry.op) else { continue };
         let (key, value) = match &operation.call {
@@ -191,12 +200,12 @@ fn logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
             Call::DeleteRange(delete) if delete.range_end.is_empty() => (delete.key.clone(), None),
             _ => continue,
         };
-        rows.entry(key).or_default().entry((*cluster, *revision, value)).or_default();
+        row(rows, key, *cluster, *revision, value);
     }
 }
 
 /// Adds a deletion for each key that existed when a range delete covered it.
-fn ranges_deleted(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
+fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
     let replied = run.history.operations.iter().filter_map(|operation| {
         let reply = operation.reply()?;
         let deleted_nothing = matches!(reply.body, Body::DeleteRange { deleted: 0, .. });
@@ -241,7 +250,7 @@ fn doubtful(run: &RunRecord) -> Doubtful {
         let mut puts = Vec::new();
         match &operation.call {
             Call::Put(put) => puts.push(put),
-            Call::Txn(txn) => observed::puts(txn, &mut puts),
+            Call::Txn(txn) => observed::collect_puts(txn, &mut puts),
             _ => {}
         }
         for put in puts.into_iter().filter(|put| !put.ignore_value) {
@@ -252,7 +261,8 @@ fn doubtful(run: &RunRecord) -> Doubtful {
     doubtful
 }
 
-/// If a write has no known writer, attributes it to the only matching put of unknown outcome.
+/// If a write has no known writer, attributes it to the only matching put of unknown outcome. The
+/// writer, whether known or attributed, is removed from the candidates in `doubtful`.
 fn attribute(write: &mut Write, key: &Blob, doubtful: &mut Doubtful) {
     let Some(value) = &write.value else { return };
     let Some(ops) = doubtful.get_mut(&(key.clone(), value.clone())) else { return };
@@ -264,7 +274,7 @@ fn attribute(write: &mut Write, key: &Blob, doubtful: &mut Doubtful) {
 }
 
 /// Appends the writes of unknown outcome that were never observed.
-fn never_seen(keys: &mut Keys, doubtful: Doubtful) {
+fn add_never_seen(keys: &mut Keys, doubtful: Doubtful) {
     let known: BTreeSet<OpId> = keys.values().flatten().filter_map(|write| write.op).collect();
     for ((key, value), ops) in doubtful {
         let writes = keys.entry(key).or_default();
@@ -321,7 +331,7 @@ mod tests {
         let responses = vec![TxnOpReply::Put { revision: 2, prev_kv: None }];
         let reply = TxnReply { succeeded: true, responses };
         let mut writes = Vec::new();
-        written(&txn, &reply, &mut writes);
+        collect_txn_changes(&txn, &reply, &mut writes);
         assert_eq!(writes, []);
     }
 

@@ -15,7 +15,7 @@ pub struct Lanes {
     /// The number of lanes.
     pub count: usize,
     /// The lane of each operation, by the operation's index.
-    pub of: Vec<usize>,
+    pub by_operation: Vec<usize>,
 }
 
 /// The time at which an operation's bar ends. `ended` is the end of the run.
@@ -51,7 +51,7 @@ pub fn lanes(operations: &[Operation], ended: Time, cited_ids: &BTreeSet<OpId>) 
             None => sequences.push(OperationSequence { from, to, operations: vec![index] }),
         }
     }
-    let mut lanes = Lanes { count: 0, of: vec![0; operations.len()] };
+    let mut lanes = Lanes { count: 0, by_operation: vec![0; operations.len()] };
     for group in [others, watches] {
         lanes.place(group.into_values().flatten().collect());
     }
@@ -66,14 +66,14 @@ impl Lanes {
         sequences.sort_by_key(|sequence| sequence.from);
         let mut free_from: Vec<Time> = Vec::new();
         for sequence in sequences {
-            let lane =
-                free_from.iter().position(|free| *free <= sequence.from).unwrap_or_else(|| {
-                    free_from.push(Time::ZERO);
-                    free_from.len() - 1
-                });
+            let free = free_from.iter().position(|free| *free <= sequence.from);
+            let lane = free.unwrap_or(free_from.len());
+            if free.is_none() {
+                free_from.push(Time::ZERO);
+            }
             free_from[lane] = sequence.to;
             for index in sequence.operations {
-                self.of[index] = self.count + lane;
+                self.by_operation[index] = self.count + lane;
             }
         }
         self.count += free_from.len();
@@ -81,14 +81,16 @@ impl Lanes {
 
     /// Puts the lanes of these operations above the others.
     fn raise(&mut self, operations: &BTreeSet<OpId>) {
-        let lane = |op: &OpId| self.of.get(op.0 as usize).copied();
+        let lane = |op: &OpId| self.by_operation.get(op.0 as usize).copied();
         let first: BTreeSet<usize> = operations.iter().filter_map(lane).collect();
         let others = (0..self.count).filter(|lane| !first.contains(lane));
         let mut indices = vec![0; self.count];
         for (index, lane) in first.iter().copied().chain(others).enumerate() {
             indices[lane] = index;
         }
-        self.of.iter_mut().for_each(|lane| *lane = indices[*lane]);
+        for lane in &mut self.by_operation {
+            *lane = indices[*lane];
+        }
     }
 }
 
@@ -123,21 +125,21 @@ mod tests {
             operation(2, 0, 12, 15),
             operation(3, 2, 16, 30),
         ];
-        assert_eq!(check(&operations, &[]), Lanes { count: 2, of: vec![0, 1, 0, 0] });
+        assert_eq!(check(&operations, &[]), Lanes { count: 2, by_operation: vec![0, 1, 0, 0] });
     }
 
     #[test]
     fn operations_that_overlap_never_share_a_lane() {
         let operations = [operation(0, 0, 0, 0), operation(1, 0, 5, 7), operation(2, 0, 7, 9)];
-        assert_eq!(check(&operations, &[]), Lanes { count: 2, of: vec![0, 1, 1] });
+        assert_eq!(check(&operations, &[]), Lanes { count: 2, by_operation: vec![0, 1, 1] });
     }
 
     #[test]
     fn watches_have_the_last_lanes() {
         let mut operations = [operation(0, 0, 0, 0), operation(1, 0, 5, 7), operation(2, 1, 6, 9)];
         operations[0].call = Call::Watch(Watch::default());
-        assert_eq!(check(&operations, &[]), Lanes { count: 3, of: vec![2, 0, 1] });
+        assert_eq!(check(&operations, &[]), Lanes { count: 3, by_operation: vec![2, 0, 1] });
         // The lanes of a finding's evidence move to the top.
-        assert_eq!(check(&operations, &[0]), Lanes { count: 3, of: vec![0, 1, 2] });
+        assert_eq!(check(&operations, &[0]), Lanes { count: 3, by_operation: vec![0, 1, 2] });
     }
 }

@@ -24,7 +24,7 @@ pub struct Seen<'a> {
 
 /// Collects all observations: first those in responses, in the order of the operations, and then
 /// those in watch events.
-pub fn all(history: &History) -> Vec<Seen<'_>> {
+pub fn observations(history: &History) -> Vec<Seen<'_>> {
     let mut all = Vec::new();
     // Watch messages have no cluster ID. Take it from the responses that the same member gave
     // between the same two restores.
@@ -36,8 +36,7 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
         if cluster != 0 && generation_at(operation.invoked) == generation_at(operation.completed) {
             clusters.insert((operation.member, generation_at(operation.invoked)), cluster);
         }
-        let seen = |kv| seen(cluster, operation.id, kv);
-        all.extend(kvs(operation).into_iter().map(seen));
+        all.extend(response_kvs(operation).into_iter().map(|kv| seen(cluster, operation.id, kv)));
     }
     for watched in &history.watched {
         let watch = history.operations.get(watched.op.0 as usize);
@@ -68,20 +67,21 @@ fn seen(cluster: u64, by: OpId, kv: &KeyValue) -> Seen<'_> {
 }
 
 /// The key-value pairs in an operation's response. A keys-only read yields none.
-fn kvs(operation: &Operation) -> Vec<&KeyValue> {
+fn response_kvs(operation: &Operation) -> Vec<&KeyValue> {
     let Some(reply) = operation.reply() else { return Vec::new() };
     let mut found = Vec::new();
     match (&operation.call, &reply.body) {
         (Call::Range(range), Body::Range(reply)) if !range.keys_only => found.extend(&reply.kvs),
         (_, Body::Put { prev_kv }) => found.extend(prev_kv),
         (_, Body::DeleteRange { prev_kvs, .. }) => found.extend(prev_kvs),
-        (Call::Txn(txn), Body::Txn(reply)) => in_txn(txn, reply, &mut found),
+        (Call::Txn(txn), Body::Txn(reply)) => collect_txn_kvs(txn, reply, &mut found),
         _ => {}
     }
     found
 }
 
-fn in_txn<'a>(txn: &Txn, reply: &'a TxnReply, found: &mut Vec<&'a KeyValue>) {
+/// Appends the key-value pairs in a transaction's response to `found`.
+fn collect_txn_kvs<'a>(txn: &Txn, reply: &'a TxnReply, found: &mut Vec<&'a KeyValue>) {
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     for (op, reply) in branch.iter().zip(&reply.responses) {
         match (op, reply) {
@@ -90,18 +90,18 @@ fn in_txn<'a>(txn: &Txn, reply: &'a TxnReply, found: &mut Vec<&'a KeyValue>) {
             }
             (_, TxnOpReply::Put { prev_kv, .. }) => found.extend(prev_kv),
             (_, TxnOpReply::DeleteRange { prev_kvs, .. }) => found.extend(prev_kvs),
-            (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => in_txn(txn, reply, found),
+            (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => collect_txn_kvs(txn, reply, found),
             _ => {}
         }
     }
 }
 
 /// Appends the puts of both branches of a transaction to `found`, including nested transactions.
-pub fn puts<'a>(txn: &'a Txn, found: &mut Vec<&'a Put>) {
+pub fn collect_puts<'a>(txn: &'a Txn, found: &mut Vec<&'a Put>) {
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
             TxnOp::Put(put) => found.push(put),
-            TxnOp::Txn(txn) => puts(txn, found),
+            TxnOp::Txn(txn) => collect_puts(txn, found),
             _ => {}
         }
     }
@@ -115,10 +115,10 @@ pub fn touched(operation: &Operation, max: usize) -> Vec<&Blob> {
         Call::Put(put) => keys.push(&put.key),
         Call::DeleteRange(delete) if delete.range_end.is_empty() => keys.push(&delete.key),
         Call::Watch(watch) if watch.range_end.is_empty() => keys.push(&watch.key),
-        Call::Txn(txn) => named(txn, &mut keys),
+        Call::Txn(txn) => collect_named_keys(txn, &mut keys),
         _ => {}
     }
-    keys.extend(kvs(operation).into_iter().map(|kv| &kv.key));
+    keys.extend(response_kvs(operation).into_iter().map(|kv| &kv.key));
     keys.sort();
     keys.dedup();
     keys.truncate(max);
@@ -126,14 +126,14 @@ pub fn touched(operation: &Operation, max: usize) -> Vec<&Blob> {
 }
 
 /// Appends the keys that a transaction compares, and the single keys that its operations name.
-fn named<'a>(txn: &'a Txn, keys: &mut Vec<&'a Blob>) {
+fn collect_named_keys<'a>(txn: &'a Txn, keys: &mut Vec<&'a Blob>) {
     keys.extend(txn.compare.iter().map(|compare| &compare.key));
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
             TxnOp::Range(range) if range.range_end.is_empty() => keys.push(&range.key),
             TxnOp::Put(put) => keys.push(&put.key),
             TxnOp::DeleteRange(delete) if delete.range_end.is_empty() => keys.push(&delete.key),
-            TxnOp::Txn(txn) => named(txn, keys),
+            TxnOp::Txn(txn) => collect_named_keys(txn, keys),
             _ => {}
         }
     }

@@ -39,9 +39,10 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
     let count = order.placed.len();
     let mut figure = Figure::of(run, order, DRAWN_MAX);
     for drawn in (DRAWN_MIN..DRAWN_MAX).rev() {
-        if figure.width > WIDTH {
-            figure = Figure::of(run, order, drawn);
+        if figure.width <= WIDTH {
+            break;
         }
+        figure = Figure::of(run, order, drawn);
     }
     let listed = order.placed[count.saturating_sub(LISTED_MAX)..].iter().chain([&order.blocked]);
     html! {
@@ -56,7 +57,7 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
                         "nothing explains "
                     }
                 }
-                code { (describe(operation(run, order.blocked))) }
+                code { (describe(run.history.operation(order.blocked))) }
                 " (" (link(run, order.blocked)) ")."
             }
             div.scrolls { (figure.svg(run)) }
@@ -71,14 +72,10 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
                     @else { "The order" }
                     " as a table"
                 }
-                (operation_table(run, listed.map(|op| operation(run, *op)), names))
+                (operation_table(run, listed.map(|op| run.history.operation(*op)), names))
             }
         }
     }
-}
-
-fn operation(run: &RunRecord, op: OpId) -> &Operation {
-    run.history.operation(op)
 }
 
 /// Describes a call and its result, truncated to fit into a box.
@@ -130,18 +127,18 @@ impl Figure {
         let path: Vec<OpId> =
             order.placed[before..].iter().copied().chain([order.blocked]).collect();
         let mut events = Vec::new();
-        let earlier = order.placed[..before].iter().map(|op| operation(run, *op).invoked);
+        let earlier = order.placed[..before].iter().map(|op| run.history.operation(*op).invoked);
         // A linearization point is drawn as early as possible: after the invocations of all
         // operations up to its own.
         let mut at = earlier.max().unwrap_or_default();
         for (rank, op) in path.iter().enumerate() {
-            let operation = operation(run, *op);
+            let operation = run.history.operation(*op);
             at = at.max(operation.invoked);
             events.push((at.min(returned(operation)), Event::Point(rank), *op));
         }
         for op in path.iter().copied().chain(pending(run, order)) {
-            events.push((operation(run, op).invoked, Event::Invocation, op));
-            events.push((returned(operation(run, op)), Event::Return, op));
+            events.push((run.history.operation(op).invoked, Event::Invocation, op));
+            events.push((returned(run.history.operation(op)), Event::Return, op));
         }
         events.sort_unstable();
         let mut bars = BTreeMap::<OpId, Bar>::new();
@@ -153,8 +150,9 @@ impl Figure {
                 Event::Invocation => bar.left = x,
                 Event::Point(_) => bar.point = Some(x),
                 Event::Return => {
-                    let texts = [describe(operation(run, op)), run.label(op)];
+                    let texts = [describe(run.history.operation(op)), run.label(op)];
                     let chars = texts.iter().map(|text| text.chars().count()).max().unwrap_or(0);
+                    // The text has a margin of one character on each side.
                     x = x.max(bar.left + (chars + 2) * CHARACTER);
                     bar.right = x;
                 }
@@ -200,8 +198,9 @@ impl Figure {
                     @let x = bar.left + CHARACTER;
                     @let y = top(bar.row);
                     a class=(class(*op, bar)) href={ "#op-" (op.0) } data-op=(op.0) {
-                        title { (words::call(&operation(run, *op).call)) }
-                        text.call x=(x) y=(y + 15) { (describe(operation(run, *op))) }
+                        title { (words::call(&run.history.operation(*op).call)) }
+                        // The offsets are the baselines of the box's two lines of text.
+                        text.call x=(x) y=(y + 15) { (describe(run.history.operation(*op))) }
                         text x=(x) y=(y + 28) { (run.label(*op)) }
                     }
                 }
@@ -216,6 +215,7 @@ impl Figure {
     }
 }
 
+/// The upper edge of the boxes in a row, below a margin of 4 pixels.
 fn top(row: usize) -> usize {
     4 + row * ROW
 }
@@ -232,7 +232,7 @@ fn returned(operation: &Operation) -> Time {
 /// The successful operations that are concurrent with the blocked one, and are not in the order
 /// either.
 fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
-    let blocked = operation(run, order.blocked);
+    let blocked = run.history.operation(order.blocked);
     let placed: BTreeSet<OpId> = order.placed.iter().copied().chain([blocked.id]).collect();
     let concurrent = run.history.operations.iter().filter(|operation| {
         operation.reply().is_some()
@@ -249,16 +249,16 @@ fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
 /// Gives each client a row, and more if its operations overlap. Returns the client of each row.
 fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId> {
     let mut sorted: Vec<_> =
-        bars.iter_mut().map(|(op, bar)| (operation(run, *op).client, bar)).collect();
+        bars.iter_mut().map(|(op, bar)| (run.history.operation(*op).client, bar)).collect();
     sorted.sort_by_key(|(client, bar)| (*client, bar.left));
     // The client of each row, and the right edge of the row's last box.
     let mut rows: Vec<(ClientId, usize)> = Vec::new();
     for (client, bar) in sorted {
         let free = rows.iter().position(|(owner, end)| *owner == client && *end < bar.left);
-        bar.row = free.unwrap_or_else(|| {
+        bar.row = free.unwrap_or(rows.len());
+        if free.is_none() {
             rows.push((client, 0));
-            rows.len() - 1
-        });
+        }
         rows[bar.row] = (client, bar.right);
     }
     rows.into_iter().map(|(client, _)| client).collect()

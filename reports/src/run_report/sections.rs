@@ -141,7 +141,7 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
                 @let (index, _) = rule.found[0];
                 @let class = if rule.is_expected { "finding expected" } else { "finding found" };
                 details class=(class) id={ "finding-" (index) } open[number == 0] {
-                    (finding(run, rule, story))
+                    (rule_box(run, rule, story))
                 }
             }
         }
@@ -149,7 +149,7 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
 }
 
 /// The content of a rule's box.
-fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
+fn rule_box(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
     let (index, first) = rule.found[0];
     let output = detsim_record::diagnosis::last_output(run, first);
     html! {
@@ -159,18 +159,18 @@ fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
                 (first.checker) span { " / " (first.rule) }
                 @if rule.count > 1 { " " b { "× " (grouped(rule.count)) } }
             }
-            " " p.what { (what(run, first, index)) }
+            " " p.what { (severity_line(run, first, index)) }
         }
         p.explanation { (story.names.replace_ids(&first.explanation)) }
         (proof(run, first, story))
         @if !output.is_empty() { pre { (output.join("\n")) } }
-        @if run.has_cluster() { p.moment { (moment(run, first.at, story)) } }
-        (again(run, rule, story))
+        @if run.has_cluster() { p.moment { (describe_moment(run, first.at, story)) } }
+        (repetitions(run, rule, story))
     }
 }
 
 /// Lists a rule's findings after the first, one per line.
-fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
+fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
     let found = &rule.found[1..];
     if found.is_empty() {
         return Markup::default();
@@ -197,7 +197,7 @@ fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 }
 
 /// A finding's severity, time and members.
-fn what(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
+fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
     let severity = match finding.severity {
         Severity::Safety => "a safety property was violated",
         Severity::Liveness if finding.checker == "app" => "an application did not recover",
@@ -279,7 +279,7 @@ fn row(run: &RunRecord, operation: &Operation, names: &Names) -> [Cell; 6] {
 }
 
 /// Describes the members' roles and the active faults at time `at`.
-fn moment(run: &RunRecord, at: Time, story: &Story) -> String {
+fn describe_moment(run: &RunRecord, at: Time, story: &Story) -> String {
     let Story { timelines, bands, .. } = story;
     let at = at.0.min(run.history.ended.0);
     let mut states = Vec::new();

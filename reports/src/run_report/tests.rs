@@ -365,6 +365,6 @@ fn watch_events_belong_to_the_cluster_that_their_member_was_in() {
         let message = WatchMessage { events, ..WatchMessage::default() };
         history.watched.push(Watched { op: operation.id, at: operation.completed, message });
     }
-    let clusters: Vec<u64> = observed::all(&history).iter().map(|it| it.cluster).collect();
+    let clusters: Vec<u64> = observed::observations(&history).iter().map(|it| it.cluster).collect();
     assert_eq!(clusters, [7, 8]);
 }

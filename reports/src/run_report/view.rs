@@ -240,7 +240,7 @@ fn operations(
     cited_ids: &BTreeSet<OpId>,
     key_indices: &dyn Fn(Vec<&Blob>) -> Vec<usize>,
 ) -> Operations {
-    let mut columns = Operations { lane: lanes.of.clone(), ..Operations::default() };
+    let mut columns = Operations { lane: lanes.by_operation.clone(), ..Operations::default() };
     // Each operation has two descriptions.
     let capacity = (TEXT_CHARS_MAX / 2 / run.history.operations.len().max(1))
         .clamp(DESCRIPTION_CHARS_MIN, DESCRIPTION_CHARS_MAX);
@@ -285,7 +285,7 @@ fn key_views(keys: &Keys) -> Vec<KeyView> {
             u8::from(write.is_acknowledged),
             index,
             term,
-            write.by.clone(),
+            write.cause.clone(),
             write.readers.iter().map(|op| op.0).collect(),
             write.seen,
             clusters.get(&write.cluster).copied().unwrap_or(0),

@@ -37,8 +37,11 @@ pub fn bands(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Band> {
     let mut all = Bands { run, bands: Vec::new(), open: BTreeMap::new() };
     for (position, event) in run.history.nemesis_events.iter().enumerate() {
         let before = all.bands.len();
-        event.fault_events.iter().for_each(|fault_event| all.follow(position, fault_event));
+        for fault_event in &event.fault_events {
+            all.follow(position, fault_event);
+        }
         all.add_downtime(position, timelines);
+        // An event that changed a disk without beginning a band is drawn as an instant.
         let members: Vec<_> = event.fault_events.iter().filter_map(disturbed_disk).collect();
         if all.bands.len() == before && !members.is_empty() {
             all.bands.push(Band {
@@ -65,6 +68,7 @@ struct Bands<'a> {
 }
 
 impl Bands<'_> {
+    /// A band that begins with a nemesis event, and has not ended yet.
     fn band(&self, position: usize, kind: &'static str, members: Vec<MemberIndex>) -> Band {
         let event = &self.run.history.nemesis_events[position];
         Band {
@@ -79,6 +83,7 @@ impl Bands<'_> {
         }
     }
 
+    /// Like `band`, for the members that a fault affects directly or through their links.
     fn band_of(&self, position: usize, fault: &Fault) -> Band {
         let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
         let mut members: Vec<MemberIndex> = fault.members.iter().copied().chain(ends).collect();
@@ -87,6 +92,7 @@ impl Bands<'_> {
         self.band(position, fault.kind.group(), members)
     }
 
+    /// Begins, narrows or ends the bands that one change of a fault concerns.
     fn follow(&mut self, position: usize, fault_event: &FaultEvent) {
         let event = &self.run.history.nemesis_events[position];
         match fault_event {
@@ -219,11 +225,14 @@ fn disturbed_disk(fault_event: &FaultEvent) -> Option<MemberIndex> {
 /// A fault's members and links, as the scenario language writes them: `n1 | n3, n2 -> n3`.
 fn targets(run: &RunRecord, fault: &Fault) -> String {
     let name = |end: LinkEnd| end.map_or("clients".to_owned(), |member| names(run, &[member]));
-    let links =
-        fault.links.iter().filter_map(|&(from, to)| match fault.links.contains(&(to, from)) {
-            true => (from < to).then(|| format!("{} | {}", name(from), name(to))),
-            false => Some(format!("{} -> {}", name(from), name(to))),
-        });
+    let links = fault.links.iter().filter_map(|&(from, to)| {
+        if fault.links.contains(&(to, from)) {
+            // A link that is affected in both directions is listed once.
+            (from < to).then(|| format!("{} | {}", name(from), name(to)))
+        } else {
+            Some(format!("{} -> {}", name(from), name(to)))
+        }
+    });
     fault
         .members
         .iter()

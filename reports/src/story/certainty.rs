@@ -44,11 +44,19 @@ pub fn share(odds: BranchOutcomes) -> String {
     format!("{} of {}", odds.failed, odds.runs)
 }
 
+/// Formats the time at which the branches began.
+fn start_time(odds: BranchOutcomes) -> String {
+    format!("{} s", seconds(odds.at, 3))
+}
+
+/// The outcomes of the branches that began at this time, in nanoseconds.
+fn odds_at(certainty: &Certainty, time: u64) -> Option<BranchOutcomes> {
+    certainty.moments.iter().find(|odds| odds.at == time).copied()
+}
+
 /// Sentences on when the failure became certain and what decided it.
 pub fn verdict(certainty: &Certainty) -> Vec<String> {
-    let at = |odds: BranchOutcomes| format!("{} s", seconds(odds.at, 3));
-    let find = |at: u64| certainty.moments.iter().find(|odds| odds.at == at).copied();
-    let Some(from) = certainty.certain_from().and_then(find) else {
+    let Some(from) = certainty.certain_from().and_then(|time| odds_at(certainty, time)) else {
         return vec![
             "The failure was never certain: it depended on the last events of the run.".into(),
         ];
@@ -58,7 +66,7 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
             "The analysis ran out of time: {} branches from {} fail the same way, which is too few \
              to rule out chance.",
             share(from),
-            at(from)
+            start_time(from)
         )];
     }
     let Some(&earlier) = certainty.moments.iter().rfind(|odds| odds.at < from.at) else {
@@ -66,54 +74,62 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
             "The failure was certain from the beginning: {} branches from {} fail the same way, \
              whatever the random choices.",
             share(from),
-            at(from)
+            start_time(from)
         )];
     };
-    let mut rendered = Vec::new();
-    if from.at + AT_ONCE_NS >= certainty.at {
-        rendered.push(format!(
-            "The failure was not certain before it happened, at {} s: {} branches from {} fail the \
-             same way.",
-            seconds(certainty.at, 3),
-            share(earlier),
-            at(earlier)
-        ));
-        rendered.extend(decisive(certainty, earlier));
-        return rendered;
+    if from.at + AT_ONCE_NS < certainty.at {
+        return describe_rise(certainty, from);
     }
+    let mut sentences = vec![format!(
+        "The failure was not certain before it happened, at {} s: {} branches from {} fail the \
+         same way.",
+        seconds(certainty.at, 3),
+        share(earlier),
+        start_time(earlier)
+    )];
+    sentences.extend(decisive(certainty, earlier));
+    sentences
+}
+
+/// Describes how the risk rose for a failure that was certain in advance, from the moment `from`.
+fn describe_rise(certainty: &Certainty, from: BranchOutcomes) -> Vec<String> {
     let certain = format!(
         "The failure was certain from {} on: {} branches from there fail the same way.",
-        at(from),
+        start_time(from),
         share(from)
     );
-    let decided = certainty.decided.and_then(|(from, to)| Some((find(from)?, find(to)?)));
+    let decided = certainty
+        .decided
+        .and_then(|(from, to)| odds_at(certainty, from).zip(odds_at(certainty, to)));
     let Some((before, after)) = decided else {
         return vec![certain, "The risk of failure rose gradually, at no decisive moment.".into()];
     };
     let rise = format!(
         "between {} and {}: {} branches fail from the earlier time, and {} from the later one.",
-        at(before),
-        at(after),
+        start_time(before),
+        start_time(after),
         share(before),
         share(after)
     );
+    let mut sentences = Vec::new();
     // If a later branch still passes, the steepest rise in risk did not decide the outcome.
-    let mut open = certainty.moments.iter().filter(|odds| odds.failed < odds.runs);
-    match open.rfind(|odds| odds.at >= after.at) {
+    match certainty.moments.iter().rfind(|odds| odds.failed < odds.runs && odds.at >= after.at) {
         None => {
-            rendered.extend([certain, format!("The outcome was decided {rise}")]);
-            rendered.extend(decisive(certainty, before));
+            sentences.extend([certain, format!("The outcome was decided {rise}")]);
+            sentences.extend(decisive(certainty, before));
         }
-        Some(open) => {
-            rendered.push(format!("The risk of failure rose most {rise}"));
-            rendered.extend(decisive(certainty, before));
-            let then = at(*open);
-            let odds = share(*open);
-            rendered.push(format!("The failure was avoidable at {then}: {odds} branches fail."));
-            rendered.push(certain);
+        Some(&open) => {
+            sentences.push(format!("The risk of failure rose most {rise}"));
+            sentences.extend(decisive(certainty, before));
+            sentences.push(format!(
+                "The failure was avoidable at {}: {} branches fail.",
+                start_time(open),
+                share(open)
+            ));
+            sentences.push(certain);
         }
     }
-    rendered
+    sentences
 }
 
 /// Names the source of randomness that averts the failure most often when only it is reseeded, or
@@ -135,9 +151,9 @@ fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
     }
     Some(format!(
         "The deciding source of randomness was the {kind}: {}. With only this source reseeded at \
-         {} s, {} fail.",
+         {}, {} fail.",
         meaning(kind),
-        seconds(odds.at, 3),
+        start_time(*odds),
         share(*odds)
     ))
 }

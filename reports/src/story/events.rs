@@ -96,7 +96,7 @@ pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
 }
 
 /// Events for faults and for the downtime of processes. A fault that killed processes appears only
-/// as their downtime, and a band of the kind `moment` does not appear at all.
+/// as their downtime, and a [`Band::MOMENT`] does not appear at all.
 pub fn faults(run: &RunRecord, bands: &[Band], timelines: &MemberTimelines) -> Vec<Event> {
     let killed_processes = |band: &Band| {
         band.kind != Band::DOWN
@@ -129,7 +129,7 @@ fn describe_downtime(run: &RunRecord, band: &Band, timelines: &MemberTimelines) 
 }
 
 /// Events for first starts, and for wiped, restored or copied disks.
-pub fn disks(run: &RunRecord) -> Vec<Event> {
+pub fn first_starts_and_disks(run: &RunRecord) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     let mut seen = vec![false; run.history.members.len()];
     for event in run.history.nemesis_events.iter() {
@@ -180,8 +180,14 @@ pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)
         return Vec::new();
     }
     let mut latest = BTreeMap::new();
-    let pairs = all.iter().map(|process| (latest.insert(process.member, process), process));
-    pairs.filter(|(old, new)| old.is_none_or(|old| old.version() != new.version())).collect()
+    let mut changes = Vec::new();
+    for process in all {
+        let predecessor = latest.insert(process.member, process);
+        if predecessor.is_none_or(|old| old.version() != process.version()) {
+            changes.push((predecessor, process));
+        }
+    }
+    changes
 }
 
 /// Events for upgrades and downgrades.
@@ -203,22 +209,7 @@ pub fn elections(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Event> {
             if !leads(segment) || leads(before) {
                 continue;
             }
-            let cluster = |host| {
-                let mut states = run.raft_states().iter();
-                states
-                    .rfind(|state| state.member == host && state.at.0 <= segment.from)
-                    .map(|state| state.cluster)
-            };
-            let is_stale_leader = |other: &MemberIndex| {
-                let then = timelines.at(*other, segment.from);
-                *other != member
-                    && cluster(*other) == cluster(member)
-                    && then.is_some_and(|previous| {
-                        previous.state == MemberState::Leader && previous.term < segment.term
-                    })
-            };
-            let stale_leaders: Vec<MemberIndex> =
-                timelines.0.indices().filter(is_stale_leader).collect();
+            let stale_leaders = stale_leaders(run, timelines, member, segment);
             let mut text = segment.describe(member_name(run, member));
             if !stale_leaders.is_empty() {
                 let verb = if stale_leaders.len() == 1 { "does" } else { "do" };
@@ -230,6 +221,29 @@ pub fn elections(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Event> {
         }
     }
     events
+}
+
+/// The members of the same cluster that still lead in an earlier term when `leader` begins to lead
+/// in `segment`.
+fn stale_leaders(
+    run: &RunRecord,
+    timelines: &MemberTimelines,
+    leader: MemberIndex,
+    segment: &Segment,
+) -> Vec<MemberIndex> {
+    let cluster = |host| {
+        let mut states = run.raft_states().iter();
+        states
+            .rfind(|state| state.member == host && state.at.0 <= segment.from)
+            .map(|state| state.cluster)
+    };
+    let is_stale = |other: &MemberIndex| {
+        cluster(*other) == cluster(leader)
+            && timelines
+                .at(*other, segment.from)
+                .is_some_and(|then| then.state == MemberState::Leader && then.term < segment.term)
+    };
+    timelines.0.indices().filter(is_stale).collect()
 }
 
 /// Events for members that start serving clients, and for their outages.
@@ -276,7 +290,7 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
 }
 
 /// Events for acknowledged membership changes.
-pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
+pub fn membership_changes(run: &RunRecord, known: &Names) -> Vec<Event> {
     let change = |operation: &Operation| {
         let (identity, what) = match (&operation.call, operation.body()?) {
             (Call::MemberAdd { is_learner: true, .. }, Body::Members { added, .. }) => {
@@ -297,7 +311,7 @@ pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
 }
 
 /// Events for the maintenance requests of a shrunk run, which the failure probably needs. Requests
-/// that `changes` reports are left out.
+/// that `membership_changes` reports are left out.
 pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
     let sent = run.history.operations.iter().filter(|operation| {
         let is_listed_elsewhere = operation.call.is_membership_change()

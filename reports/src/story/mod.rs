@@ -75,21 +75,24 @@ impl Story {
         let bands = bands(run, &timelines);
         let services = services(run, &timelines);
         let mut events = events::faults(run, &bands, &timelines);
-        events.extend(events::disks(run));
+        events.extend(events::first_starts_and_disks(run));
         events.extend(events::version_changes(run));
         events.extend(events::elections(run, &timelines));
         events.extend(events::services(run, &services));
-        events.extend(events::changes(run, &names));
+        events.extend(events::membership_changes(run, &names));
         events.extend(events::maintenance(run));
-        let first = run.primary().or(run.expected.first());
-        events.extend(first.into_iter().flat_map(|finding| events::preconditions(run, finding)));
-        let capacity = LINES_MAX - usize::from(first.is_some());
+        let finding = run.primary().or(run.expected.first());
+        events.extend(finding.into_iter().flat_map(|finding| events::preconditions(run, finding)));
+        // The finding always gets a line, so it does not compete with the other events.
+        let capacity = LINES_MAX - usize::from(finding.is_some());
         let order = |event: &Event| (event.from, event.topic.rank());
         events.sort_by_key(order);
-        events.iter_mut().for_each(|event| event.shorten(&names));
-        let mut lines = choose(events.clone(), &Focus::of(run, first), capacity);
+        for event in &mut events {
+            event.shorten(&names);
+        }
+        let mut lines = choose(events.clone(), &Focus::of(run, finding), capacity);
         let left_out = events.len() - lines.len();
-        let found = first.map(|finding| found(run, finding));
+        let found = finding.map(|finding| finding_event(run, finding));
         events.extend(found.clone());
         events.sort_by_key(order);
         lines.extend(found);
@@ -132,7 +135,7 @@ impl Event {
 }
 
 /// The line for the finding itself.
-fn found(run: &RunRecord, finding: &Finding) -> Event {
+fn finding_event(run: &RunRecord, finding: &Finding) -> Event {
     Event {
         from: finding.at.0.min(run.history.ended.0),
         to: None,

@@ -25,15 +25,15 @@ pub struct Service {
 pub fn services(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Vec<Service>> {
     let of_member = |member| {
         let operations = run.history.operations.iter();
-        let mut requested = Vec::from_iter(
+        let mut requests = Vec::from_iter(
             operations.filter(|request| request.member == member && request.call.is_linearizable()),
         );
-        requested.sort_by_key(|request| request.invoked);
+        requests.sort_by_key(|request| request.invoked);
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();
         let mut services = Vec::new();
         for lifetime in running(timelines, member) {
-            of_process(lifetime, &requested, &ready, &mut services);
+            append_intervals(lifetime, &requests, &ready, &mut services);
         }
         services
     };
@@ -53,11 +53,11 @@ fn running(timelines: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> 
     running
 }
 
-/// Appends the availability intervals of the process that ran between `from` and `to`. `requested`
+/// Appends the availability intervals of the process that ran between `from` and `to`. `requests`
 /// has the member's requests, sorted by invocation, and `ready` the times at which it became ready.
-fn of_process(
+fn append_intervals(
     (from, to): (u64, u64),
-    requested: &[&Operation],
+    requests: &[&Operation],
     ready: &[u64],
     services: &mut Vec<Service>,
 ) {
@@ -66,11 +66,11 @@ fn of_process(
     // The time up to which the intervals are complete.
     let mut at = ready.unwrap_or(from);
     push(services, Service { from, to: at, is_served: false });
-    let answered = requested.iter().filter(|request| request.reply().is_some());
+    let answered = requests.iter().filter(|request| request.reply().is_some());
     let first_answer = answered.map(|request| request.completed.0).filter(is_within).min();
     // Nothing shows that the member serves before this time.
     let begins = ready.or(first_answer).unwrap_or(to);
-    let sent = requested.iter().copied().take_while(|request| request.invoked.0 < to);
+    let sent = requests.iter().copied().take_while(|request| request.invoked.0 < to);
     let all = outages(sent.clone(), &(Time(from)..Time(to)));
     for outage in all.iter().filter(|outage| outage.lasts >= HANGS) {
         let until = if outage.has_ended { outage.until().min(Time(to)) } else { Time(to) };

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use detsim_record::{History, MemberIndex, PerMember, RaftRole, RaftState, RunRecord, Time};
 
-/// A member's state.
+/// A member's state. The scripts of a run's report get the position of a variant as a number, so
+/// the order of the variants must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberState {
     /// The member has no running process.
@@ -69,11 +70,11 @@ impl MemberTimelines {
     /// Builds the timelines of a run.
     pub fn of(run: &RunRecord) -> MemberTimelines {
         let indices = identities(run);
-        let mut members = vec![Member::default(); run.history.members.len()];
+        let mut members = vec![TimelineBuilder::default(); run.history.members.len()];
         let mut raft = run.raft_states().iter().peekable();
         for (at, host, state) in starts_and_ends(&run.history) {
             while let Some(seen) = raft.next_if(|seen| seen.at < at) {
-                see(&mut members, &indices, seen);
+                apply_raft_state(&mut members, &indices, seen);
             }
             match members.at_mut(host) {
                 Some(member) if state == MemberState::Up => member.come_up(at.0),
@@ -81,7 +82,9 @@ impl MemberTimelines {
                 None => {}
             }
         }
-        raft.for_each(|state| see(&mut members, &indices, state));
+        for seen in raft {
+            apply_raft_state(&mut members, &indices, seen);
+        }
         MemberTimelines(members.into_iter().map(|member| member.end(run.history.ended.0)).collect())
     }
 
@@ -108,7 +111,7 @@ fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
 
 /// The timeline of one member while it is being built.
 #[derive(Clone, Debug, Default)]
-struct Member {
+struct TimelineBuilder {
     segments: Vec<Segment>,
     /// The incarnation number of the latest process that was observed.
     incarnation: Option<u32>,
@@ -116,9 +119,15 @@ struct Member {
     ended: Option<u32>,
 }
 
-impl Member {
+impl TimelineBuilder {
     /// Begins a new segment at the time `at`, unless nothing has changed.
-    fn become_at(&mut self, at: u64, state: MemberState, term: u64, leader: Option<MemberIndex>) {
+    fn begin_segment(
+        &mut self,
+        at: u64,
+        state: MemberState,
+        term: u64,
+        leader: Option<MemberIndex>,
+    ) {
         let same = |segment: &Segment| {
             (segment.state, segment.term, segment.leader) == (state, term, leader)
         };
@@ -137,18 +146,18 @@ impl Member {
 
     fn go_down(&mut self, at: u64) {
         self.ended = self.incarnation;
-        self.become_at(at, MemberState::Down, 0, None);
+        self.begin_segment(at, MemberState::Down, 0, None);
     }
 
     fn come_up(&mut self, at: u64) {
         if self.segments.last().is_none_or(|last| last.state == MemberState::Down) {
-            self.become_at(at, MemberState::Up, 0, None);
+            self.begin_segment(at, MemberState::Up, 0, None);
         }
     }
 
     fn end(mut self, ended: u64) -> Vec<Segment> {
         if self.segments.is_empty() {
-            self.become_at(0, MemberState::Down, 0, None);
+            self.begin_segment(0, MemberState::Down, 0, None);
         }
         if let Some(last) = self.segments.last_mut() {
             last.to = last.to.max(ended);
@@ -176,7 +185,11 @@ fn starts_and_ends(history: &History) -> Vec<(Time, MemberIndex, MemberState)> {
 }
 
 /// Applies an observed Raft state to the timeline of its member.
-fn see(members: &mut [Member], indices: &BTreeMap<u64, MemberIndex>, seen: &RaftState) {
+fn apply_raft_state(
+    members: &mut [TimelineBuilder],
+    indices: &BTreeMap<u64, MemberIndex>,
+    seen: &RaftState,
+) {
     let Some(member) = members.at_mut(seen.member) else { return };
     // A process's last state can be recorded after its exit, and must not overwrite its successor's
     // state.
@@ -191,5 +204,5 @@ fn see(members: &mut [Member], indices: &BTreeMap<u64, MemberIndex>, seen: &Raft
         RaftRole::Leader => MemberState::Leader,
     };
     let leader = indices.get(&seen.leader).copied();
-    member.become_at(seen.at.0, state, seen.term, leader);
+    member.begin_segment(seen.at.0, state, seen.term, leader);
 }

@@ -13,7 +13,8 @@ use detsim_record::{Obligations, RunRecord};
 
 /// The counts of one run. The key `checker/rule` has the number of checked cases, and the key
 /// `checker/rule exemption` has the number of cases that this exemption skipped. No name contains a
-/// space.
+/// space. The counts are flat pairs because they are serialized in this form, as part of each
+/// seed's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts(Vec<(String, u64)>);
 
@@ -50,7 +51,7 @@ impl Totals {
     }
 
     /// Returns these sums with an entry for each of `rules`, including rules that no run counted.
-    pub fn listing(&self, rules: &[String]) -> Totals {
+    pub fn with_rules(&self, rules: &[String]) -> Totals {
         let idle = rules.iter().map(|rule| (rule.clone(), Obligations::default()));
         Totals(idle.chain(self.0.clone()).collect())
     }
@@ -138,7 +139,7 @@ mod tests {
     fn a_sweep_sums_its_runs_and_names_the_rules_that_checked_nothing() {
         let rules =
             ["responsiveness/hangs", "watch/undelivered", "watch/unique"].map(str::to_owned);
-        let totals = sum(&[run(3, 1), run(4, 2)]).listing(&rules);
+        let totals = sum(&[run(3, 1), run(4, 2)]).with_rules(&rules);
         assert_eq!(
             totals.by_rule()["responsiveness/hangs"].to_string(),
             "7 checked; exempted: 3 partition"

@@ -1,5 +1,6 @@
 //! Summarizes many runs for a terminal: a table with one row per scenario and world, and the
-//! failures grouped by signature.
+//! failures grouped by signature. The other reports of many runs use the same groups and totals,
+//! and the rendering of a tally at the end of this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,7 +175,9 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
         let explained =
             runs.iter().filter(|run| run.signature.is_empty() && !run.explanation.is_empty());
         let reasons = BTreeSet::from_iter(explained.map(|run| &run.explanation));
-        reasons.into_iter().take(REASONS_MAX).for_each(|reason| table.note(reason));
+        for reason in reasons.into_iter().take(REASONS_MAX) {
+            table.note(reason);
+        }
         runs.retain(|run| run.verdict.is_green());
         for Counted { item, runs, seed, .. } in remarks(&runs) {
             table.note(match totals.runs {
@@ -184,14 +187,18 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
         }
     }
     table.row(Totals::of(runs).cells(["all", "", ""], colours));
-    tally.server_lines().into_iter().for_each(|line| table.note(line));
+    for line in tally.server_lines() {
+        table.note(line);
+    }
     let goals = detsim_results::run_summary::app_goals(runs);
     if !goals.is_empty() {
-        let never: Vec<&&str> = goals.keys().filter(|goal| goals[**goal] == 0).collect();
+        let never = Vec::from_iter(goals.iter().filter(|(_, runs)| **runs == 0));
         let reached = goals.len() - never.len();
         let all = goals.len();
         table.note(format!("{reached} of {all} coverage goals of the applications reached"));
-        never.iter().for_each(|goal| table.note(format!("never: {goal}")));
+        for (goal, _) in never {
+            table.note(format!("never: {goal}"));
+        }
     }
     table.text()
 }
@@ -263,8 +270,8 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
         text.extend(first.last_output.iter().map(|line| format!("    {line}\n")));
         // Runs that the command made undecided share a group, but each scenario has its own reason.
         let mut listed = BTreeSet::from([&first.scenario]);
-        for run in &group.runs {
-            if run.overruled.is_some() && listed.insert(&run.scenario) {
+        for run in group.runs.iter().filter(|run| run.overruled.is_some()) {
+            if listed.insert(&run.scenario) {
                 text += &format!("  {}: {}\n", run.scenario, run.explanation);
             }
         }
@@ -276,27 +283,36 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
         }
         let mut named = BTreeSet::new();
         for run in &group.runs {
-            for other in run.also.iter().filter(|other| named.insert(*other)) {
-                text += &format!("  also {other}, in {} with seed {}\n", run.scenario, run.seed);
+            for other in &run.also {
+                if named.insert(other) {
+                    text +=
+                        &format!("  also {other}, in {} with seed {}\n", run.scenario, run.seed);
+                }
             }
         }
-        if let Some(html_report) =
-            first.small.as_ref().map(|small| &small.html_report).or(first.html_report.as_ref())
-        {
-            text += &format!("  {directory}/{html_report}\n");
-        }
-        text.extend(evidence(first, directory).map(|line| format!("  {line}\n")));
-        if let Some(small) = &first.small {
-            let file = format!("{directory}/{}", small.scenario);
-            text += &format!("  {} {}: {file}\n", small.verb(), small.needs);
-            if small.is_unfinished {
-                let command = detsim_results::command::line(["detsim", "shrink", &file]);
-                text += &format!("  shrinking is unfinished; to continue: {command}\n");
-            }
-        }
-        text += &format!("  {}\n", first.command);
+        text += &files_and_command(first, directory);
     }
     text
+}
+
+/// Lists the files of a failed run within `directory`, and the command that replays it.
+fn files_and_command(run: &RunSummary, directory: &str) -> String {
+    let mut text = String::new();
+    if let Some(html_report) =
+        run.small.as_ref().map(|small| &small.html_report).or(run.html_report.as_ref())
+    {
+        text += &format!("  {directory}/{html_report}\n");
+    }
+    text.extend(evidence(run, directory).map(|line| format!("  {line}\n")));
+    if let Some(small) = &run.small {
+        let file = format!("{directory}/{}", small.scenario);
+        text += &format!("  {} {}: {file}\n", small.verb(), small.needs);
+        if small.is_unfinished {
+            let command = detsim_results::command::line(["detsim", "shrink", &file]);
+            text += &format!("  shrinking is unfinished; to continue: {command}\n");
+        }
+    }
+    text + &format!("  {}\n", run.command)
 }
 
 /// Says where the logs of a run's real servers were saved within `directory`. Returns `None` if the

@@ -105,27 +105,30 @@ pub fn profile(code: &CodeCoverage) -> String {
     text
 }
 
-/// Renders the HTML section. It lists the packages, and within each the functions with the most
-/// unexecuted lines first.
-pub fn section(code: &CodeCoverage) -> Markup {
-    let functions = |package: &str| {
-        let mut table =
-            Table::new(["function"]).numbers(["runs at least", "lines", "never executed"]);
-        let mut own = Vec::new();
-        for (name, function) in
-            code.functions.iter().filter(|(_, function)| function.package == package)
-        {
-            let Share { lines, executed } =
+/// Tabulates the functions of a package, those with the most unexecuted lines first.
+fn functions(code: &CodeCoverage, package: &str) -> Table {
+    let mut own = Vec::new();
+    for (name, function) in &code.functions {
+        if function.package == package {
+            let share: Share =
                 function.lines.values().flat_map(BTreeMap::values).copied().collect();
-            own.push((name.trim_start_matches(package), function.runs, lines, lines - executed));
+            own.push((name, function.runs, share));
         }
-        own.sort_by_key(|(.., missed)| std::cmp::Reverse(*missed));
-        for (name, runs, lines, missed) in own {
-            let cells = cells![name.trim_start_matches('.'), runs, lines, missed];
-            table.row_with_class((runs == 0).then_some("never"), cells);
-        }
-        table
-    };
+    }
+    own.sort_by_key(|(.., share)| std::cmp::Reverse(share.lines - share.executed));
+    let mut table = Table::new(["function"]).numbers(["runs at least", "lines", "never executed"]);
+    for (name, runs, Share { lines, executed }) in own {
+        let name = name.trim_start_matches(package).trim_start_matches('.');
+        table.row_with_class(
+            (runs == 0).then_some("never"),
+            cells![name, runs, lines, lines - executed],
+        );
+    }
+    table
+}
+
+/// Renders the HTML section, with a collapsed table for each package.
+pub fn section(code: &CodeCoverage) -> Markup {
     html! {
         section {
             h2 { "Line coverage" }
@@ -135,7 +138,7 @@ pub fn section(code: &CodeCoverage) -> Markup {
                 @for (package, share) in packages(&code.lines()) {
                     details {
                         summary { (package) ": " (percent(share)) " of " (share.lines) " lines" }
-                        (functions(package))
+                        (functions(code, package))
                     }
                 }
             }

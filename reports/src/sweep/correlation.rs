@@ -77,7 +77,7 @@ impl Traits {
 }
 
 /// The statistically significant features of each failure.
-pub fn shared(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
+pub fn correlations(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
     let names: BTreeSet<&String> =
         failed.values().flat_map(|sample| sample.traits.keys()).collect();
     // Bonferroni correction for comparing many features.
@@ -121,9 +121,9 @@ fn evidence(feature: &CorrelatedFeature<'_>, failed_runs: u64, passed_runs: u64)
 }
 
 /// One terminal line for each failure with a correlated feature.
-pub fn summary(runs: &Traits) -> String {
+pub fn summary(traits: &Traits) -> String {
     let mut text = String::new();
-    for Correlation { signature, failed, passed, common } in shared(runs) {
+    for Correlation { signature, failed, passed, common } in correlations(traits) {
         let first = &common[0];
         text += &format!(
             "{signature}: `{}` occurs in {} of {} with this failure, and in {} of {passed} that \
@@ -138,10 +138,10 @@ pub fn summary(runs: &Traits) -> String {
 }
 
 /// The HTML section.
-pub fn section(runs: &Traits) -> Markup {
+pub fn section(traits: &Traits) -> Markup {
     let mut table = Table::new(["failure", "feature"]).numbers(["failing runs", "passing runs"]);
     let share = |part, all| format!("{} of {}", grouped(part), grouped(all));
-    for Correlation { signature, failed, passed, common } in shared(runs) {
+    for Correlation { signature, failed, passed, common } in correlations(traits) {
         for (number, feature) in common.iter().enumerate() {
             let failure = Cell::from(if number == 0 { signature } else { "" }).class("name");
             table.row(cells![
@@ -192,9 +192,9 @@ mod tests {
             features
         });
         let runs = traits(runs);
-        let shared = shared(&runs);
-        assert_eq!(shared.len(), 1);
-        let names: Vec<&str> = shared[0].common.iter().map(|feature| feature.name).collect();
+        let found = correlations(&runs);
+        assert_eq!(found.len(), 1);
+        let names: Vec<&str> = found[0].common.iter().map(|feature| feature.name).collect();
         assert_eq!(names, ["nemesis pause", "pre-vote false"]);
         assert_eq!(
             summary(&runs),
@@ -215,6 +215,6 @@ mod tests {
     fn one_run_proves_nothing() {
         let mut runs = runs(|seed| if seed == 0 { vec!["nemesis pause"] } else { Vec::new() });
         runs.retain(|run| run.summary.seed % 10 != 0 || run.summary.seed == 0);
-        assert_eq!(shared(&traits(runs)), []);
+        assert_eq!(correlations(&traits(runs)), []);
     }
 }

@@ -48,20 +48,20 @@ pub fn index(title: &str, runs: &[RunSummary], catalog: &Catalog, last: &Markup)
 }
 
 /// Renders the body of the report. The caller adds `measurements` to the header, the sections in
-/// `second` after the failures, and those in `last` at the end.
+/// `after_failures` above the table of scenarios, and those in `last` at the end.
 fn body(
     title: &str,
     runs: &[RunSummary],
     catalog: &Catalog,
     measurements: &[(&str, String)],
-    second: &Markup,
+    after_failures: &Markup,
     last: &Markup,
 ) -> Markup {
     html! {
         (header(title, runs, measurements))
         main {
             (failures(runs)) (crate::summary::tally_section(&Tally::of(runs), &[]))
-            (app_goals(runs)) (second)
+            (app_goals(runs)) (after_failures)
             (scenarios(runs, catalog)) (slowest(runs)) (last)
         }
         (script(&[html::COPY, SCRIPT]))
@@ -193,11 +193,9 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
         table.row_with_class((worst == Verdict::Passed).then_some("all-passed"), row);
         let quiet = runs.iter().filter(|run| run.signature.is_empty() || run.overruled.is_some());
         let reasons: BTreeSet<&str> = quiet.map(|run| run.explanation.as_str()).collect();
-        reasons
-            .into_iter()
-            .filter(|reason| !reason.is_empty())
-            .take(REASONS_MAX)
-            .for_each(|reason| table.note(reason));
+        for reason in reasons.into_iter().filter(|reason| !reason.is_empty()).take(REASONS_MAX) {
+            table.note(reason);
+        }
     }
     html! {
         section.scenarios {

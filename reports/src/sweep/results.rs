@@ -133,7 +133,9 @@ impl Results {
 impl FromIterator<SeedResult> for Results {
     fn from_iter<I: IntoIterator<Item = SeedResult>>(runs: I) -> Results {
         let mut results = Results::default();
-        runs.into_iter().for_each(|run| results.add(run));
+        for run in runs {
+            results.add(run);
+        }
         results
     }
 }

@@ -46,7 +46,7 @@ fn has_reached_an_app(met: &[Situation]) -> bool {
 
 /// Returns a table of the situations that the applications met, and notes on what remained
 /// untested.
-fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
+fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
     let mut table =
         Table::new(["the applications met"]).numbers(["runs", "survived", "warned", "not passed"]);
     let mut never = Vec::new();
@@ -101,14 +101,14 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
 /// Renders the table and the notes for a terminal. The result is empty if no run had an
 /// application.
 pub fn text(runs: &[RunSummary]) -> String {
-    let (table, notes) = table(runs);
+    let (table, notes) = table_and_notes(runs);
     let mut text = if table.is_empty() { String::new() } else { format!("\n{}", table.text()) };
     text.extend(notes.iter().map(|note| format!("{note}\n")));
     text
 }
 
 pub(super) fn section(runs: &[RunSummary]) -> Markup {
-    let (table, notes) = table(runs);
+    let (table, notes) = table_and_notes(runs);
     html! {
         @if !table.is_empty() || !notes.is_empty() {
             section {

@@ -66,11 +66,11 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let met = reached.iter().filter(|(_, count)| *count > 0).count();
     text += &format!("{met} of {} coverage goals reached\n", coverage.goals.len());
     text.push_str(&results.requests.summary(&coverage.requested));
-    text.push_str(&results.obligations.listing(&coverage.rules).summary());
-    let learned = results.last_new_coverage();
+    text.push_str(&results.obligations.with_rules(&coverage.rules).summary());
+    let last_new = results.last_new_coverage();
     let seeds = results.runs.len();
-    if learned < seeds {
-        text += &format!("no new coverage in the last {} of {seeds} seeds\n", seeds - learned);
+    if last_new < seeds {
+        text += &format!("no new coverage in the last {} of {seeds} seeds\n", seeds - last_new);
     }
     text + &correlation::summary(&results.traits)
 }
@@ -133,8 +133,8 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
     let goals: BTreeMap<&str, u64> =
         reached.iter().map(|(goal, count)| (goal.name, *count)).collect();
     let never = reached.iter().filter(|(_, count)| *count == 0).map(|(goal, _)| goal.name);
-    let obligations = results.obligations.listing(&coverage.rules);
-    let mut line = serde_json::json!({
+    let obligations = results.obligations.with_rules(&coverage.rules);
+    let mut object = serde_json::json!({
         "seeds": results.runs.iter().map(|run| run.seed).collect::<BTreeSet<_>>().len(),
         "seeds_per_core_hour": results.per_core_hour(),
         "learned_until_seed_number": results.last_new_coverage(),
@@ -154,13 +154,13 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
     });
     let situations = super::situations::counts(&results.runs);
     if !situations.is_empty() {
-        line["app_situations"] = serde_json::json!(situations);
+        object["app_situations"] = serde_json::json!(situations);
     }
     let of_apps = detsim_results::run_summary::app_goals(&results.runs);
     if !of_apps.is_empty() {
-        line["app_goals"] = serde_json::json!(of_apps);
+        object["app_goals"] = serde_json::json!(of_apps);
     }
-    line
+    object
 }
 
 /// Renders the HTML report of a sweep.
@@ -170,7 +170,7 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     if results.repeated > 0 {
         more.push(("repeated", grouped(results.repeated)));
     }
-    let own = html! {
+    let after_failures = html! {
         @if !results.warned.is_empty() {
             section {
                 h2 { "Warnings" }
@@ -195,12 +195,12 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
             }
             (results.requests.section(&coverage.requested))
         } }
-        (results.obligations.listing(&coverage.rules).section())
+        (results.obligations.with_rules(&coverage.rules).section())
     };
     document(
         title,
         super::STYLE,
-        &body(title, &results.runs, &super::Catalog::default(), &more, &own, &last),
+        &body(title, &results.runs, &super::Catalog::default(), &more, &after_failures, &last),
     )
 }
 

@@ -101,8 +101,9 @@ impl WatchHub {
             let run = &group[0];
             let watcher = self.watchers.get(run.slot());
             let slots = group.iter().map(Run::slot);
-            let sources = run.positions().flat_map(|at| watcher.sources(&changes[at], history));
-            let is_in_memory = !history.has_stored_values() || try_pin_all(sources, &mut pins);
+            let sources = |at: usize| watcher.sources(&changes[at], history);
+            let is_in_memory = !history.has_stored_values()
+                || try_pin_all(run.positions().flat_map(sources), &mut pins);
             if !is_in_memory {
                 for slot in slots {
                     self.fall_behind(slot, revision, now);

@@ -3,6 +3,7 @@
 use rand_chacha::rand_core::SeedableRng;
 
 use super::*;
+use crate::member::io::{Output, Outputs};
 use crate::storage::log::LogReceipt;
 
 fn now() -> Monotonic {

@@ -72,7 +72,7 @@ pub enum ReadWaiter {
     LeaseTask(u64),
     /// The search for expired leases, likewise.
     LeaseScan,
-    /// The periodic comparison of hashes, before it hashes the store.
+    /// The periodic comparison of hashes, once it has asked all peers.
     CorruptionCheck,
 }
 

@@ -129,8 +129,8 @@ impl<W> Reads<W> {
         }
     }
 
-    /// Handles the read `index` that raft confirmed for the request `context`. `applied` is the last
-    /// index that the member has applied.
+    /// Handles the read `index` that raft confirmed for the request `context`. `applied` is the
+    /// last index that the member has applied.
     pub fn confirmed(
         &mut self,
         context: u64,

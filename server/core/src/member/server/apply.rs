@@ -153,7 +153,7 @@ impl Server {
         let Some(_pins) = self.pin_or_fork(&command, &caller, is_awaited, now, out) else { return };
         let waiter =
             if is_unanswered { None } else { self.waiting.proposals.take(id, &entry.data) };
-        // Planted defect: a member without a waiter skips the reads, and so their errors.
+        // Planted defect: a member without a waiter skips the transaction's reads.
         if self.config.planted.is(Defect::ApplySkipRangeRemote)
             && waiter.is_none()
             && let Command::Txn(txn) = &mut command

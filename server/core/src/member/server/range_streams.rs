@@ -24,7 +24,7 @@ const FIRST_KEYS: i64 = 10;
 
 #[derive(Debug)]
 pub struct RangeStream {
-    /// The part of the range that has not been read yet. Its key is empty until the request arrives.
+    /// The part of the range that is still unread. Its key is empty until the request arrives.
     rest: pb::RangeRequest,
     /// The number of keys in the next chunk.
     chunk_keys: i64,

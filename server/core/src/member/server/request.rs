@@ -261,8 +261,8 @@ impl Server {
         self.write_for(waiter, request, command, credentials, now, out)
     }
 
-    /// Proposes a command on behalf of a client, with the given waiter. Fails if applying is too far
-    /// behind, the token is invalid or the entry is too large; the caller must then answer.
+    /// Proposes a command on behalf of a client, with the given waiter. Fails if applying is too
+    /// far behind, the token is invalid or the entry is too large; the caller must then answer.
     pub(super) fn write_for(
         &mut self,
         waiter: ProposalWaiter,

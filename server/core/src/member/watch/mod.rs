@@ -121,8 +121,8 @@ impl WatchSettings {
     }
 
     /// The defaults, with the two settings that are flags. The limits on revisions and watchers are
-    /// etcd's `watchBatchMaxRevs` and `maxWatchersPerSync`, and the sync and retry periods are those
-    /// of its `syncWatchersLoop` and `syncVictimsLoop`. etcd has no counterpart of the others.
+    /// etcd's `watchBatchMaxRevs` and `maxWatchersPerSync`, and the sync and retry periods are
+    /// those of its `syncWatchersLoop` and `syncVictimsLoop`. etcd has no counterpart of the others.
     pub fn new(progress_interval: Duration, max_request_bytes: usize) -> WatchSettings {
         WatchSettings {
             progress_interval,

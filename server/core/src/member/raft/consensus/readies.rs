@@ -60,8 +60,8 @@ impl Consensus {
         changes
     }
 
-    /// Adds a ready to the log, queues its committed entries, and stages its write together with the
-    /// messages that must wait for it, which are those of a non-leader.
+    /// Adds a ready to the log, queues its committed entries, and stages its write together with
+    /// the messages that must wait for it, which are those of a non-leader.
     fn store_ready(&mut self, mut ready: Ready, now: Monotonic, out: &mut Outputs) {
         let ballot = self.ballot();
         let mut held = ready.take_persisted_messages();

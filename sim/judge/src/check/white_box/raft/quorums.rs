@@ -20,7 +20,7 @@ struct Configured<'a> {
     until: Time,
 }
 
-impl<'a> Configured<'a> {
+impl Configured<'_> {
     /// Whether the voters that satisfy `counts` form a majority. If the configuration changed at
     /// `at`, a majority of the previous voters also suffices.
     fn has_majority(&self, at: Time, counts: impl Fn(u64) -> bool) -> bool {
@@ -28,12 +28,6 @@ impl<'a> Configured<'a> {
             voters.iter().filter(|voter| counts(**voter)).count() >= majority(voters)
         };
         decides(self.voters) || (at == self.until && decides(self.before))
-    }
-
-    /// The configuration that replaces this one at the time `at`.
-    fn next(&self, at: Time, voters: &'a [u64], learners: &'a [u64]) -> Configured<'a> {
-        let before = if at == self.until { self.before } else { self.voters };
-        Configured { voters, learners, before, until: at }
     }
 }
 
@@ -65,9 +59,11 @@ impl<'a> Quorums<'a> {
     /// Switches a process to a new configuration. Returns the previous voters.
     fn enter(&mut self, fact: &RaftFact, voters: &'a [u64], learners: &'a [u64]) -> &'a [u64] {
         let process = self.configured.entry((fact.member, fact.incarnation)).or_default();
-        let before = process.voters;
-        *process = process.next(fact.at, voters, learners);
-        before
+        let previous = process.voters;
+        // After several changes at one instant, the voters from before the first are still valid.
+        let before = if fact.at == process.until { process.before } else { previous };
+        *process = Configured { voters, learners, before, until: fact.at };
+        previous
     }
 }
 
@@ -186,11 +182,10 @@ impl Raft<'_> {
         votes: &[(u64, Time)],
     ) {
         let at = fact.at;
-        if !configured
-            .has_majority(at, |voter| voter == fact.identity || has_voted(votes, voter, at))
+        let granted: Vec<_> =
+            votes.iter().filter_map(|&(voter, sent)| (sent <= at).then_some(voter)).collect();
+        if !configured.has_majority(at, |voter| voter == fact.identity || granted.contains(&voter))
         {
-            let granted: Vec<_> =
-                votes.iter().filter_map(|&(voter, sent)| (sent <= at).then_some(voter)).collect();
             let text = format!(
                 "becomes leader of term {term} without a quorum: it has the votes of {}, \
                  but the voters are {} and the learners are {}",
@@ -243,9 +238,4 @@ impl Raft<'_> {
             self.blame(Rule::CommitOldTerm, fact.member, fact.at, text);
         }
     }
-}
-
-/// Whether the voter had sent one of the `votes` by a time.
-fn has_voted(votes: &[(u64, Time)], voter: u64, at: Time) -> bool {
-    votes.iter().any(|&(by, sent)| by == voter && sent <= at)
 }

@@ -4,10 +4,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
-use super::{AuthStore, Caller, LoggedOut, Row};
+use super::{AuthStore, Caller, LoggedOut, Row, SignedTokens, signer};
 use crate::api::{ApiError, AuthRequest, AuthResponse};
 use crate::proto::authpb::{Permission, UserAddOptions, permission::Type};
 use crate::proto::etcdserverpb as pb;
+use crate::time::Wall;
 use crate::version::CompatVersion;
 
 fn user_add(name: &str) -> AuthRequest {
@@ -251,7 +252,7 @@ fn a_store_rebuilt_from_its_records_is_identical() {
 
 #[test]
 fn a_revocation_covers_only_the_earlier_signed_tokens_of_its_user() {
-    let now = crate::time::Wall::from_unix_nanos(0);
+    let now = Wall::from_unix_nanos(0);
     let mut tokens = SignedTokens::new(signer("a", true));
     tokens.revoke("anna", 8);
     let mut present = |user: &str, revision| {

@@ -71,9 +71,9 @@ pub enum BackupError {
     /// A database row violates the schema.
     #[error(transparent)]
     Schema(#[from] SchemaError),
-    /// The requested revision is compacted or in the future. etcdutl prints the store's own text,
-    /// which lacks the server's prefix.
-    #[error("{}", .0.text().trim_start_matches("etcdserver: "))]
+    /// The requested revision is compacted or in the future. etcdutl prints the text without the
+    /// API's prefix, just as a peer would receive it.
+    #[error("{}", .0.text_for_peer())]
     Revision(ApiError),
     /// Defragmentation failed.
     #[error("Failed to defragment etcd data[{}] ({cause})", data_dir.named)]

@@ -60,7 +60,7 @@ impl<'a> Authorization<'a> {
         let change = last.and_then(|last| self.phases.get(last + 1)?.after);
         let change = change.map(|op| self.history.operation(op));
         let mut why = change.map_or(String::new(), |it| format!(", after the change {it}"));
-        let others: Vec<String> = self.contradicting(case);
+        let others = self.contradicting(case);
         if !others.is_empty() {
             why += &format!(
                 "; the same caller gets the opposite result from {}",

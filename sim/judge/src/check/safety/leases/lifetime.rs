@@ -15,7 +15,7 @@ use super::is_refused;
 use crate::check::health::{Health, Needs};
 
 /// A reply that shows that a lease exists.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct Sighting<'a> {
     pub operation: &'a Operation,
     /// What the operation did, as the rest of a sentence that begins with it.
@@ -23,7 +23,7 @@ pub(super) struct Sighting<'a> {
 }
 
 /// A reply that shows that a lease is gone.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct End<'a> {
     pub operation: &'a Operation,
     pub what: &'static str,
@@ -33,7 +33,6 @@ pub(super) struct End<'a> {
 }
 
 /// One lease, from its acknowledged grant until its ID may have been granted again.
-#[derive(Debug)]
 pub(super) struct Lifetime<'a> {
     pub id: i64,
     pub ttl: Duration,

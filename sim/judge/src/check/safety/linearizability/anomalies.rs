@@ -137,8 +137,7 @@ fn unsourced(
     }
     let mut sources = writes.of_key(&kv.key).iter().filter(|(_, put)| put.value == kv.value);
     let fact = format!("shows {}, a value", describe::key_value(kv));
-    let first = sources.clone().next();
-    match first {
+    match sources.clone().next() {
         None => Some(Violation {
             rule: Rule::UnwrittenValue,
             evidence: Evidence::of(&[read]),

@@ -13,7 +13,6 @@ use detsim_spec::requests::{has_changes, puts, ranges};
 use crate::check::report::Violation;
 
 /// An operation that the search places in the linear order.
-#[derive(Clone, Debug)]
 pub(super) struct Item<'a> {
     /// The operation; `None` for the expiry of a lease or an automatic compaction.
     pub operation: Option<&'a Operation>,

@@ -14,7 +14,7 @@ use detsim_spec::requests::{puts, ranges, taken};
 use detsim_spec::watches::delivered_up_to;
 
 /// Observed changes, by revision and key. `None` is a delete.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub(super) struct Observed {
     seen: BTreeMap<i64, BTreeMap<Blob, Option<Seen>>>,
     /// The highest revision that any client saw.
@@ -34,7 +34,7 @@ pub(super) struct Observed {
 }
 
 /// A set of revisions, as inclusive ranges that are neither overlapping nor adjacent.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 struct RevisionRanges(BTreeMap<i64, i64>);
 
 impl RevisionRanges {
@@ -58,7 +58,6 @@ impl RevisionRanges {
 }
 
 /// A put, as a response has shown it.
-#[derive(Clone, Debug)]
 struct Seen {
     kv: KeyValue,
     /// Whether the response left out the value, because of `keys_only`.

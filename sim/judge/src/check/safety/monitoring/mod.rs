@@ -35,14 +35,15 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     let processes = &history.facts().processes;
     for member in history.members.indices() {
         let own = || history.sent_to(member);
-        if !own().any(|it| matches!(it.call, Call::Http { .. })) {
+        let mut requests = own().filter(|it| matches!(it.call, Call::Http { .. })).peekable();
+        if requests.peek().is_none() {
             continue;
         }
         let calls = own().filter(|operation| has_revision(&operation.call));
         let calls: Vec<_> = calls.map(|call| (call, processes.serving(call))).collect();
         let tallies = Tallies::of(history, member);
         let mut last: Option<Scrape<'_>> = None;
-        for request in own().filter(|it| matches!(it.call, Call::Http { .. })) {
+        for request in requests {
             check_exclusions(request, &mut report);
             let (Some(reply), Some(began)) = (request.reply(), processes.serving(request)) else {
                 check_health(request, &[], &mut report);

@@ -478,7 +478,7 @@ impl<'a> WatchState<'a> {
     fn check_batch_end(&mut self, message: &WatchMessage) {
         let Some(revision) = self.last else { return };
         self.is_unfinished = message.fragment;
-        if message.fragment || self.has_diverged || self.timeline.is_none() {
+        if message.fragment || self.has_diverged {
             return;
         }
         if self.undelivered_before(revision + 1).is_some() {

@@ -78,6 +78,8 @@ impl Proposal {
     pub fn decode(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
         // Try a v3 request, then one that is nested too deeply for `prost`, then a v2 request.
         let (id, header, command) = match pb::InternalRaftRequest::decode(data.clone()) {
+            // The field `v2` has the number of a v2 request's method. A v2 request that is really
+            // wrapped in that field is not supported, and is reported as unreadable.
             Ok(request) if request.v2.is_some() => return Proposal::decode_v2(data),
             Ok(mut request) => {
                 // Old entries have no header, and carry their ID in the request itself.

@@ -297,7 +297,7 @@ fn statistics_match_bbolt_after_each_transaction() {
     let mut ours = vec![bolt.create_buckets(&BUCKETS).unwrap()];
     ours.extend(transactions.iter().map(|changes| bolt.commit(changes).unwrap()));
     let ours: Vec<(u64, u64)> =
-        ours.iter().map(|made| (made.size_bytes, made.in_use_bytes)).collect();
+        ours.iter().map(|made| (made.size.total_bytes, made.size.in_use_bytes)).collect();
     assert_eq!(ours, theirs);
     test_dir.end();
 }

@@ -97,12 +97,7 @@ impl Database {
             let rows: Vec<_> = schema::placed_rows(leaves).filter(is_recorded).collect();
             places.place(rows.into_iter());
         };
-        let made = self.bolt.commit_and_tell(changes, record_places)?;
-        Ok(DatabaseSize {
-            total_bytes: made.size_bytes,
-            in_use_bytes: made.in_use_bytes,
-            freed_bytes: made.freed_bytes,
-        })
+        Ok(self.bolt.commit_and_tell(changes, record_places)?.size)
     }
 
     /// The current size.

@@ -73,13 +73,9 @@ impl BoltOptions {
 pub struct Committed {
     /// The transaction ID.
     pub txid: u64,
-    /// The size of all pages ever allocated.
-    pub size_bytes: u64,
-    /// The size without free pages. As in etcd, pages freed by this transaction count as in use
-    /// until the next one begins.
-    pub in_use_bytes: u64,
-    /// The size of the pages that this transaction freed.
-    pub freed_bytes: u64,
+    /// The size afterwards. As in etcd, pages freed by this transaction count as in use until the
+    /// next one begins.
+    pub size: DatabaseSize,
 }
 
 /// How a file is read until its first write.
@@ -351,28 +347,26 @@ impl Bolt {
 
     /// The size of all pages ever allocated, which etcd reports as the database size.
     pub fn size_bytes(&self) -> u64 {
-        self.shared.borrow().meta.size_bytes()
+        self.size().total_bytes
     }
 
     /// The size with and without free pages.
     pub fn size(&self) -> DatabaseSize {
-        DatabaseSize {
-            total_bytes: self.size_bytes(),
-            in_use_bytes: self.in_use_bytes(),
-            freed_bytes: 0,
-        }
+        self.shared.borrow().size()
     }
 
     /// The size without free pages.
     pub fn in_use_bytes(&self) -> u64 {
-        self.shared.borrow().in_use_bytes()
+        self.size().in_use_bytes
     }
 }
 
 impl Shared {
-    fn in_use_bytes(&self) -> u64 {
+    fn size(&self) -> DatabaseSize {
         assert!(self.free.count() + 2 <= self.meta.high_water, "only allocated pages are free");
-        (self.meta.high_water - self.free.count()) * u64::from(self.meta.page_bytes)
+        let total_bytes = self.meta.size_bytes();
+        let in_use_bytes = total_bytes - self.free.count() * u64::from(self.meta.page_bytes);
+        DatabaseSize { total_bytes, in_use_bytes, freed_bytes: 0 }
     }
 
     fn transact(
@@ -422,9 +416,7 @@ impl Shared {
         self.pager.keep(pages);
         let freed_bytes = freed.iter().map(|it| it.pages * u64::from(meta.page_bytes)).sum();
         self.free.free_pending(meta.txid, freed);
-        let txid = meta.txid;
-        let size_bytes = meta.size_bytes();
-        Ok(Committed { txid, size_bytes, in_use_bytes: self.in_use_bytes(), freed_bytes })
+        Ok(Committed { txid: meta.txid, size: DatabaseSize { freed_bytes, ..self.size() } })
     }
 
     /// Makes a commit durable: first its pages, and then its meta page.

@@ -337,7 +337,7 @@ fn a_persisted_freelist_is_accepted_and_freed_by_the_next_commit() {
     let before = bolt.in_use_bytes();
     bolt.commit(&[] as &[BucketChange]).unwrap();
     let committed = bolt.commit(&[] as &[BucketChange]).unwrap();
-    assert_eq!(committed.in_use_bytes, before - PAGE as u64);
+    assert_eq!(committed.size.in_use_bytes, before - PAGE as u64);
     assert_eq!(bolt.shared.borrow().meta.freelist, NO_FREELIST);
     assert_eq!(bolt.check().unwrap(), []);
 }

@@ -20,7 +20,7 @@ fn run(seed: u64, commits: usize, options: BoltOptions) {
         assert_eq!(bolt.check().unwrap(), []);
         if draw.below(4) == 0 {
             let tx = bolt.read();
-            assert_eq!((tx.size_bytes(), tx.txid()), (committed.size_bytes, committed.txid));
+            assert_eq!((tx.size_bytes(), tx.txid()), (committed.size.total_bytes, committed.txid));
             let body = tx.body(1000).flat_map(Result::unwrap).collect();
             pinned.push((tx, model.clone(), body));
         }
@@ -40,8 +40,8 @@ fn run(seed: u64, commits: usize, options: BoltOptions) {
             assert_eq!(check(&disk, PATH).unwrap(), []);
             bolt = reopened(&disk, options);
             assert_eq!(bolt.txid(), committed.txid);
-            assert_eq!(bolt.size_bytes(), committed.size_bytes);
-            assert!(bolt.in_use_bytes() <= committed.in_use_bytes);
+            assert_eq!(bolt.size_bytes(), committed.size.total_bytes);
+            assert!(bolt.in_use_bytes() <= committed.size.in_use_bytes);
         }
     }
     for (bucket, rows) in &model {
@@ -79,12 +79,12 @@ fn rows_from_starts_at_the_given_key() {
 #[test]
 fn the_pages_of_an_emptied_bucket_are_freed_and_reused() {
     let (_, mut bolt) = created(SMALL);
-    let empty = bolt.commit(&[] as &[BucketChange]).unwrap().in_use_bytes;
+    let empty = bolt.commit(&[] as &[BucketChange]).unwrap().size.in_use_bytes;
     let all: Vec<_> = (0..2000u32).map(|n| put("key", &n.to_be_bytes(), b"value")).collect();
     let none: Vec<_> = (0..2000u32).map(|n| delete("key", &n.to_be_bytes())).collect();
     bolt.commit(&all).unwrap();
-    let before = bolt.commit(&none).unwrap().in_use_bytes;
-    let after = bolt.commit(&[] as &[BucketChange]).unwrap().in_use_bytes;
+    let before = bolt.commit(&none).unwrap().size.in_use_bytes;
+    let after = bolt.commit(&[] as &[BucketChange]).unwrap().size.in_use_bytes;
     assert!(before > after, "what a transaction gives up is in use until the next");
     assert!(after <= empty);
     let size = bolt.size_bytes();
@@ -101,12 +101,14 @@ fn a_pinned_state_keeps_its_pages_until_it_is_dropped() {
     let change = |n: u32| [put("meta", b"consistent_index", &[n as u8; 400])];
     bolt.commit(change(0)).unwrap();
     let tx = bolt.read();
-    let sizes: Vec<u64> = (1..8).map(|n| bolt.commit(change(n)).unwrap().size_bytes).collect();
+    let sizes: Vec<u64> =
+        (1..8).map(|n| bolt.commit(change(n)).unwrap().size.total_bytes).collect();
     assert_eq!(tx.get(b"meta", b"consistent_index").unwrap().unwrap()[..], [0; 400]);
     assert!(sizes.is_sorted() && sizes[6] > sizes[0], "{sizes:?}");
     assert_eq!(sizes[6], sizes[2], "pages that are newer than the reader are reused");
     drop(tx);
-    let sizes: Vec<u64> = (1..8).map(|n| bolt.commit(change(n)).unwrap().size_bytes).collect();
+    let sizes: Vec<u64> =
+        (1..8).map(|n| bolt.commit(change(n)).unwrap().size.total_bytes).collect();
     assert!(sizes.iter().all(|size| *size == sizes[0]), "{sizes:?}");
 }
 

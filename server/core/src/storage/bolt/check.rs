@@ -28,18 +28,18 @@ impl fmt::Display for Finding {
 ///
 /// # Errors
 ///
-/// If the file cannot be opened, neither meta page is valid, or the file is shorter than the meta
-/// page claims.
+/// If the file cannot be opened or read, neither meta page is valid, or the file is shorter than
+/// the meta page claims.
 pub fn check(disk: &dyn Disk, path: &Path) -> Result<Vec<Finding>, BoltError> {
     // The walk reads each page once, so it needs no cache.
     let mut pager = Pager::open_read_only(disk, path, 0)?;
-    let (meta, _) = pager.read_meta()?;
-    state(&pager, &meta, None)
+    let meta = pager.read_meta()?.meta;
+    check_state(&pager, &meta, None)
 }
 
 /// Checks one state. The free pages are `free` if given, or else those on the freelist page. With
 /// neither, all unreachable pages count as free.
-pub(super) fn state(
+pub(super) fn check_state(
     pager: &Pager,
     meta: &Meta,
     free: Option<&[u64]>,
@@ -56,15 +56,14 @@ pub(super) fn state(
             other => other?,
         }
     }
-    let synced = match (free, meta.freelist) {
-        (Some(_), _) | (None, NO_FREELIST) => None,
-        // The walk has already reported an unreadable freelist page.
-        (None, page) => pager.read_freelist(page, meta.high_water).ok().map(|(ids, _)| ids),
-    };
-    if let Some(free) = free.or(synced.as_deref()) {
+    if let Some(free) = free {
         // A list in memory has no page, so its faults are reported for page 0.
-        let page = if synced.is_some() { meta.freelist } else { 0 };
-        findings.extend(compare(&reached, free, page, meta.high_water));
+        findings.extend(compare(&reached, free, 0, meta.high_water));
+    } else if meta.freelist != NO_FREELIST
+        // The walk has already reported an unreadable freelist page.
+        && let Ok((free, _)) = pager.read_freelist(meta.freelist, meta.high_water)
+    {
+        findings.extend(compare(&reached, &free, meta.freelist, meta.high_water));
     }
     Ok(findings)
 }

@@ -13,6 +13,12 @@ pub(super) struct Extent {
     pub pages: u64,
 }
 
+/// A page was freed although it was free. The file must have changed after it was opened.
+#[derive(Debug)]
+pub(super) struct FreedTwice {
+    pub page: u64,
+}
+
 /// Free pages in ascending order, and pending pages.
 #[derive(Debug, Default)]
 pub(super) struct Freelist {
@@ -79,7 +85,7 @@ impl Freelist {
     }
 
     /// Notes the first pages of the extents that `txid` wrote, which older readers cannot see.
-    pub fn written(&mut self, txid: u64, ids: impl IntoIterator<Item = u64>) {
+    pub fn note_written(&mut self, txid: u64, ids: impl IntoIterator<Item = u64>) {
         self.written_by.extend(ids.into_iter().map(|id| (id, txid)));
     }
 
@@ -92,9 +98,8 @@ impl Freelist {
 
     /// Frees the pending pages that no reader sees. `readers` counts them by the ID of their state.
     ///
-    /// Fails with a page that was freed twice, because the file changed after it was opened. The
-    /// list must not be used then.
-    pub fn release(&mut self, readers: &BTreeMap<u64, usize>) -> Result<(), u64> {
+    /// After an error, the list must not be used.
+    pub fn release(&mut self, readers: &BTreeMap<u64, usize>) -> Result<(), FreedTwice> {
         if readers.is_empty() {
             self.written_by.clear();
         }
@@ -109,7 +114,7 @@ impl Freelist {
                 {
                     self.pending.entry(reader).or_default().push(extent);
                 } else if self.overlaps(extent) {
-                    return Err(extent.id);
+                    return Err(FreedTwice { page: extent.id });
                 } else {
                     self.written_by.remove(&extent.id);
                     self.add(extent);
@@ -149,7 +154,7 @@ mod tests {
     fn a_page_is_kept_for_exactly_the_readers_between_its_write_and_its_end() {
         for (reader, is_kept) in [(3, false), (4, true), (6, true), (7, false)] {
             let mut list = Freelist::default();
-            list.written(4, [9]);
+            list.note_written(4, [9]);
             list.free_pending(7, vec![Extent { id: 9, pages: 1 }]);
             list.release(&[(2, 1), (5, 1), (reader, 1)].into()).unwrap();
             assert_eq!(list.count(), 0);

@@ -34,9 +34,9 @@ use super::database::{BucketChange, DatabaseSize};
 use super::disk::{Disk, Path, parent, sync_ancestors};
 use crate::stored::Reader;
 use checksums::Checksums;
-use free::{Extent, Freelist};
+use free::{Extent, FreedTwice, Freelist};
 use meta::Meta;
-use pager::Pager;
+use pager::{NewestMeta, Pager};
 use walk::{LeavesByRoot, PageSet, Walk};
 use write::{PendingCommit, Transaction};
 
@@ -118,7 +118,7 @@ impl Bolt {
     ///
     /// If the file is missing, locked, unreadable or not a valid database.
     pub fn open(disk: Arc<dyn Disk>, path: &Path, options: BoltOptions) -> Result<Bolt, BoltError> {
-        Bolt::over(Bolt::pager(&*disk, path, options)?, options, Reading::ByPage)
+        Bolt::open_newest(Bolt::open_pager(&*disk, path, options)?, options, Reading::ByPage)
     }
 
     /// Like `open`, for a caller that reads all rows next. If the disk supports mapping, the
@@ -132,7 +132,7 @@ impl Bolt {
         path: &Path,
         options: BoltOptions,
     ) -> Result<Bolt, BoltError> {
-        Bolt::over(Bolt::pager(&*disk, path, options)?, options, Reading::Mapped)
+        Bolt::open_newest(Bolt::open_pager(&*disk, path, options)?, options, Reading::Mapped)
     }
 
     /// Reads a database without writing or syncing its file, which may be on a read-only volume.
@@ -142,12 +142,12 @@ impl Bolt {
     /// If the file is missing, locked by a writer, unreadable or not a valid database.
     pub fn inspect(disk: &dyn Disk, path: &Path) -> Result<ReadTx, BoltError> {
         let mut pager = Pager::open_read_only(disk, path, BoltOptions::ETCD.cache_bytes)?;
-        let (meta, _) = pager.read_meta()?;
-        Ok(Bolt::at(pager, meta, BoltOptions::ETCD)?.read())
+        let meta = pager.read_meta()?.meta;
+        Ok(Bolt::open_state(pager, meta, BoltOptions::ETCD)?.read())
     }
 
     /// Opens and locks a file, and formats it if it is empty.
-    fn pager(disk: &dyn Disk, path: &Path, options: BoltOptions) -> Result<Pager, BoltError> {
+    fn open_pager(disk: &dyn Disk, path: &Path, options: BoltOptions) -> Result<Pager, BoltError> {
         let mut pager = Pager::open(disk, path, options.cache_bytes)?;
         if pager.file_bytes()? == 0 {
             pager.format(options.page_bytes)?;
@@ -181,7 +181,7 @@ impl Bolt {
         let mut pager = built.inspect_err(|_| disk.discard(&building))?;
         sync_ancestors(&*disk, path).map_err(|(dir, error)| BoltError::io("fsync", dir)(error))?;
         pager.renamed(path);
-        Bolt::over(pager, options, Reading::ByPage)
+        Bolt::open_newest(pager, options, Reading::ByPage)
     }
 
     /// Opens a database, or creates it where there is none.
@@ -202,8 +202,12 @@ impl Bolt {
     }
 
     /// Opens the newest state of a file for writing.
-    fn over(mut pager: Pager, options: BoltOptions, reading: Reading) -> Result<Bolt, BoltError> {
-        let (meta, has_both) = pager.read_meta()?;
+    fn open_newest(
+        mut pager: Pager,
+        options: BoltOptions,
+        reading: Reading,
+    ) -> Result<Bolt, BoltError> {
+        let NewestMeta { meta, is_other_valid } = pager.read_meta()?;
         // The previous process may have crashed before syncing this meta page. The pages it freed
         // must not be reused while the older meta page may still be the durable one.
         pager.sync()?;
@@ -211,24 +215,20 @@ impl Bolt {
             pager.map(&meta);
         }
         let path = pager.path().to_owned();
-        let bolt = Bolt::at(pager, meta, options)?;
+        let bolt = Bolt::open_state(pager, meta, options)?;
         // The damaged meta page may have been the newer one. A power loss alone damages neither,
         // because their fields are in one sector.
-        let is_intact = has_both || bolt.shared.borrow().checksums.sum() == meta.pages_sum;
+        let is_intact = is_other_valid || bolt.shared.borrow().checksums.sum() == meta.pages_sum;
         if is_intact { Ok(bolt) } else { Err(BoltError::Unverified { path }) }
     }
 
     /// Validates the pages that a meta page reaches, and takes all others as free.
-    fn at(mut pager: Pager, meta: Meta, options: BoltOptions) -> Result<Bolt, BoltError> {
-        let path = pager.path().to_owned();
-        let mut refuse = |page, fault| {
-            let path = path.clone();
-            Err(BoltError::Page { path, page, fault })
-        };
+    fn open_state(mut pager: Pager, meta: Meta, options: BoltOptions) -> Result<Bolt, BoltError> {
+        let mut refuse = |page, fault| Err(pager.fault(page, fault));
         let mut opened = LeavesByRoot::new();
         let leaves = pager.is_mapped().then_some(&mut opened);
         let (reached, checksums) = Walk::all(&pager, &meta, &mut refuse, leaves)?;
-        pager.checked();
+        pager.mark_checked();
         let free = unreached(&reached, meta.high_water);
         let file_bytes = pager.file_bytes()?;
         let map_bytes = map_size(options.map_bytes.max(file_bytes));
@@ -270,28 +270,13 @@ impl Bolt {
         changes: impl IntoIterator<Item = C>,
         on_durable: impl FnOnce(&Leaves),
     ) -> Result<Committed, BoltError> {
-        let sequential = self.options.sequential;
-        let apply_changes = |transaction: &mut Transaction<'_>| {
-            let mut is_sequential = false;
-            let mut changes = changes.into_iter().map(C::into).peekable();
-            while let Some(BucketChange { bucket, key, value, .. }) = changes.next() {
-                let name = bucket.as_bytes();
-                let Some(value) = value else {
-                    // Consecutive deletions from one bucket are passed on together.
-                    let next = || changes.next_if(|it| it.bucket == bucket && it.value.is_none());
-                    let more = std::iter::from_fn(next).map(|change| change.key);
-                    transaction.delete(name, [key].into_iter().chain(more))?;
-                    continue;
-                };
-                transaction.put(name, key, value)?;
-                if bucket == sequential && !is_sequential {
-                    transaction.set_sequential(name)?;
-                    is_sequential = true;
-                }
-            }
-            Ok(())
-        };
-        self.shared.borrow_mut().transact(&self.options, apply_changes, on_durable)
+        self.shared.borrow_mut().transact(
+            &self.options,
+            |transaction| {
+                apply(transaction, changes.into_iter().map(C::into), self.options.sequential)
+            },
+            on_durable,
+        )
     }
 
     /// Creates any missing buckets, durably.
@@ -327,7 +312,7 @@ impl Bolt {
     pub fn check(&self) -> Result<Vec<Finding>, BoltError> {
         let shared = self.shared.borrow();
         let free = shared.free.pages();
-        check::state(&shared.pager, &shared.meta, Some(&free))
+        check::check_state(&shared.pager, &shared.meta, Some(&free))
     }
 
     /// A handle for reading the file on other threads, if the disk supports that.
@@ -381,7 +366,7 @@ impl Shared {
         self.opened.clear();
         let newest = self.readers.keys().next_back();
         assert!(newest <= Some(&self.meta.txid), "readers see only committed states");
-        if let Err(page) = self.free.release(&self.readers) {
+        if let Err(FreedTwice { page }) = self.free.release(&self.readers) {
             self.has_failed = true;
             return Err(self.pager.fault(page, PageFault::MultipleReferences));
         }
@@ -411,7 +396,7 @@ impl Shared {
         on_durable(&Leaves::new(leaves, meta.page_bytes));
         self.meta = meta;
         if !self.readers.is_empty() {
-            self.free.written(meta.txid, pages.iter().map(|(id, _)| *id));
+            self.free.note_written(meta.txid, pages.iter().map(|(id, _)| *id));
         }
         self.pager.keep(pages);
         let freed_bytes = freed.iter().map(|it| it.pages * u64::from(meta.page_bytes)).sum();
@@ -430,6 +415,7 @@ impl Shared {
             assert!(end <= meta.size_bytes(), "pages are written below the high water mark");
         }
         if meta.high_water > self.meta.high_water {
+            // Like bbolt, leave room for one page beyond the high water mark.
             self.grow((meta.high_water + 1) * u64::from(meta.page_bytes), options)?;
         }
         if !pending.pages.is_empty() {
@@ -458,6 +444,32 @@ impl Shared {
         self.file_bytes = len;
         Ok(())
     }
+}
+
+/// Applies changes in order. A put into the bucket `sequential` raises that bucket's fill factor.
+fn apply(
+    transaction: &mut Transaction<'_>,
+    changes: impl Iterator<Item = BucketChange>,
+    sequential: &str,
+) -> Result<(), BoltError> {
+    let mut is_fill_raised = false;
+    let mut changes = changes.peekable();
+    while let Some(BucketChange { bucket, key, value, .. }) = changes.next() {
+        let name = bucket.as_bytes();
+        let Some(value) = value else {
+            // Consecutive deletions from one bucket are passed on together.
+            let next = || changes.next_if(|it| it.bucket == bucket && it.value.is_none());
+            let more = std::iter::from_fn(next).map(|change| change.key);
+            transaction.delete(name, [key].into_iter().chain(more))?;
+            continue;
+        };
+        transaction.put(name, key, value)?;
+        if bucket == sequential && !is_fill_raised {
+            transaction.set_sequential(name)?;
+            is_fill_raised = true;
+        }
+    }
+    Ok(())
 }
 
 /// bbolt's mmap size for a file size: a power of two from 32 KiB to 1 GiB, then whole GiB.

@@ -59,6 +59,14 @@ struct Map {
     is_checked: bool,
 }
 
+/// The newest valid meta page of a file.
+#[derive(Debug)]
+pub(super) struct NewestMeta {
+    pub meta: Meta,
+    /// Whether the other meta page is valid too. If not, that one may have been the newer one.
+    pub is_other_valid: bool,
+}
+
 fn is_page_size(bytes: u32) -> bool {
     bytes.is_power_of_two() && (PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&bytes)
 }
@@ -127,7 +135,7 @@ impl Pager {
 
     /// Writes the pages of an empty database: two metas, an empty freelist, an empty bucket.
     pub fn format(&mut self, page_bytes: u32) -> Result<(), BoltError> {
-        assert!(is_page_size(page_bytes), "a page's size");
+        assert!(is_page_size(page_bytes), "the page size is a power of two within bounds");
         self.page_bytes = page_bytes as usize;
         let first = Meta { page_bytes, root: 3, freelist: 2, high_water: 4, ..Meta::default() };
         let mut bytes = first.encode(0);
@@ -140,32 +148,35 @@ impl Pager {
         self.sync()
     }
 
-    /// Finds the newest valid meta page, and tells whether the other one is valid too.
-    pub fn read_meta(&mut self) -> Result<(Meta, bool), BoltError> {
-        let first = self.decode_meta(0)?;
-        let locations = match first {
-            Ok(meta) => vec![u64::from(meta.page_bytes)],
-            // The page size is unknown, so try each valid one.
-            Err(_) => {
-                (PAGE_BYTES_MIN.ilog2()..=PAGE_BYTES_MAX.ilog2()).map(|power| 1 << power).collect()
+    /// Finds the newest valid meta page, and adopts its page size. If neither page is valid, the
+    /// error is that of the first.
+    pub fn read_meta(&mut self) -> Result<NewestMeta, BoltError> {
+        let newest = match self.decode_meta(0)? {
+            Ok(first) => {
+                let second = self.decode_meta(first.page_bytes.into())?.ok();
+                let meta = second.filter(|second| second.txid > first.txid).unwrap_or(first);
+                NewestMeta { meta, is_other_valid: second.is_some() }
+            }
+            Err(fault) => {
+                let meta = self.find_second_meta()?.ok_or_else(|| fault.at(&self.path))?;
+                NewestMeta { meta, is_other_valid: false }
             }
         };
-        let mut best = first;
-        let mut has_both = false;
-        for offset in locations {
-            let Ok(second) = self.decode_meta(offset)? else { continue };
-            if first.is_err() && u64::from(second.page_bytes) != offset {
-                continue;
-            }
-            has_both = first.is_ok();
-            if best.is_err() || best.is_ok_and(|best| best.txid < second.txid) {
-                best = Ok(second);
+        self.accept(&newest.meta)?;
+        self.page_bytes = newest.meta.page_bytes as usize;
+        Ok(newest)
+    }
+
+    /// Finds the second meta page when the page size is unknown, by trying each valid size.
+    fn find_second_meta(&self) -> Result<Option<Meta>, BoltError> {
+        let mut newest: Option<Meta> = None;
+        for power in PAGE_BYTES_MIN.ilog2()..=PAGE_BYTES_MAX.ilog2() {
+            let Ok(meta) = self.decode_meta(1 << power)? else { continue };
+            if meta.page_bytes == 1 << power && newest.is_none_or(|it| it.txid < meta.txid) {
+                newest = Some(meta);
             }
         }
-        let meta = best.map_err(|fault| fault.at(&self.path))?;
-        self.accept(&meta)?;
-        self.page_bytes = meta.page_bytes as usize;
-        Ok((meta, has_both))
+        Ok(newest)
     }
 
     /// Reads the meta page at a byte offset. The inner error says why the page is not valid.
@@ -202,7 +213,7 @@ impl Pager {
     }
 
     /// Records that all reachable mapped pages are valid, so later reads skip validation.
-    pub fn checked(&mut self) {
+    pub fn mark_checked(&mut self) {
         if let Some(map) = &mut self.map {
             map.is_checked = true;
         }
@@ -273,6 +284,7 @@ impl Pager {
             });
         }
         let bytes = self.read_pages(id, pages)?;
+        // The read-ahead buffer moves past the page.
         let mut ahead = self.ahead.borrow_mut();
         ahead.at += bytes.len() as u64;
         ahead.bytes = ahead.bytes.slice(bytes.len()..);
@@ -396,6 +408,7 @@ impl Pager {
         }
     }
 
+    /// Writes raw bytes, and drops the mapping and the read-ahead buffer, which they outdate.
     pub fn write_at(&mut self, at: u64, bytes: &[u8]) -> Result<(), BoltError> {
         self.map = None;
         self.ahead.take();

@@ -27,8 +27,8 @@ pub(super) enum Put {
     Done,
     /// The key holds a bucket where a value is expected, or the reverse.
     Incompatible,
-    /// The row was not stored: the page must be unpacked first.
-    Refused(Row),
+    /// The row was not stored, because it does not fit the fast path.
+    NeedsUnpacking(Row),
 }
 
 impl LeafEdit {
@@ -73,6 +73,7 @@ impl LeafEdit {
         }
     }
 
+    /// Puts a row, if it follows the page's keys or replaces a value of the same length.
     pub fn put(&mut self, row: Row) -> Put {
         let last = self.rows.last().map(|last| &last.key[..]).or_else(|| self.page.last_key());
         if last.is_none_or(|last| last < &row.key[..]) {
@@ -81,14 +82,14 @@ impl LeafEdit {
         }
         let index = match self.page.find(&row.key) {
             Ok(index) => index,
-            Err(index) if index < self.page.len() => return Put::Refused(row),
-            Err(_) => return self.append_row(row),
+            Err(index) if index < self.page.len() => return Put::NeedsUnpacking(row),
+            Err(_) => return self.put_among_appended(row),
         };
         if self.page.is_bucket(index) != row.is_bucket {
             return Put::Incompatible;
         }
         if self.page.value_len(index) != row.value.len() {
-            return Put::Refused(row);
+            return Put::NeedsUnpacking(row);
         }
         match self.values.iter_mut().find(|(at, _)| *at == index) {
             Some((_, value)) => *value = row.value,
@@ -98,7 +99,7 @@ impl LeafEdit {
     }
 
     /// Puts a row whose key follows all keys of the original page.
-    fn append_row(&mut self, row: Row) -> Put {
+    fn put_among_appended(&mut self, row: Row) -> Put {
         match self.rows.binary_search_by(|held| held.key.cmp(&row.key)) {
             Ok(at) if self.rows[at].is_bucket != row.is_bucket => return Put::Incompatible,
             Ok(at) => self.rows[at] = row,
@@ -163,14 +164,14 @@ impl BranchEdit {
 
     /// The link to the child that covers `key`, if that child has been visited.
     pub fn visited(&self, key: &[u8]) -> Option<&Link> {
-        let index = self.page.child_of(key);
+        let index = self.page.child_index(key);
         let at = self.below.binary_search_by_key(&index, |(index, _)| *index).ok()?;
         Some(&self.below[at].1)
     }
 
     /// The mutable link to the child that covers `key`.
     pub fn link(&mut self, key: &[u8]) -> &mut Link {
-        let index = self.page.child_of(key);
+        let index = self.page.child_index(key);
         let held = self.below.binary_search_by_key(&index, |(index, _)| *index);
         let at = held.unwrap_or_else(|at| {
             self.below.insert(at, (index, Link::Page(self.page.child(index))));
@@ -210,6 +211,7 @@ pub(super) fn appended<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [Sto
 
 /// The first keys and page IDs of all children, with `spilled` merged in.
 pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<StoredChild>)>) -> Vec<StoredChild> {
+    // The spare slots save a reallocation if a child was split.
     let mut all = Vec::with_capacity(page.len() + 2);
     let mut spilled = spilled.into_iter().peekable();
     for index in 0..page.len() {
@@ -296,7 +298,7 @@ mod tests {
                         assert_ne!(expected[index.unwrap()].is_bucket, new.is_bucket);
                         done[1] += 1;
                     }
-                    (Put::Refused(_), _) => done[2] += 1,
+                    (Put::NeedsUnpacking(_), _) => done[2] += 1,
                 }
                 done[0] += 1;
                 let index = expected.binary_search_by(|held| held.key.cmp(&key)).ok();

@@ -102,7 +102,7 @@ impl TreeNode {
     pub fn below(&mut self, key: &[u8]) -> &mut Link {
         match &mut self.elements {
             Elements::Branch(children) => {
-                let index = child_of(children, key);
+                let index = child_index(children, key);
                 &mut children[index].link
             }
             Elements::EditedBranch(edit) => edit.link(key),
@@ -148,7 +148,7 @@ impl TreeNode {
     }
 
     /// Whether the node is full enough not to need merging. As in bbolt, it must fill more than a
-    /// quarter of a page.
+    /// quarter of a page, and have more than one row or more than two children.
     pub fn is_full_enough(&self, page_bytes: usize) -> bool {
         let keys_min = if self.is_leaf() { 1 } else { 2 };
         self.len() > keys_min && self.size() > page_bytes / 4
@@ -184,7 +184,7 @@ impl TreeNode {
 }
 
 /// The index of the branch element whose subtree covers `key`.
-pub(super) fn child_of(children: &[Child], key: &[u8]) -> usize {
+pub(super) fn child_index(children: &[Child], key: &[u8]) -> usize {
     match children.binary_search_by(|child| child.key[..].cmp(key)) {
         Ok(index) => index,
         Err(after) => after.saturating_sub(1),
@@ -228,18 +228,9 @@ pub(super) fn split(
 ) -> Vec<usize> {
     let mut parts = Vec::new();
     let threshold = page_bytes * fill_percent / 100;
-    loop {
+    let mut size_left = HEADER + sizes.clone().sum::<usize>();
+    while !fits_one_page(sizes.len(), size_left, page_bytes) {
         let len = sizes.len();
-        // A running total stops at the first page's worth, which keeps the split linear.
-        let mut total = HEADER;
-        let fits = sizes.clone().all(|size| {
-            total += size;
-            total < page_bytes
-        });
-        if len <= KEYS_MIN * 2 || fits {
-            parts.push(len);
-            return parts;
-        }
         let mut size = HEADER;
         let mut taken = 0;
         for (index, element) in sizes.clone().take(len - KEYS_MIN).enumerate() {
@@ -251,8 +242,10 @@ pub(super) fn split(
         }
         assert!((KEYS_MIN..=len - KEYS_MIN).contains(&taken), "a split leaves no page too small");
         parts.push(taken);
-        sizes.nth(taken - 1);
+        size_left -= sizes.by_ref().take(taken).sum::<usize>();
     }
+    parts.push(sizes.len());
+    parts
 }
 
 /// The location of a page that is being encoded.

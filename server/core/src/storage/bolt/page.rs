@@ -75,7 +75,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Validates a page whose header has already been checked.
+    /// Validates a page. `bytes` must hold at least a header, whose page ID is not checked.
     pub fn parse(id: u64, bytes: Bytes) -> Result<Page, PageFault> {
         let flags = Header::decode(&bytes).flags;
         if !matches!(flags, BRANCH | LEAF) {
@@ -95,7 +95,8 @@ impl Page {
 
     /// Checks that the elements lie within the page without gaps, and that their keys ascend.
     fn check(&self) -> Result<(), PageFault> {
-        if HEADER + self.count * ELEMENT > self.bytes.len() {
+        let table_end = HEADER + self.count * ELEMENT;
+        if table_end > self.bytes.len() {
             return Err(PageFault::Count { count: self.count as u64 });
         }
         if !self.is_leaf && self.count == 0 {
@@ -105,24 +106,16 @@ impl Page {
             return Err(PageFault::Uncounted);
         }
         let mut previous: &[u8] = &[];
-        let table_end = (HEADER + self.count * ELEMENT) as u64;
         let mut end = table_end;
         for index in 0..self.count {
-            let at = HEADER + index * ELEMENT;
-            let (pos, sizes) = if self.is_leaf {
-                let value = u64::from(u32_at(&self.bytes, at + 12));
-                (u32_at(&self.bytes, at + 4), u64::from(u32_at(&self.bytes, at + 8)) + value)
-            } else {
-                (u32_at(&self.bytes, at), u64::from(u32_at(&self.bytes, at + 4)))
-            };
-            let from = at as u64 + u64::from(pos);
-            if from < table_end || from + sizes > self.bytes.len() as u64 {
+            let data = self.data_range(index);
+            if data.start < table_end || data.end > self.bytes.len() {
                 return Err(PageFault::Element { index });
             }
-            if from != end {
+            if data.start != end {
                 return Err(PageFault::Gap { index });
             }
-            end = from + sizes;
+            end = data.end;
             let key = self.key(index);
             if key.is_empty() {
                 return Err(PageFault::Element { index });
@@ -157,6 +150,8 @@ impl Page {
         self.bytes
     }
 
+    /// Where an element's key is. The offsets are sums of `u32`s, so a 64-bit `usize` holds them
+    /// even if the page is damaged.
     fn key_range(&self, index: usize) -> Range<usize> {
         let at = HEADER + index * ELEMENT;
         let field = if self.is_leaf { at + 4 } else { at };
@@ -164,17 +159,23 @@ impl Page {
         from..from + u32_at(&self.bytes, field + 4) as usize
     }
 
+    /// Where a leaf element's value is.
     pub fn value_range(&self, index: usize) -> Range<usize> {
         let from = self.key_range(index).end;
         from..from + self.value_len(index)
+    }
+
+    /// Where an element's key is, together with its value in a leaf.
+    fn data_range(&self, index: usize) -> Range<usize> {
+        let key = self.key_range(index);
+        if self.is_leaf { key.start..key.end + self.value_len(index) } else { key }
     }
 
     /// The end offset of the last element's data.
     pub fn used(&self) -> usize {
         match self.count {
             0 => HEADER,
-            count if self.is_leaf => self.value_range(count - 1).end,
-            count => self.key_range(count - 1).end,
+            count => self.data_range(count - 1).end,
         }
     }
 
@@ -212,7 +213,7 @@ impl Page {
 
     /// The child page of a branch whose subtree covers `key`.
     pub fn child_for(&self, key: &[u8]) -> u64 {
-        self.child(self.child_of(key))
+        self.child(self.child_index(key))
     }
 
     /// Binary search: the index of `key`, or its insertion point.
@@ -231,7 +232,7 @@ impl Page {
     }
 
     /// The index of the branch element whose subtree covers `key`.
-    pub fn child_of(&self, key: &[u8]) -> usize {
+    pub fn child_index(&self, key: &[u8]) -> usize {
         // Fast path: most keys are appended.
         if self.last_key().is_some_and(|last| last <= key) {
             return self.count - 1;

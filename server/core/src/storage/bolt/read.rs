@@ -246,7 +246,7 @@ impl<'t> Rows<'t> {
                 self.stack.push((page, index));
                 return Ok(());
             }
-            let index = if is_first { 0 } else { page.child_of(key) };
+            let index = if is_first { 0 } else { page.child_index(key) };
             id = page.child(index);
             self.stack.push((page, index + 1));
         }

@@ -10,7 +10,7 @@ use super::edit::{self, BranchEdit, LeafEdit, encode_branch_edit};
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::node::{
-    Child, Elements, Link, PageLocation, Row, StoredChild, TreeNode, child_of, encode_branch,
+    Child, Elements, Link, PageLocation, Row, StoredChild, TreeNode, child_index, encode_branch,
     encode_leaf, fits_one_page, split,
 };
 use super::page::{BRANCH, HEADER, LEAF};
@@ -69,7 +69,7 @@ impl Work<'_> {
                         return Ok(index.ok().map(|index| rows[index].clone()));
                     }
                     Elements::EditedLeaf(edit) => return Ok(edit.get(key)),
-                    Elements::Branch(children) => link = &children[child_of(children, key)].link,
+                    Elements::Branch(children) => link = &children[child_index(children, key)].link,
                     Elements::EditedBranch(edit) => match edit.visited(key) {
                         Some(below) => link = below,
                         None => return self.get_from_page(edit.page.child_for(key), key),
@@ -113,7 +113,7 @@ impl Work<'_> {
             row = match edit.put(row) {
                 edit::Put::Done => return Ok(()),
                 edit::Put::Incompatible => return Err(BoltError::incompatible(name)),
-                edit::Put::Refused(row) => row,
+                edit::Put::NeedsUnpacking(row) => row,
             };
         }
         let rows = leaf.rows();

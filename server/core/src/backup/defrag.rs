@@ -37,7 +37,7 @@ fn rewrite(
     disk.open(&file.path).map_err(BackupError::io("stat", &file))?;
     let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
     let before = database.size();
-    lines.push(defragment::begun(&file.named, before));
+    lines.push(defragment::begun_line(&file.named, before));
     disk.remove_if_exists(&copy.path).map_err(BackupError::io("remove", &copy))?;
     database.compact_into(Arc::clone(disk), &copy.path, BoltOptions::ETCD)?;
     drop(database);
@@ -47,6 +47,6 @@ fn rewrite(
     }
     disk.sync_dir(&snap_dir.path).map_err(BackupError::io("fsync", &snap_dir))?;
     let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
-    lines.push(defragment::finished(&file.named, before, database.size()));
+    lines.push(defragment::finished_line(&file.named, before, database.size()));
     Ok(())
 }

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use super::engine::{BoltEngine, Database};
-use super::error::Failure;
+use super::error::{Failure, OPEN_FAILED, START_FAILED};
 use super::files::{self, DATABASE};
-use super::start::{REFUSED, named};
 use super::{Layout, replace};
 use crate::config::quote::size;
 use crate::report::LogLine;
@@ -14,12 +13,12 @@ use crate::storage::database::DatabaseSize;
 use crate::storage::disk::{Disk, Path, join};
 
 /// The log line for the start of a defragmentation.
-pub(crate) fn begun(path: &str, now: DatabaseSize) -> LogLine {
-    sizes(LogLine::info("defragmenting").with("path", path), now)
+pub(crate) fn begun_line(path: &str, now: DatabaseSize) -> LogLine {
+    with_size(LogLine::info("defragmenting").with("path", path), now)
 }
 
 /// The log line for the end of a defragmentation.
-pub(crate) fn finished(path: &str, before: DatabaseSize, now: DatabaseSize) -> LogLine {
+pub(crate) fn finished_line(path: &str, before: DatabaseSize, now: DatabaseSize) -> LogLine {
     let change = |before: u64, now: u64| (i128::from(now) - i128::from(before)).to_string();
     LogLine::info("finished defragmenting directory")
         .with("path", path)
@@ -32,7 +31,7 @@ pub(crate) fn finished(path: &str, before: DatabaseSize, now: DatabaseSize) -> L
 }
 
 /// Adds the fields with the current size to a log line.
-fn sizes(line: LogLine, now: DatabaseSize) -> LogLine {
+fn with_size(line: LogLine, now: DatabaseSize) -> LogLine {
     line.with("current-db-size-bytes", now.total_bytes)
         .with("current-db-size", size(now.total_bytes))
         .with("current-db-size-in-use-bytes", now.in_use_bytes)
@@ -52,8 +51,8 @@ pub(super) fn switch_to_copy(
     replace(&**disk, &layout.snap_dir, copy, &path)
         .inspect_err(|_| disk.discard(copy))
         .map_err(Failure::fatal("failed to rename tmp database"))?;
-    let database = engine.open(disk, &path).map_err(Failure::fatal("failed to open database"))?;
-    lines.push(finished(&named(layout), before, database.size()));
+    let database = engine.open(disk, &path).map_err(Failure::fatal(OPEN_FAILED))?;
+    lines.push(finished_line(&layout.logged_database_path(), before, database.size()));
     Ok(database)
 }
 
@@ -62,7 +61,7 @@ pub(super) fn at_start(
     disk: &Arc<dyn Disk>,
     engine: &BoltEngine,
     layout: &Layout,
-    mut database: Database,
+    database: Database,
     lines: &mut Vec<LogLine>,
 ) -> Result<Database, Failure> {
     let now = database.size();
@@ -71,16 +70,16 @@ pub(super) fn at_start(
         return Ok(database);
     }
     if now.total_bytes - now.in_use_bytes < threshold {
-        let line = sizes(LogLine::info("Skipping defragmentation"), now);
+        let line = with_size(LogLine::info("Skipping defragmentation"), now);
         lines.push(
             line.with("experimental-bootstrap-defrag-threshold-bytes", threshold)
                 .with("experimental-bootstrap-defrag-threshold", size(threshold)),
         );
         return Ok(database);
     }
-    let beside = join(&layout.snap_dir, &format!("{}0", files::DEFRAGMENTING));
-    lines.push(begun(&named(layout), now));
-    database.copy_into(&beside).map_err(Failure::fatal(REFUSED))?;
+    let copy = join(&layout.snap_dir, &format!("{}0", files::DEFRAGMENTING));
+    lines.push(begun_line(&layout.logged_database_path(), now));
+    database.copy_into(&copy).map_err(Failure::fatal(START_FAILED))?;
     drop(database);
-    switch_to_copy(disk, engine, layout, now, &beside, lines)
+    switch_to_copy(disk, engine, layout, now, &copy, lines)
 }

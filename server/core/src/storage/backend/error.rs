@@ -12,6 +12,15 @@ use crate::storage::schema::SchemaError;
 use crate::storage::snap::{V2DataError, V2StoreError};
 use crate::storage::wal::WalError;
 
+/// etcd's log message when startup fails.
+pub(super) const START_FAILED: &str = "discovery failed";
+/// etcd's log message when its database is unreadable.
+pub(super) const OPEN_FAILED: &str = "failed to open database";
+/// etcd's log message when a read transaction fails.
+pub(super) const READ_FAILED: &str = "failed to begin tx";
+/// etcd's log message when a write transaction fails.
+pub(super) const COMMIT_FAILED: &str = "failed to commit tx";
+
 /// The cause of a failure. `Display` gives the `error` field of etcd's log line.
 #[derive(Debug, Error)]
 pub enum Cause {
@@ -155,7 +164,6 @@ impl Failure {
 
 impl From<WalError> for Failure {
     fn from(error: WalError) -> Failure {
-        let message = error.fatal_message();
-        Failure { message, exit_code: 1, cause: Cause::Log(error), location: None }
+        Failure::fatal(error.fatal_message())(error)
     }
 }

@@ -38,6 +38,7 @@ use crate::id::CallId;
 use crate::message::SnapshotMark;
 use crate::planted::{Defect, Planted};
 use crate::report::LogLine;
+use error::{COMMIT_FAILED, OPEN_FAILED, READ_FAILED};
 use files::{DATABASE, NewFile};
 use litemap::LiteMap;
 
@@ -60,6 +61,13 @@ pub struct Layout {
     pub compat: CompatVersion,
     /// The policy for data that was written through the v2 API.
     pub v2_data: V2DataPolicy,
+}
+
+impl Layout {
+    /// The database's path as etcd prints it.
+    fn logged_database_path(&self) -> String {
+        format!("{}/{DATABASE}", self.snap_dir_named)
+    }
 }
 
 /// A running member's database, and the databases it receives with snapshots.
@@ -107,7 +115,7 @@ impl Backend {
         }
         self.database.is_forgetful = self.defect.is(Defect::BackendStaleOffset);
         let size = self.database.commit(changes);
-        Ok(last.committed(size.map_err(Failure::fatal("failed to commit tx"))?))
+        Ok(last.committed(size.map_err(Failure::fatal(COMMIT_FAILED))?))
     }
 
     /// Commits rows that no entry wrote, before the member starts.
@@ -117,7 +125,7 @@ impl Backend {
     /// If the transaction cannot be written or synced.
     pub fn repair(&mut self, rows: Vec<BucketChange>) -> Result<(), Failure> {
         assert_eq!(self.committed.0, 0, "a repair precedes the member's writes");
-        self.database.commit(rows).map(drop).map_err(Failure::fatal("failed to commit tx"))
+        self.database.commit(rows).map(drop).map_err(Failure::fatal(COMMIT_FAILED))
     }
 
     /// Like `repair`, for the database received for `index`, before it is installed.
@@ -153,8 +161,8 @@ impl Backend {
     /// If the database cannot be read, or its log position is malformed.
     pub fn pin(&mut self, pin: PinId) -> Result<SnapshotMark, Failure> {
         let pinned = self.database.pin();
-        let meta = pinned.meta().map_err(Failure::fatal("failed to begin tx"))?;
-        let mark = meta.mark().map_err(Failure::fatal("failed to begin tx"))?;
+        let meta = pinned.meta().map_err(Failure::fatal(READ_FAILED))?;
+        let mark = meta.mark().map_err(Failure::fatal(READ_FAILED))?;
         let replaced = self.pins.insert(pin, pinned);
         assert!(replaced.is_none(), "a pin is taken once");
         Ok(mark)
@@ -319,7 +327,7 @@ impl Backend {
             DatabaseTask::Defragment => self.defragment(),
             DatabaseTask::Hash => {
                 let hash = self.database.hash(HashScope::Replicated(self.layout.compat));
-                Ok(DatabaseAnswer::Hash(hash.map_err(Failure::fatal("failed to begin tx"))?))
+                Ok(DatabaseAnswer::Hash(hash.map_err(Failure::fatal(READ_FAILED))?))
             }
         }
     }
@@ -327,30 +335,17 @@ impl Backend {
     /// Writes a compact copy of the database and switches to it. A failure while copying leaves the
     /// database unchanged.
     fn defragment(&mut self) -> Result<DatabaseAnswer, Failure> {
+        let before = self.size();
         let copy = self.temporary_path(files::DEFRAGMENTING);
-        self.lines.push(defragment::begun(&start::named(&self.layout), self.size()));
+        self.lines.push(defragment::begun_line(&self.layout.logged_database_path(), before));
         if let Err(error) = self.database.copy_into(&copy) {
             return Ok(DatabaseAnswer::Failed(error.to_string()));
         }
-        self.take_copy(&copy)?;
+        let Backend { disk, engine, layout, lines, .. } = self;
+        let mut database = defragment::switch_to_copy(disk, engine, layout, before, &copy, lines)?;
+        database.inherit(&self.database).map_err(Failure::fatal(OPEN_FAILED))?;
+        self.database = database;
         Ok(DatabaseAnswer::Defragmented(self.size()))
-    }
-
-    /// Switches to a defragmented copy of the database.
-    fn take_copy(&mut self, copy: &Path) -> Result<(), Failure> {
-        let before = self.database.size();
-        let lines = &mut self.lines;
-        let mut taken = defragment::switch_to_copy(
-            &self.disk,
-            &self.engine,
-            &self.layout,
-            before,
-            copy,
-            lines,
-        )?;
-        taken.inherit(&self.database).map_err(Failure::fatal("failed to open database"))?;
-        self.database = taken;
-        Ok(())
     }
 
     /// Takes the log lines produced since the last call.

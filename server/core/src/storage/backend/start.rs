@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::engine::{BoltEngine, Database};
-use super::error::{Cause, Failure};
+use super::error::{Cause, Failure, OPEN_FAILED, START_FAILED};
 use super::files::{self, Broken, Chosen, DATABASE};
 use super::{Backend, Layout, LogStore, defragment, replace, take_received};
 use crate::config::CompatVersion;
@@ -17,11 +17,6 @@ use crate::storage::log::{EntryKind, LogImage};
 use crate::storage::schema::DatabaseImage;
 use crate::storage::snap::V2Store;
 use crate::storage::wal::{self, LogWriter, WalSettings};
-
-/// etcd's log message when startup fails.
-pub(super) const REFUSED: &str = "discovery failed";
-/// etcd's log message when its database is unreadable.
-const UNOPENED: &str = "failed to open database";
 
 /// A member's opened storage and its recovered content.
 #[derive(Debug)]
@@ -53,13 +48,13 @@ pub fn open(
     lines: &mut Vec<LogLine>,
 ) -> Result<Opened, Failure> {
     let wal_dir = layout.wal_dir.clone();
-    let database = named(&layout);
-    let opened = begin(disk, engine, layout, settings, lines);
+    let database = layout.logged_database_path();
+    let opened = recover_storage(disk, engine, layout, settings, lines);
     opened.map_err(|failure| failure.opening(&wal_dir, &database))
 }
 
 /// Does the work of [`open`], which adds the path to an error.
-fn begin(
+fn recover_storage(
     disk: &Arc<dyn Disk>,
     engine: &BoltEngine,
     layout: Layout,
@@ -72,32 +67,31 @@ fn begin(
     if defect.is(Defect::SnapTmpUsed) {
         let taken =
             files::make_dir(&**disk, dir).and_then(|()| files::take_temporary(&**disk, dir));
-        taken.map_err(Failure::fatal(REFUSED))?;
+        taken.map_err(Failure::fatal(START_FAILED))?;
     }
     let Survey { database, has_log, chosen, v2_members } =
         survey(disk, engine, &layout, defect, lines)?;
-    let path = join(dir, DATABASE);
     let existed = database.is_some();
     let mark = chosen.mark;
-    prepare(&**disk, dir, &chosen.broken, lines).map_err(Failure::fatal(REFUSED))?;
+    prepare(&**disk, dir, &chosen.broken, lines).map_err(Failure::fatal(START_FAILED))?;
     let database = database.map_or_else(|| create_database(disk, engine, dir), Ok)?;
 
     // Find the database that covers the snapshot.
     let mut database = defragment::at_start(disk, engine, &layout, database, lines)?;
     let mut image = read(&database)?;
     if mark.index > 0 {
-        let start = Recovery { disk, engine, layout: &layout, existed, index: mark.index };
-        (database, image) = start.recover(database, image, lines)?;
+        let recovery = Recovery { disk, engine, layout: &layout, existed, index: mark.index };
+        (database, image) = recovery.recover(database, image, lines)?;
     } else if has_log {
         lines.push(LogLine::info("No snapshot found. Recovering WAL from scratch!"));
     }
     // As in etcd, a member whose cluster has a version must have had a database file.
-    let version = image.cluster_version().map_err(Failure::fatal(REFUSED))?;
+    let version = image.cluster_version().map_err(Failure::fatal(START_FAILED))?;
     if !existed && version.is_some() {
-        let removed = files::remove(&**disk, &path);
-        removed.map_err(Failure::fatal(REFUSED))?;
-        let path = named(&layout);
-        return Err(Failure::fatal(REFUSED)(Cause::Missing { path }));
+        // The file was only just created. If it stayed, the next start would not notice the loss.
+        files::remove(&**disk, &join(dir, DATABASE)).map_err(Failure::fatal(START_FAILED))?;
+        let path = layout.logged_database_path();
+        return Err(Failure::fatal(START_FAILED)(Cause::Missing { path }));
     }
 
     // Open the log at the snapshot, and check that it reaches the database's index.
@@ -107,13 +101,12 @@ fn begin(
         assert_eq!(log.snapshot.index, mark.index, "the log follows the chosen snapshot");
     }
     // Without a log, the member either gets its state from peers or refuses to bootstrap again.
-    let last = log.as_ref().map(LogImage::last_index);
     let consistent = consistent_index(&image)?;
-    if let Some(last) = last
+    if let Some(last) = log.as_ref().map(LogImage::last_index)
         && last < consistent
         && !defect.is(Defect::BootDatabaseAhead)
     {
-        let cause = Cause::Ahead { path: named(&layout), consistent, last };
+        let cause = Cause::Ahead { path: layout.logged_database_path(), consistent, last };
         return Err(Failure::panic("database is ahead of the raft log")(cause));
     }
     lines.extend(notes.into_iter().map(|note| LogLine::warn(note)));
@@ -135,11 +128,6 @@ fn begin(
     Ok(Opened { store, log, backend, database: image, v2_members })
 }
 
-/// The database's path as etcd prints it.
-pub(super) fn named(layout: &Layout) -> String {
-    format!("{}/{DATABASE}", layout.snap_dir_named)
-}
-
 /// The contents of a data directory, before anything in it is changed.
 struct Survey {
     database: Option<Database>,
@@ -149,7 +137,7 @@ struct Survey {
 }
 
 /// Chooses the snapshot, and refuses a directory with v2 data. It only reads, so that etcd finds a
-/// refused directory as it left it.
+/// refused directory as it left it. The exception is an empty database file, which is initialized.
 fn survey(
     disk: &Arc<dyn Disk>,
     engine: &BoltEngine,
@@ -160,15 +148,15 @@ fn survey(
     let path = join(&layout.snap_dir, DATABASE);
     let exists = disk.exists(&path).map_err(Cause::io("stat", &*path));
     let mut database = None;
-    if exists.map_err(Failure::fatal(REFUSED))? {
-        database = Some(engine.open(disk, &path).map_err(Failure::panic(UNOPENED))?);
+    if exists.map_err(Failure::fatal(START_FAILED))? {
+        database = Some(engine.open(disk, &path).map_err(Failure::panic(OPEN_FAILED))?);
     }
     let has_log = wal::exists(&**disk, &layout.wal_dir)?;
     if !has_log {
         return Ok(Survey { database, has_log, chosen: Chosen::default(), v2_members: None });
     }
     let meta = match &database {
-        Some(database) => database.pin().meta().map_err(Failure::panic(UNOPENED))?,
+        Some(database) => database.pin().meta().map_err(Failure::panic(OPEN_FAILED))?,
         None => DatabaseImage::new(),
     };
     let chosen = choose(&**disk, layout, &meta, defect)?;
@@ -230,17 +218,17 @@ fn create_database(
     let path = join(dir, DATABASE);
     let created = engine.create(disk, &building).map_err(Cause::from);
     let created = created.and_then(|()| replace(&**disk, dir, &building, &path));
-    created.inspect_err(|_| disk.discard(&building)).map_err(Failure::panic(UNOPENED))?;
-    engine.open(disk, &path).map_err(Failure::panic(UNOPENED))
+    created.inspect_err(|_| disk.discard(&building)).map_err(Failure::panic(OPEN_FAILED))?;
+    engine.open(disk, &path).map_err(Failure::panic(OPEN_FAILED))
 }
 
 fn read(database: &Database) -> Result<DatabaseImage, Failure> {
-    database.image().map_err(Failure::panic(UNOPENED))
+    database.image().map_err(Failure::panic(OPEN_FAILED))
 }
 
 /// The consistent index stored in a database, or 0.
 fn consistent_index(image: &DatabaseImage) -> Result<u64, Failure> {
-    let index = image.consistent_index().map_err(Failure::fatal(REFUSED))?;
+    let index = image.consistent_index().map_err(Failure::fatal(START_FAILED))?;
     Ok(index.unwrap_or(0))
 }
 
@@ -251,13 +239,14 @@ fn choose(
     meta: &DatabaseImage,
     defect: Planted,
 ) -> Result<Chosen, Failure> {
-    let mut marks = wal::snapshots(disk, &layout.wal_dir).map_err(Failure::fatal(REFUSED))?;
+    let mut marks = wal::snapshots(disk, &layout.wal_dir).map_err(Failure::fatal(START_FAILED))?;
     let last = marks.last().cloned().unwrap_or_default();
     if defect.is(Defect::SnapOrder) {
         marks.retain(|mark| mark.index == last.index);
     }
-    let newest_file =
-        || files::newest_snapshot(disk, &layout.snap_dir, &marks).map_err(Failure::fatal(REFUSED));
+    let newest_file = || {
+        files::newest_snapshot(disk, &layout.snap_dir, &marks).map_err(Failure::fatal(START_FAILED))
+    };
     let recorded = Chosen { mark: last.clone(), ..Chosen::default() };
     let chosen = match layout.compat {
         CompatVersion::V3_5 | CompatVersion::V3_6 => newest_file()?,
@@ -269,7 +258,7 @@ fn choose(
         }
     };
     if chosen.mark.index < last.index && defect.is(Defect::SnapOrder) {
-        return Err(Failure::fatal(REFUSED)(Cause::NoSnapshotDatabase { index: last.index }));
+        return Err(Failure::fatal(START_FAILED)(Cause::NoSnapshotDatabase { index: last.index }));
     }
     Ok(chosen)
 }
@@ -322,9 +311,9 @@ impl Recovery<'_> {
         let consistent = consistent_index(&image)?;
         if self.existed && consistent < self.index {
             if consistent != 0 {
-                let path = named(self.layout);
+                let path = self.layout.logged_database_path();
                 let cause = Cause::Mismatch { path, consistent, snapshot: self.index };
-                return Err(Failure::fatal(REFUSED)(cause));
+                return Err(Failure::fatal(START_FAILED)(cause));
             }
             let line = LogLine::warn("consistent index was never saved");
             lines.push(line.with("snapshot-index", self.index));

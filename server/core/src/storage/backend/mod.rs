@@ -80,13 +80,13 @@ pub struct Backend {
     pins: LiteMap<PinId, Pinned>,
     /// Snapshot databases that are still being received.
     arriving: LiteMap<CallId, NewFile>,
-    /// Indexes of the snapshots whose databases have arrived.
-    arrived: BTreeSet<u64>,
+    /// The indexes of the databases received since the last install, which `purge` spares.
+    awaiting_install: BTreeSet<u64>,
     /// Received databases stay open until they are installed: only this handle knows the stored
     /// rows that were loaded from one.
     received: LiteMap<u64, Database>,
-    /// Counter for naming temporary files.
-    building: u64,
+    /// How many temporary files were named.
+    temporary_count: u64,
     /// The last write that was committed.
     committed: DatabaseNumber,
     defect: Planted,
@@ -98,8 +98,11 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// If the transaction cannot be written or synced, or a defragmented copy cannot replace the
-    /// database first.
+    /// If the transaction cannot be written or synced.
+    ///
+    /// # Panics
+    ///
+    /// If there is no write, or the writes are out of order.
     pub fn commit(&mut self, mut writes: Vec<DatabaseWrite>) -> Result<DatabaseReceipt, Failure> {
         let mut last = writes.pop().expect("there is something to commit");
         let first = writes.first().unwrap_or(&last).number;
@@ -216,13 +219,14 @@ impl Backend {
             return Ok(());
         }
         let Layout { snap_dir, max_snapshots, .. } = &self.layout;
-        let is_awaited = |index: u64| self.arrived.contains(&index);
+        let is_awaited = |index: u64| self.awaiting_install.contains(&index);
         files::purge_received(&*self.disk, snap_dir, *max_snapshots, is_awaited, &mut self.lines)
             .map_err(Failure::fatal("failed to purge snap db file"))
     }
 
     /// Writes the next chunk of a snapshot's database. After the last chunk, the file is synced,
-    /// durably renamed and loaded. An existing file for the same index is kept instead.
+    /// durably renamed and loaded. An existing file for the same index is kept instead. Returns
+    /// the rows once the database is complete.
     ///
     /// # Errors
     ///
@@ -283,22 +287,28 @@ impl Backend {
         let is_new = !self.disk.exists(&path).map_err(Cause::io("stat", &*path))?;
         if is_new {
             replace(&*self.disk, dir, file.path(), &path)?;
+            // An older handle for this index belongs to a file that was removed.
+            self.received.remove(&index);
         } else {
             files::remove(&*self.disk, file.path())?;
         }
-        let open = self.received.remove(&index).filter(|_| !is_new);
-        let opened = match open {
-            Some(database) => Ok(database),
-            None => self.engine.open(&self.disk, &path),
-        };
-        let opened = opened.and_then(|database| Ok((database.image()?, database)));
-        if opened.is_err() && is_new {
+        let image = self.read_received(index, &path);
+        if image.is_err() && is_new {
             // Do not let a corrupt file block a retry that sends a valid one.
             files::remove(&*self.disk, &path)?;
         }
-        let (image, database) = opened?;
+        image
+    }
+
+    /// Reads the rows of the database received for `index`, and keeps it open for `install`.
+    fn read_received(&mut self, index: u64, path: &Path) -> Result<DatabaseImage, Cause> {
+        let database = match self.received.remove(&index) {
+            Some(database) => database,
+            None => self.engine.open(&self.disk, path)?,
+        };
+        let image = database.image()?;
         self.received.insert(index, database);
-        self.arrived.insert(index);
+        self.awaiting_install.insert(index);
         Ok(image)
     }
 
@@ -310,7 +320,7 @@ impl Backend {
     /// If the received file is missing or cannot be renamed or opened, or older ones cannot be
     /// removed.
     pub fn install(&mut self, index: u64) -> Result<(), Failure> {
-        self.arrived.clear();
+        self.awaiting_install.clear();
         let open = self.received.remove(&index);
         let taken = take_received(&self.disk, &self.engine, &self.layout.snap_dir, index, open);
         self.database = taken.map_err(Failure::panic("failed to open snapshot backend"))?;
@@ -355,8 +365,8 @@ impl Backend {
 
     /// A new path for a temporary file whose name begins with `prefix`.
     fn temporary_path(&mut self, prefix: &str) -> String {
-        self.building += 1;
-        join(&self.layout.snap_dir, &format!("{prefix}{}", self.building))
+        self.temporary_count += 1;
+        join(&self.layout.snap_dir, &format!("{prefix}{}", self.temporary_count))
     }
 }
 

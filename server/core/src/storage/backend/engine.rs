@@ -41,13 +41,21 @@ impl BoltEngine {
         BoltEngine { chunk_bytes, ..self }
     }
 
-    /// Creates a new member's database in a new file. Syncs the file, but not its directory.
+    /// Creates a new member's database in a new file, durably.
+    ///
+    /// # Errors
+    ///
+    /// If the file or its directory cannot be written or synced.
     pub fn create(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), DatabaseError> {
         let mut bolt = Bolt::create(Arc::clone(disk), path, self.options)?;
         Ok(schema::initialize(&mut bolt)?)
     }
 
-    /// Opens the database in a file.
+    /// Opens the database in a file. A file without buckets is initialized.
+    ///
+    /// # Errors
+    ///
+    /// If the file is missing, locked, unreadable or damaged, or lacks a required bucket.
     pub fn open(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<Database, DatabaseError> {
         let mut bolt = Bolt::open_mapped(Arc::clone(disk), path, self.options)?;
         let buckets = bolt.read().buckets()?;
@@ -60,10 +68,21 @@ impl BoltEngine {
         }
         let places = bolt.reader().map(Places::new);
         let disk = Arc::clone(disk);
-        Ok(Database { bolt, disk, engine: *self, places, deleted: Vec::new(), is_forgetful: false })
+        Ok(Database {
+            bolt,
+            disk,
+            engine: *self,
+            places,
+            deleted: Vec::new(),
+            keeps_stale_offsets: false,
+        })
     }
 
     /// Lists the corruption in a database file, which must be openable but not currently open.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be opened or read, or has no valid meta page.
     pub fn check(&self, disk: &dyn Disk, path: &Path) -> Result<Vec<String>, DatabaseError> {
         Ok(bolt::check(disk, path)?.iter().map(ToString::to_string).collect())
     }
@@ -80,11 +99,16 @@ pub struct Database {
     /// its pages from being reused.
     deleted: Vec<(ReadTx, Weak<Removed>)>,
     /// A planted defect: a row's offset is not updated when a commit moves the row.
-    pub(super) is_forgetful: bool,
+    pub(super) keeps_stale_offsets: bool,
 }
 
 impl Database {
-    /// Applies changes in order, atomically and durably. After an error, all later commits fail.
+    /// Applies changes in order, atomically and durably.
+    ///
+    /// # Errors
+    ///
+    /// If a change is invalid, a page is damaged, or the disk fails. After a failed write or sync,
+    /// all later commits fail.
     pub fn commit(&mut self, changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
         if let Some(places) = &self.places {
             self.deleted.push((self.bolt.read(), places.remove(&schema::removed_rows(&changes))));
@@ -93,7 +117,8 @@ impl Database {
         // The rows are collected first, because `reaches` needs the lock that `place` holds.
         let record_places = |leaves: &_| {
             let Some(places) = &self.places else { return };
-            let is_recorded = |row: &Placed<'_>| !self.is_forgetful || !places.reaches(row.id);
+            let is_recorded =
+                |row: &Placed<'_>| !self.keeps_stale_offsets || !places.reaches(row.id);
             let rows: Vec<_> = schema::placed_rows(leaves).filter(is_recorded).collect();
             places.place(rows.into_iter());
         };
@@ -105,7 +130,12 @@ impl Database {
         self.bolt.size()
     }
 
-    /// All rows of all buckets.
+    /// All rows of all buckets. It also records where the rows of the `key` bucket are, so that
+    /// a store that is loaded from the image can read archived values.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or a page is damaged.
     pub fn image(&self) -> Result<DatabaseImage, DatabaseError> {
         let mut image = DatabaseImage::read(&self.bolt.read())?;
         let leaves = image.bucket(bucket::KEY).and_then(|rows| rows.leaves.as_ref());
@@ -121,19 +151,31 @@ impl Database {
         Pinned { state: self.bolt.read(), chunk_bytes: self.engine.chunk_bytes }
     }
 
-    /// Writes a compact copy to a new file. Syncs the file, but not its directory.
-    pub fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError> {
+    /// Writes a compact copy to a new file, durably.
+    ///
+    /// # Errors
+    ///
+    /// If a page is unreadable, or the copy cannot be written. The copy is then removed.
+    pub fn copy_into(&self, path: &Path) -> Result<(), DatabaseError> {
         self.bolt.compact_into(Arc::clone(&self.disk), path, self.engine.options)?;
         Ok(())
     }
 
     /// The hash of all rows in `scope`.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or a page is damaged.
     pub fn hash(&self, scope: HashScope) -> Result<u32, DatabaseError> {
         Ok(schema::hash_file(&self.bolt.read(), scope)?)
     }
 
     /// Redirects the readers of stored rows from `original` to this database, which must be a copy
     /// of `original`.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or a page is damaged.
     pub fn inherit(&mut self, original: &Database) -> Result<(), DatabaseError> {
         if let Some((places, file)) = original.places.clone().zip(self.bolt.reader()) {
             let leaves = self.bolt.read().leaves(bucket::KEY.as_bytes())?;
@@ -158,6 +200,10 @@ pub struct Pinned {
 
 impl Pinned {
     /// The log position and cluster metadata: buckets `meta`, `cluster` and the membership buckets.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or a page is damaged.
     pub fn meta(&self) -> Result<DatabaseImage, DatabaseError> {
         let names = [bucket::CLUSTER, bucket::MEMBERS, bucket::MEMBERS_REMOVED, bucket::META];
         Ok(DatabaseImage::read_buckets(&self.state, &names)?)
@@ -169,6 +215,10 @@ impl Pinned {
     }
 
     /// The chunk to send at byte `offset` of the transfer.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read.
     pub fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError> {
         let left = self.state.size_bytes().saturating_sub(offset);
         let mut bytes = vec![0; left.min(self.chunk_bytes as u64) as usize];

@@ -141,7 +141,8 @@ pub(super) struct Broken {
     error: String,
 }
 
-/// The newest of `marks` (sorted oldest first) that has a readable `.snap` file.
+/// The newest of `marks` (sorted oldest first) that has a readable `.snap` file, or else the mark
+/// of an empty log. As in etcd, a file counts as broken whatever the reason that it cannot be read.
 pub(super) fn newest_snapshot(
     disk: &dyn Disk,
     dir: &Path,
@@ -153,18 +154,19 @@ pub(super) fn newest_snapshot(
     }
     for name in list(disk, dir)?.iter().rev().filter(|name| name.ends_with(SNAPSHOT)) {
         let path = join(dir, name);
-        let (known, v2_store) = match read_snapshot(disk, &path) {
+        let (in_file, v2_store) = match read_snapshot(disk, &path) {
             Ok(content) => content,
             Err(error) => {
                 chosen.broken.push(Broken { path, error });
                 continue;
             }
         };
-        let is_known = |mark: &&SnapshotMark| (mark.index, mark.term) == (known.index, known.term);
-        if let Some(mark) = marks.iter().rev().find(is_known) {
+        let is_same =
+            |mark: &&SnapshotMark| (mark.index, mark.term) == (in_file.index, in_file.term);
+        if let Some(mark) = marks.iter().rev().find(is_same) {
             // Before 3.5, only the file has the configuration.
-            let conf_state = mark.conf_state.clone().or(known.conf_state);
-            chosen.mark = SnapshotMark { conf_state, ..known };
+            let conf_state = mark.conf_state.clone().or(in_file.conf_state);
+            chosen.mark = SnapshotMark { conf_state, ..in_file };
             chosen.v2_store = Some(v2_store);
             break;
         }
@@ -189,6 +191,7 @@ pub(super) fn set_aside(
     Ok(())
 }
 
+/// The position and the v2 store in a `.snap` file, or the error's text for the log.
 fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<(SnapshotMark, Bytes), String> {
     let bytes = read(disk, path).map_err(|error| error.to_string())?;
     snap::decode(&bytes).map_err(|error| error.to_string())
@@ -253,8 +256,9 @@ pub(super) fn purge_received(
     lines: &mut Vec<LogLine>,
 ) -> Result<(), Cause> {
     let names = list(disk, dir)?;
-    let is_left = |name: &&String| received_index(name).is_some_and(|index| !is_awaited(index));
-    let files = names.iter().filter(is_left).collect();
+    let is_purgeable =
+        |name: &&String| received_index(name).is_some_and(|index| !is_awaited(index));
+    let files = names.iter().filter(is_purgeable).collect();
     purge(disk, dir, files, keep, lines)
 }
 

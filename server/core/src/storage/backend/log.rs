@@ -49,15 +49,20 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// If the log or the `.snap` file cannot be written or synced.
+    /// If the log or the `.snap` file cannot be written or synced, or a segment cannot be released.
+    ///
+    /// # Panics
+    ///
+    /// If the batch is empty or does not continue the log, or unless `arrived` is given exactly
+    /// when the batch has a snapshot.
     pub fn write(
         &mut self,
-        staged: &[Staged],
+        batch: &[Staged],
         arrived: Option<&Membership>,
     ) -> Result<LogReceipt, Failure> {
-        let last = staged.last().expect("a batch has a write").number();
+        let last = batch.last().expect("a batch has a write").number();
         let mut installed = None;
-        for staged in staged {
+        for staged in batch {
             if let LogWrite::Snapshot(mark) = staged.write() {
                 assert!(mark.index >= self.recorded, "recorded snapshots never go back");
                 let members =
@@ -85,9 +90,10 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// If the log or the `.snap` file cannot be written or synced.
+    /// If the log or the `.snap` file cannot be written or synced, or a segment cannot be released.
     pub fn save(&mut self, mark: &SnapshotMark, members: &MembersImage) -> Result<(), Failure> {
         assert!(mark.index >= self.recorded, "recorded snapshots never go back");
+        // A planted defect writes the file only after the record.
         let is_late = self.defect.is(Defect::SnapOrder);
         if !is_late {
             self.write_snapshot(mark, members)?;

@@ -116,7 +116,7 @@ impl Backend {
                 changes.reverse();
             }
         }
-        self.database.is_forgetful = self.defect.is(Defect::BackendStaleOffset);
+        self.database.keeps_stale_offsets = self.defect.is(Defect::BackendStaleOffset);
         let size = self.database.commit(changes);
         Ok(last.committed(size.map_err(Failure::fatal(COMMIT_FAILED))?))
     }

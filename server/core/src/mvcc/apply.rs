@@ -47,10 +47,7 @@ impl Store {
         if request.lease != 0 && !lessor.exists(request.lease) {
             return Err(ApiError::LeaseNotFound);
         }
-        let needs_previous = request.ignore_value || request.ignore_lease;
-        if needs_previous && self.state.live(&request.key).is_none() {
-            return Err(ApiError::KeyNotFound);
-        }
+        txn::check_put(&self.state, request, lessor)?;
         self.execute_put(request, lessor, self.begin())
     }
 

@@ -194,7 +194,8 @@ fn walk(
     Ok(())
 }
 
-fn check_put(
+/// Checks that the key exists if the put keeps a part of it, and then that the lease exists.
+pub(super) fn check_put(
     state: &StoreState,
     request: &pb::PutRequest,
     lessor: &Lessor,

@@ -95,8 +95,8 @@ pub fn decode_member(text: &[u8]) -> Result<MemberInfo, serde_json::Error> {
 
 /// A JSON array of members, as `GET /members` returns it, without the final newline.
 pub fn encode_members<'a>(members: impl IntoIterator<Item = &'a MemberInfo>) -> String {
-    let members: Vec<String> = members.into_iter().map(encode_member).collect();
-    format!("[{}]", members.join(","))
+    let members: Vec<_> = members.into_iter().map(EncodedMember::of).collect();
+    to_json(&members)
 }
 
 /// Reads a JSON array of members, in the order in which they are given.

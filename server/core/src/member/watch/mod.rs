@@ -122,7 +122,8 @@ impl WatchSettings {
 
     /// The defaults, with the two settings that are flags. The limits on revisions and watchers are
     /// etcd's `watchBatchMaxRevs` and `maxWatchersPerSync`, and the sync and retry periods are
-    /// those of its `syncWatchersLoop` and `syncVictimsLoop`. etcd has no counterpart of the others.
+    /// those of its `syncWatchersLoop` and `syncVictimsLoop`.
+    /// etcd has no counterpart of the others.
     pub fn new(progress_interval: Duration, max_request_bytes: usize) -> WatchSettings {
         WatchSettings {
             progress_interval,
@@ -371,8 +372,7 @@ impl WatchHub {
         for stream in self.streams.values_mut() {
             stream.latest_start = i64::MAX;
         }
-        let slots: Vec<Slot> = self.watchers.slots().collect();
-        for slot in slots {
+        for slot in self.watchers.slots().collect::<Vec<_>>() {
             let watcher = self.watchers.get_mut(slot);
             if watcher.sync_state == SyncState::Synced {
                 let notified = if forgets { 0 } else { notified };

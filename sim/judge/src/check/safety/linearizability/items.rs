@@ -31,7 +31,7 @@ pub(super) struct Item<'a> {
 }
 
 /// A range of revisions that includes both ends.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct Revisions {
     pub low: i64,
     pub high: i64,

@@ -127,6 +127,7 @@ fn note_lower_limits(history: &History, report: &mut Report) {
 }
 
 /// The result of a search over the history alone.
+#[derive(Debug)]
 pub(in crate::check) enum Decision {
     /// A linearization exists. The timeline is `None` if the search ran out of steps before
     /// deciding whether another order explains all observations.

@@ -586,7 +586,7 @@ enum Likelihood {
 }
 
 /// What placing an operation does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 enum Effect {
     /// The result contradicts the history.
     Contradicts,

@@ -206,7 +206,8 @@ fn no_timeline_is_returned_if_the_guided_search_runs_out_of_steps() {
     let history = &teller.script.history;
     let order = |steps| match decide(history, &items(history), steps) {
         Decision::Linearizable(timeline) => timeline,
-        other => panic!("there is an order: {other:?}"),
+        Decision::Violated(found) => panic!("there is an order: {found:?}"),
+        Decision::Undecided => panic!("the search must find an order"),
     };
     assert!(order(20).is_none());
     assert_eq!(order(10_000).expect("it is found").model.revision(), 42);

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use pb::alarm_request::AlarmAction;
+
 use crate::digest::{Digest, Part};
 use crate::proto::etcdserverpb as pb;
 
@@ -37,17 +39,17 @@ impl Alarms {
         // The accessor `alarm()` would turn an unknown type into `None`.
         let has_no_type = request.alarm == pb::AlarmType::None as i32;
         match request.action() {
-            pb::alarm_request::AlarmAction::Get => {
+            AlarmAction::Get => {
                 self.all().filter(|active| has_no_type || active.alarm == request.alarm).collect()
             }
-            pb::alarm_request::AlarmAction::Activate => {
+            AlarmAction::Activate => {
                 if has_no_type {
                     return Vec::new();
                 }
                 self.active.insert(key);
                 vec![alarm]
             }
-            pb::alarm_request::AlarmAction::Deactivate => {
+            AlarmAction::Deactivate => {
                 if self.active.remove(&key) {
                     vec![alarm]
                 } else {
@@ -71,7 +73,7 @@ mod tests {
     use super::*;
 
     fn activation(alarm: i32) -> pb::AlarmRequest {
-        let action = pb::alarm_request::AlarmAction::Activate.into();
+        let action = AlarmAction::Activate.into();
         pb::AlarmRequest { action, member_id: 7, alarm }
     }
 

@@ -60,7 +60,6 @@ struct Map {
 }
 
 /// The newest valid meta page of a file.
-#[derive(Debug)]
 pub(super) struct NewestMeta {
     pub meta: Meta,
     /// Whether the other meta page is valid too. If not, that one may have been the newer one.

@@ -74,8 +74,6 @@ pub enum Dialed<C> {
     Refused(DialRefusal),
     /// There was no connection, or no answer.
     Failed,
-    /// The peer accepted, but the connection has already closed.
-    Broken,
 }
 
 /// How a post ended.
@@ -330,21 +328,16 @@ impl<C: Copy + PartialEq> Peers<C> {
         }
         let Attempt { peer: id, stream, .. } = attempt;
         let peer = self.peer(id).expect("only a known peer is dialed");
-        if let Dialed::Refused(_) | Dialed::Failed = result {
-            peer.next_url = peer.next_url.wrapping_add(1);
+        if let Dialed::Up(conn) = result {
+            peer.readers[stream as usize] = Reader::Up(conn);
+            out.push(stream.log(LogLine::info(ESTABLISHED), READER, id));
+            return self.reached(id, out);
         }
-        match result {
-            Dialed::Up(conn) => {
-                peer.readers[stream as usize] = Reader::Up(conn);
-                out.push(stream.log(LogLine::info(ESTABLISHED), READER, id));
-                return self.reached(id, out);
-            }
-            Dialed::Refused(DialRefusal::Removed) => {
-                peer.readers[stream as usize] = Reader::Stopped;
-            }
-            Dialed::Refused(_) | Dialed::Failed | Dialed::Broken => {
-                self.dial(id, stream, REDIAL, out);
-            }
+        peer.next_url = peer.next_url.wrapping_add(1);
+        if result == Dialed::Refused(DialRefusal::Removed) {
+            peer.readers[stream as usize] = Reader::Stopped;
+        } else {
+            self.dial(id, stream, REDIAL, out);
         }
         self.connection_failed(id, out);
         if let Dialed::Refused(refusal) = result {
@@ -410,20 +403,19 @@ impl<C: Copy + PartialEq> Peers<C> {
         out.push(PeerAction::Post { number, url, message, database: None });
     }
 
-    /// Posts a snapshot with its database. Returns the post's number, or `None` if the peer has no
-    /// known URL.
+    /// Posts a snapshot with its database. If the peer has no known URL, the member is told at once
+    /// that the snapshot was not delivered.
     pub fn send_snapshot(
         &mut self,
         to: MemberId,
         message: RaftMessage,
         database: SentDatabase,
         out: &mut Vec<PeerAction<C>>,
-    ) -> Option<u64> {
+    ) {
         let number = self.next_number();
         let Some(url) = self.peer(to).and_then(|peer| peer.url()).cloned() else {
             let status = Input::SnapshotStatus { peer: to, delivered: false };
-            out.push(deliver(status));
-            return None;
+            return out.push(deliver(status));
         };
         self.posts.insert(number, PostInFlight { peer: to, snapshot: Some(database.pin) });
         let line = LogLine::info("sending database snapshot")
@@ -432,7 +424,6 @@ impl<C: Copy + PartialEq> Peers<C> {
             .with("bytes", database.size_bytes);
         out.push(PeerAction::LogLine(line));
         out.push(PeerAction::Post { number, url, message, database: Some(database) });
-        Some(number)
     }
 
     /// Cancels the transfer of a snapshot that was unpinned.
@@ -440,11 +431,11 @@ impl<C: Copy + PartialEq> Peers<C> {
         self.posts.retain(|_, post| post.snapshot != Some(unpinned));
     }
 
-    /// Handles the result of a post. Returns false if the post or its peer is no longer tracked.
-    pub fn posted(&mut self, number: u64, result: Posted, out: &mut Vec<PeerAction<C>>) -> bool {
-        let Some(post) = self.posts.remove(&number) else { return false };
+    /// Handles the result of a post, unless the post was canceled or its peer was removed.
+    pub fn posted(&mut self, number: u64, result: Posted, out: &mut Vec<PeerAction<C>>) {
+        let Some(post) = self.posts.remove(&number) else { return };
         let id = post.peer;
-        let Some(peer) = self.peer(id) else { return false };
+        let Some(peer) = self.peer(id) else { return };
         if post.snapshot.is_none() {
             assert!(peer.posting > 0, "every post in flight holds a slot");
             peer.posting -= 1;
@@ -484,7 +475,6 @@ impl<C: Copy + PartialEq> Peers<C> {
             out.push(PeerAction::LogLine(line.with("remote-peer-id", id)));
             out.push(deliver(Input::SnapshotStatus { peer: id, delivered }));
         }
-        true
     }
 
     /// Records successful communication with a peer. The member is notified of the first success

@@ -294,7 +294,7 @@ fn four_messages_are_posted_at_a_time_and_64_wait() {
     }
     let dropped = send(&mut peers);
     assert!(matches!(inputs(&dropped)[..], [Input::PeerUnreachable(PEER)]));
-    let next = after(&mut peers, |it, out| assert!(it.posted(numbers[0], Posted::Accepted, out)));
+    let next = after(&mut peers, |it, out| it.posted(numbers[0], Posted::Accepted, out));
     assert!(matches!(next[0], PeerAction::Post { .. }));
     assert!(matches!(inputs(&next[1..])[..], [Input::PeerActive(PEER)]));
     assert!(!peers.is_posting(numbers[0]));
@@ -312,9 +312,9 @@ fn a_stale_failed_post_does_not_deactivate_a_reconnected_peer() {
     let before = send(&mut peers);
     after(&mut peers, |it, out| it.dialed(attempts[0], Dialed::Up(1), out));
     let later = send(&mut peers);
-    let lost = after(&mut peers, |it, out| assert!(it.posted(before, Posted::Failed, out)));
+    let lost = after(&mut peers, |it, out| it.posted(before, Posted::Failed, out));
     assert!(matches!(inputs(&lost)[..], [Input::MessageLost(PEER)]));
-    let lost = after(&mut peers, |it, out| assert!(it.posted(later, Posted::Failed, out)));
+    let lost = after(&mut peers, |it, out| it.posted(later, Posted::Failed, out));
     assert!(matches!(inputs(&lost)[..], [Input::PeerUnreachable(PEER)]));
 }
 
@@ -327,7 +327,7 @@ fn a_stale_refusal_of_a_post_is_delivered_only_for_a_removal() {
         let [PeerAction::Post { number, .. }] = sent[..] else { panic!("posted") };
         after(&mut peers, |it, out| it.dialed(attempts[0], Dialed::Up(1), out));
         let refused = Posted::Refused(refusal);
-        let ended = after(&mut peers, |it, out| assert!(it.posted(number, refused, out)));
+        let ended = after(&mut peers, |it, out| it.posted(number, refused, out));
         let is_delivered = matches!(inputs(&ended)[..], [Input::DialRefused { .. }, ..]);
         assert_eq!(is_delivered, refusal == DialRefusal::Removed);
     }
@@ -342,6 +342,6 @@ fn a_post_may_end_after_its_peer_was_removed_and_added_again() {
     after(&mut peers, |it, out| it.change(PeerChange::Remove(PEER), out));
     let urls = vec!["http://a:2380".to_owned()];
     after(&mut peers, |it, out| it.change(PeerChange::Remote { id: PEER, urls }, out));
-    let ended = after(&mut peers, |it, out| assert!(it.posted(number, Posted::Accepted, out)));
+    let ended = after(&mut peers, |it, out| it.posted(number, Posted::Accepted, out));
     assert!(matches!(inputs(&ended)[..], [Input::PeerActive(PEER)]));
 }

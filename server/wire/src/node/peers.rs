@@ -496,9 +496,7 @@ impl PeerConnections {
     fn posted(&mut self, context: &mut PeerContext<'_>, number: u64, result: Posted) {
         self.counts.sent_snapshots.end(number, result == Posted::Accepted, context.now.monotonic);
         // The result of a cancelled post is ignored.
-        self.change(context, |peers, out| {
-            peers.posted(number, result, out);
-        });
+        self.change(context, |peers, out| peers.posted(number, result, out));
     }
 
     /// Handles the response to an outbound request.

@@ -58,7 +58,7 @@ use crate::storage::schema::DatabaseImage;
 use crate::time::{Monotonic, Now};
 use bootstrap::{Action, Bootstrap, Decision, Event};
 use clients::quota;
-use io::{Input, Output, Outputs, PeerAnswer, PeerCallError};
+use io::{Input, Output, Outputs, PeerCallError};
 use maintenance::corruption::{InitialCheck, Progress};
 use server::{Database, Server, Start};
 
@@ -171,11 +171,13 @@ impl Member {
                 out.push(Output::Reply { id, result });
             }
             Input::LogDurable(_) => self.initial_log_durable(now, out),
-            Input::PeerCallDone { id, result } if matches!(self.phase, Phase::Checking(..)) => {
-                self.check_answered(id, &result, now, out);
-            }
             Input::PeerCallDone { id, result } => {
-                self.boot_event(Event::Answer { id, result: *result }, now, out);
+                if let Phase::Checking(_, check) = &mut self.phase {
+                    let progress = check.answered(id, &result, out);
+                    self.check_progressed(progress, now, out);
+                } else {
+                    self.boot_event(Event::Answer { id, result: *result }, now, out);
+                }
             }
             Input::Resolved(result) => self.boot_event(Event::Resolved(*result), now, out),
             Input::Deadline => self.boot_event(Event::Deadline, now, out),
@@ -379,18 +381,6 @@ impl Member {
         self.check_progressed(progress, now, out);
     }
 
-    fn check_answered(
-        &mut self,
-        id: CallId,
-        result: &Result<PeerAnswer, PeerCallError>,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let Phase::Checking(_, check) = &mut self.phase else { return };
-        let progress = check.answered(id, result, out);
-        self.check_progressed(progress, now, out);
-    }
-
     /// Starts or stops the member once the initial corruption check has a result.
     fn check_progressed(&mut self, progress: Progress, now: Now, out: &mut Outputs) {
         match progress {
@@ -399,7 +389,7 @@ impl Member {
             Progress::Passed => {
                 let phase = std::mem::replace(&mut self.phase, Phase::Stopped);
                 let Phase::Checking(mut start, check) = phase else { return };
-                start.next_call = check.next_call();
+                start.next_call = check.next_call;
                 self.run(*start, now, out);
             }
         }

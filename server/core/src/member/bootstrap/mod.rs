@@ -54,25 +54,15 @@ use crate::time::Monotonic;
 /// A bootstrap in progress.
 #[derive(Debug)]
 pub struct Bootstrap {
-    settings: Settings,
+    config: Config,
+    /// This member's advertised peer URLs, sorted.
+    advertised: Vec<String>,
+    /// The listed members; empty if the member restarts from its log.
+    initial: InitialCluster,
     phase: Phase,
     in_flight: Option<InFlight>,
     /// The number of requests sent, which is also the ID of the last one.
     calls: u64,
-}
-
-#[derive(Debug)]
-struct Settings {
-    name: String,
-    compat: CompatVersion,
-    max_learners: usize,
-    request_timeout: Duration,
-    /// This member's advertised peer URLs, sorted.
-    advertised: Vec<String>,
-    initial: InitialCluster,
-    token: String,
-    /// Whether the settings ask for a discovery that the driver has not performed.
-    discovers: bool,
 }
 
 #[derive(Debug)]
@@ -128,25 +118,18 @@ impl Bootstrap {
     ) -> (Bootstrap, Vec<Action>) {
         let mut advertised = config.initial_advertise_peer_urls.clone();
         advertised.sort_unstable();
-        let settings = Settings {
-            name: config.name.clone(),
-            compat: config.compat,
-            max_learners: config.max_learners,
-            request_timeout: config.request_timeout(),
+        let mut bootstrap = Bootstrap {
+            config: config.clone(),
             advertised,
             initial: InitialCluster::default(),
-            token: if config.planted.is(Defect::BootNoToken) {
-                String::new()
-            } else {
-                config.initial_cluster_token.clone()
-            },
-            discovers: config.discovers(),
+            phase: Phase::Over,
+            in_flight: None,
+            calls: 0,
         };
-        let mut bootstrap = Bootstrap { settings, phase: Phase::Over, in_flight: None, calls: 0 };
         let mut out = Vec::new();
         match metadata {
             Some(metadata) => finish_restart(config, metadata, &mut out),
-            None => bootstrap.begin(config, now, &mut out),
+            None => bootstrap.begin(now, &mut out),
         }
         (bootstrap, out)
     }
@@ -200,23 +183,22 @@ impl Bootstrap {
     }
 
     /// Starts the bootstrap of a member that has no log.
-    fn begin(&mut self, config: &Config, now: Monotonic, out: &mut Vec<Action>) {
-        let initial = match initial_cluster(config) {
+    fn begin(&mut self, now: Monotonic, out: &mut Vec<Action>) {
+        self.initial = match initial_cluster(&self.config) {
             Ok(initial) => initial,
             Err(reason) => {
                 return fatal(format!("error setting up initial cluster: {reason}"), out);
             }
         };
-        self.settings.initial = initial;
-        let listed = match self.settings.initial.urls(&self.settings.name) {
+        let listed = match self.initial.urls(&self.config.name) {
             Ok(listed) => listed,
             Err(error) => return self.fail(error.to_string(), out),
         };
-        match config.initial_cluster_state {
-            ClusterState::Existing => self.join(config, now, out),
+        match self.config.initial_cluster_state {
+            ClusterState::Existing => self.join(now, out),
             ClusterState::New => {
                 let until = now.after(RETRY_TIMEOUT);
-                let comparison = Comparison::new(&self.settings.advertised, &listed, until);
+                let comparison = Comparison::new(&self.advertised, &listed, until);
                 self.advertise(comparison, now, out);
             }
         }
@@ -230,9 +212,9 @@ impl Bootstrap {
         match progress {
             Progress::Equal => return self.found_cluster(now, out),
             Progress::Different(why) => {
-                let Settings { name, advertised, initial, .. } = &self.settings;
-                let listed = initial.urls(name).expect("the local name is listed");
-                return self.fail(mismatch(name, advertised, &listed, &why), out);
+                let name = &self.config.name;
+                let listed = self.initial.urls(name).expect("the local name is listed");
+                return self.fail(mismatch(name, &self.advertised, &listed, &why), out);
             }
             Progress::Resolve(host) => out.push(Action::Resolve(host)),
             Progress::Waiting => {}
@@ -246,7 +228,7 @@ impl Bootstrap {
             Ok(members) => members,
             Err(error) => return self.fail(error.to_string(), out),
         };
-        if self.settings.discovers {
+        if self.config.discovers() {
             return self.fail(NO_DISCOVERY.to_owned(), out);
         }
         let id = self.local_id(&members);
@@ -291,15 +273,15 @@ impl Bootstrap {
     }
 
     /// Starts joining a running cluster.
-    fn join(&mut self, config: &Config, now: Monotonic, out: &mut Vec<Action>) {
+    fn join(&mut self, now: Monotonic, out: &mut Vec<Action>) {
         let members = match self.listed_members() {
             Ok(members) => members,
             Err(error) => return self.fail(error.to_string(), out),
         };
         // etcd 3.6 checks only v2 discovery here, and then finds no peer to ask.
-        let is_refused = match config.compat {
-            CompatVersion::V3_5 | CompatVersion::V3_6 => !config.discovery.is_empty(),
-            CompatVersion::V3_7 => config.discovers(),
+        let is_refused = match self.config.compat {
+            CompatVersion::V3_5 | CompatVersion::V3_6 => !self.config.discovery.is_empty(),
+            CompatVersion::V3_7 => self.config.discovers(),
         };
         if is_refused {
             let reason = "discovery URL should not be set when joining existing initial cluster";
@@ -387,7 +369,7 @@ impl Bootstrap {
         log_lines(lines, out);
         match url {
             Some(url) => {
-                self.ask(now, url, PeerCall::Version, self.settings.request_timeout, out);
+                self.ask(now, url, PeerCall::Version, self.config.request_timeout(), out);
                 self.phase = Phase::Versions(joining, survey);
             }
             None => self.survey_downgrade(joining, Survey::default(), now, out),
@@ -408,7 +390,7 @@ impl Bootstrap {
         log_lines(lines, out);
         match url {
             Some(url) => {
-                self.ask(now, url, PeerCall::DowngradeEnabled, self.settings.request_timeout, out);
+                self.ask(now, url, PeerCall::DowngradeEnabled, self.config.request_timeout(), out);
                 self.phase = Phase::Downgrade(joining, survey);
             }
             None => {
@@ -421,7 +403,7 @@ impl Bootstrap {
 
     /// Joins the cluster, unless its version or its number of learners rules that out.
     fn decide_join(&mut self, joining: Joining, is_downgrading: bool, out: &mut Vec<Action>) {
-        let local = server_version(self.settings.compat);
+        let local = server_version(self.config.compat);
         let mut lines = Vec::new();
         let is_compatible = is_compatible(&joining.versions, &local, is_downgrading, &mut lines);
         log_lines(lines, out);
@@ -430,7 +412,7 @@ impl Bootstrap {
         }
         let Joining { id, existing: Existing { cluster, members }, .. } = joining;
         let learners = members.iter().filter(|member| member.is_learner).count();
-        if self.settings.compat > CompatVersion::V3_5 && learners > self.settings.max_learners {
+        if self.config.compat > CompatVersion::V3_5 && learners > self.config.max_learners {
             return self.fail(MembershipError::TooManyLearners.to_string(), out);
         }
         let identity = Identity { cluster, member: id };
@@ -499,18 +481,19 @@ impl Bootstrap {
     }
 
     fn listed_members(&self) -> Result<Vec<MemberInfo>, InitialError> {
-        self.settings.initial.check_urls_differ()?;
-        self.settings.initial.identify(&self.settings.token)
+        self.initial.check_urls_differ()?;
+        let ignores_token = self.config.planted.is(Defect::BootNoToken);
+        self.initial.identify(if ignores_token { "" } else { &self.config.initial_cluster_token })
     }
 
     fn local_id(&self, members: &[MemberInfo]) -> MemberId {
-        let local = members.iter().find(|member| member.name == self.settings.name);
+        let local = members.iter().find(|member| member.name == self.config.name);
         local.expect("the local name is listed").id
     }
 
     /// The peer URLs of all other members, sorted.
     fn other_urls(&self, members: &[MemberInfo]) -> VecDeque<String> {
-        let others = members.iter().filter(|member| member.name != self.settings.name);
+        let others = members.iter().filter(|member| member.name != self.config.name);
         let mut urls: Vec<String> =
             others.flat_map(|member| member.peer_urls.iter().cloned()).collect();
         urls.sort_unstable();
@@ -520,7 +503,7 @@ impl Bootstrap {
     /// Ends the bootstrap with etcd's line about it, and then with its last line.
     fn fail(&mut self, reason: String, out: &mut Vec<Action>) {
         self.phase = Phase::Over;
-        let line = match self.settings.compat {
+        let line = match self.config.compat {
             CompatVersion::V3_5 => LogLine::warn("failed to start etcd"),
             _ => LogLine::error("bootstrap failed"),
         };

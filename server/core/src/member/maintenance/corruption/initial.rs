@@ -23,7 +23,7 @@ pub(in crate::member) struct InitialCheck {
     own: pb::HashKvResponse,
     survey: Survey,
     /// The first unused call ID.
-    next_call: CallId,
+    pub next_call: CallId,
 }
 
 /// The status of a check.
@@ -55,11 +55,6 @@ impl InitialCheck {
         let own = view.hash_kv(0).expect("the newest revision has a hash");
         let survey = Survey::new(own.hash_revision, identity, members);
         InitialCheck { identity, timeout, own, survey, next_call }
-    }
-
-    /// The first unused call ID.
-    pub fn next_call(&self) -> CallId {
-        self.next_call
     }
 
     /// Sends the next request, or concludes the check.

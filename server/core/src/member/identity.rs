@@ -9,13 +9,21 @@ use crate::time::Wall;
 /// The ID of a member that is listed at bootstrap or in a restored snapshot. URLs are in the form
 /// that `config::url` prints; their order does not matter.
 pub fn bootstrap_member_id(peer_urls: &[String], token: &str) -> MemberId {
-    hash_member(peer_urls, token)
+    let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
+    urls.sort_unstable();
+    let mut hash = Sha1::new();
+    for url in urls {
+        hash.update(url.as_bytes());
+    }
+    hash.update(token.as_bytes());
+    MemberId(first_eight(hash))
 }
 
 /// The ID of a member added to a running cluster, salted with the wall clock of the member that
 /// handles the call. The same URLs within one second get the same ID.
 pub fn added_member_id(peer_urls: &[String], now: Wall) -> MemberId {
-    hash_member(peer_urls, &now.unix_seconds().to_string())
+    // The time takes the place of the cluster's token.
+    bootstrap_member_id(peer_urls, &now.unix_seconds().to_string())
 }
 
 /// The ID of a cluster, from the members at its bootstrap. Their order does not matter.
@@ -27,17 +35,6 @@ pub fn cluster_id(members: impl IntoIterator<Item = MemberId>) -> ClusterId {
         hash.update(id.0.to_be_bytes());
     }
     ClusterId(first_eight(hash))
-}
-
-fn hash_member(peer_urls: &[String], salt: &str) -> MemberId {
-    let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    urls.sort_unstable();
-    let mut hash = Sha1::new();
-    for url in urls {
-        hash.update(url.as_bytes());
-    }
-    hash.update(salt.as_bytes());
-    MemberId(first_eight(hash))
 }
 
 /// The first eight bytes of the digest, as a big-endian number.

@@ -155,9 +155,6 @@ impl Callers<'_> {
         credentials: &Credentials,
         request: &pb::WatchCreateRequest,
     ) -> Result<(), ApiError> {
-        if !self.state.auth.is_enabled() {
-            return Ok(());
-        }
         // An empty key means the smallest key.
         let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
         self.may_read_keys(credentials, key, &request.range_end)

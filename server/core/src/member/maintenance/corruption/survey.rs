@@ -120,26 +120,24 @@ impl Survey {
         assert!(self.call.is_some(), "only a pending call is answered");
         self.call = None;
         let (member, urls) = self.members[self.hashes.len()].clone();
-        let error = match result {
-            Ok(PeerAnswer::HashKv(response)) => {
-                self.hashes.push(PeerHash { member, urls, answer: Ok(*response) });
-                self.url = 0;
-                return None;
-            }
-            Ok(_) => NoHash::Failed("unexpected response type".to_owned()),
-            Err(error) => NoHash::of(error),
+        let answer = match result {
+            Ok(PeerAnswer::HashKv(response)) => Ok(*response),
+            Ok(_) => Err(NoHash::Failed("unexpected response type".to_owned())),
+            Err(error) => Err(NoHash::of(error)),
         };
-        let line = LogLine::warn("failed hash kv request")
-            .with("local-member-id", self.identity.member)
-            .with("requested-revision", self.revision)
-            .with("remote-peer-endpoint", urls[self.url].as_str())
-            .with("error", error.text());
+        let line = answer.as_ref().err().map(|error| {
+            LogLine::warn("failed hash kv request")
+                .with("local-member-id", self.identity.member)
+                .with("requested-revision", self.revision)
+                .with("remote-peer-endpoint", &urls[self.url])
+                .with("error", error.text())
+        });
         self.url += 1;
-        if self.url == urls.len() {
-            self.hashes.push(PeerHash { member, urls, answer: Err(error) });
+        if answer.is_ok() || self.url == urls.len() {
+            self.hashes.push(PeerHash { member, urls, answer });
             self.url = 0;
         }
-        Some(line)
+        line
     }
 
     /// Sends the next request. Returns false when the survey is complete.

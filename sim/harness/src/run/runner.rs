@@ -8,8 +8,8 @@ use detsim_kernel::seed::{Draw, RandomSource, Stream, Streams};
 use detsim_language::ast::{Branch, Flag, Target};
 use detsim_language::capability::Capability;
 use detsim_record::{
-    Call, Deviation, Execution, History, MemberIndex, Observed, OpId, Outcome, PerMember, Time,
-    Usage,
+    Call, Deviation, Execution, History, MemberIndex, Observed, OpId, Outcome, PerMember, Rule,
+    Time, Usage,
 };
 use detsim_world::options::{Options, Wire};
 use detsim_world::sidecars::Sidecars;
@@ -509,6 +509,7 @@ impl<'w> Runner<'w> {
 
     /// Records a failed expectation. `kind` is the name of its rule.
     pub fn unmet(&mut self, kind: &str, what: String) -> Stop {
+        assert!(Rule::named("expect", kind).is_some(), "no rule is named `{kind}`");
         self.observe(Observed::Unmet(kind.to_owned()), what)
     }
 

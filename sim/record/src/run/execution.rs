@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activity, Finding, MemberIndex, OpId, Rule, Stack, Time, current_name};
+use crate::{Activity, Finding, MemberIndex, OpId, Rule, Severity, Stack, Time, current_name};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,7 +163,7 @@ pub enum Observed {
     /// A restore was killed, and the next one failed for a reason other than leftover files.
     RestoreFailedAgain(MemberIndex),
     /// Applications did not resume this activity after the faults.
-    NotResumed(crate::Activity),
+    NotResumed(Activity),
     /// Kubernetes does not have the expected objects.
     OtherObjects,
     /// An application repeated a failing call without a pause.
@@ -191,20 +191,20 @@ impl Deviation {
     }
 
     /// Converts the deviation to a finding of the matching rule.
-    ///
-    /// # Panics
-    ///
-    /// If the kind in an `Observed::Unmet` is not a rule of `expect`.
     pub fn finding(&self) -> Finding {
-        let Deviation { at, event, what, operations, .. } = self;
+        let Deviation { at, event, what, operations, detail, .. } = self.clone();
+        let with_evidence = |finding, members| Finding { operations, members, detail, ..finding };
         let (rule, members) = match event {
+            // The kind is not looked up, because another version may have written the record.
             Observed::Unmet(kind) => {
-                (Rule::named("expect", kind).expect("each kind has a rule"), Vec::new())
+                let finding =
+                    Finding::without_evidence(("expect", &kind), Severity::Unmet, what, at);
+                return with_evidence(finding, Vec::new());
             }
-            Observed::NoRecovery(survivors) => (Rule::Stuck, survivors.clone()),
-            Observed::StillRunning(member) => (Rule::DoesNotStop, vec![*member]),
-            Observed::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![*member]),
-            Observed::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![*member]),
+            Observed::NoRecovery(survivors) => (Rule::Stuck, survivors),
+            Observed::StillRunning(member) => (Rule::DoesNotStop, vec![member]),
+            Observed::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![member]),
+            Observed::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![member]),
             Observed::NotResumed(activity) => {
                 let rule = match activity {
                     Activity::Registered => Rule::NotRegistered,
@@ -219,12 +219,34 @@ impl Deviation {
             Observed::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
             Observed::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),
         };
-        let finding = Finding::of(rule, what.clone(), *at);
-        Finding { operations: operations.clone(), members, detail: self.detail.clone(), ..finding }
+        with_evidence(Finding::of(rule, what, at), members)
     }
 
     /// Whether the script has an `allow finding` for it, so that the runner can go on.
     pub fn is_allowed(&self, policy: &Policy) -> bool {
         policy.allowed.iter().any(|name| self.finding().is_named(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding_of(kind: &str) -> Finding {
+        Deviation::new(Time::ZERO, Observed::Unmet(kind.to_owned()), String::new()).finding()
+    }
+
+    #[test]
+    fn a_known_kind_of_expectation_becomes_a_finding_of_its_rule() {
+        for rule in Rule::of_checker("expect") {
+            assert_eq!(finding_of(rule.name()), Finding::of(rule, String::new(), Time::ZERO));
+        }
+    }
+
+    #[test]
+    fn an_unknown_kind_of_expectation_keeps_its_name() {
+        let finding = finding_of("of-a-later-version");
+        assert_eq!(finding.signature(), "expect/of-a-later-version");
+        assert_eq!(finding.severity, Severity::Unmet);
     }
 }

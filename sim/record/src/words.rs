@@ -1,4 +1,5 @@
-//! One-line descriptions of operations and replies. Long values are truncated and marked as such.
+//! The wording that findings and reports share: counts, lists, times, and one-line descriptions of
+//! operations, replies and faults. Long values are truncated and marked as such.
 
 use std::fmt::Display;
 
@@ -26,13 +27,13 @@ pub fn blob(blob: &Blob) -> String {
         return format!("\\x{hex}{rest} ({})", counted(blob.0.len(), "bytes"));
     };
     let is_plain = |character: char| character.is_alphanumeric() || "/._-:+@#".contains(character);
-    let long = text.chars().count() > BLOB_CHARS_MAX;
+    let is_long = text.chars().count() > BLOB_CHARS_MAX;
     let shown: String = text.chars().take(BLOB_CHARS_MAX).collect();
-    let cut = if long { format!("… ({} bytes)", text.len()) } else { String::new() };
+    let rest = if is_long { format!("… ({} bytes)", text.len()) } else { String::new() };
     if !shown.is_empty() && shown.chars().all(is_plain) {
-        return format!("{shown}{cut}");
+        return format!("{shown}{rest}");
     }
-    format!("\"{}\"{cut}", shown.escape_debug().to_string().replace("\\'", "'"))
+    format!("\"{}\"{rest}", shown.escape_debug().to_string().replace("\\'", "'"))
 }
 
 /// Truncates `text` to `capacity` characters, adding an ellipsis if it was longer.
@@ -44,7 +45,7 @@ pub fn cut(text: &str, capacity: usize) -> String {
 }
 
 /// A count with its noun, which is given in the plural: `1 more run`, `2 messages lost`. The noun
-/// is the first word that ends in `s`.
+/// is the first word that ends in `s`, but not in `us`, as the adjective `spurious` does.
 pub fn counted<N: Display>(count: N, plural: &str) -> String {
     let count = count.to_string();
     let mut words: Vec<String> = plural.split(' ').map(str::to_owned).collect();
@@ -235,7 +236,7 @@ fn span(key: &Blob, end: &Blob) -> String {
     }
 }
 
-/// Whether the range is exactly the keys with prefix `key`.
+/// Whether `end` is `key` with its last byte incremented, so that the range is a prefix.
 fn is_prefix(key: &Blob, end: &Blob) -> bool {
     match (key.0.split_last(), end.0.split_last()) {
         (Some((last, begin)), Some((end_last, end_begin))) => {
@@ -515,16 +516,20 @@ pub fn seconds(nanos: u64, digits: usize) -> String {
     format!("{}.{:0digits$}", rounded / unit, rounded % unit)
 }
 
-/// Formats nanoseconds with three significant digits, as a scenario would write them: `3.59ms`.
-/// `u64::MAX` stands for a request that got no response.
+/// Formats nanoseconds as a scenario would write them, rounded down to three significant digits:
+/// `3.59ms`. `u64::MAX` stands for a request that got no response.
 pub fn measured(nanos: u64) -> String {
     if nanos == u64::MAX {
         return "no answer".to_owned();
     }
-    let Some(digits) = nanos.checked_ilog10() else { return "0s".to_owned() };
-    let (unit, name) = [(1, "ns"), (1_000, "us"), (1_000_000, "ms"), (1_000_000_000, "s")]
-        [(digits as usize / 3).min(3)];
-    let step = 10_u64.pow(digits.saturating_sub(2));
+    let Some(exponent) = nanos.checked_ilog10() else { return "0s".to_owned() };
+    let (unit, name) = match exponent {
+        0..3 => (1, "ns"),
+        3..6 => (1_000, "us"),
+        6..9 => (1_000_000, "ms"),
+        _ => (1_000_000_000, "s"),
+    };
+    let step = 10_u64.pow(exponent.saturating_sub(2));
     format!("{}{name}", (nanos / step * step) as f64 / f64::from(unit))
 }
 

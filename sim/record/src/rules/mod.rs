@@ -116,9 +116,11 @@ impl Rule {
         Rule::all().filter(move |rule| rule.entry().checkers.contains(&checker))
     }
 
-    /// The rule that a finding names. `None` for one of a user's checker or of a later version.
+    /// The rule that a finding names, or `None` if this version has no such rule.
+    ///
+    /// If `checker` has no rule with this name, the rules of `linearizability` are searched too.
+    /// Names such as `stale-read` are standard terms, which mean the same in a user's checker.
     pub fn named(checker: &str, name: &str) -> Option<Rule> {
-        // Jepsen's names mean the same in a user's checker.
         [checker, "linearizability"]
             .into_iter()
             .flat_map(Rule::of_checker)

@@ -1,7 +1,8 @@
 //! The names that checkers and rules had in earlier versions. Scenarios and files of
 //! muted failures may still use them.
 
-/// Each current name, and the former names that it replaces, separated by spaces.
+/// Pairs of current names and the former names that they replace. Both sides are lists separated
+/// by spaces. There are several current names if a rule was split.
 const RENAMED: &[(&str, &str)] = &[
     ("linearizability", "anomalies set-full informers locks elections"),
     (
@@ -89,7 +90,8 @@ pub fn former_names() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// What a checker is called today. Any other text is returned as it is.
+/// What a checker or a `checker/rule` is called today. For a rule that was split, this is its first
+/// part. Any text that is not a former name is returned as it is.
 pub fn current_name(name: &str) -> &str {
     former_names().find(|(former, _)| *former == name).map_or(name, |(_, now)| now)
 }

@@ -226,7 +226,8 @@ impl RunRecord {
         self.findings.first()
     }
 
-    /// How often a finding's rule was violated, including the findings that were not kept.
+    /// How often a finding's rule was violated, including the findings that were not kept. Each
+    /// violated assertion of an application is a failure of its own, and so counts as one.
     pub fn count(&self, finding: &Finding) -> u64 {
         if finding.is_assertion() {
             return 1;

@@ -171,11 +171,11 @@ mod tests {
     use detsim_record::RaftRole;
 
     use super::*;
-    use detsim_record::samples::{History, ms};
+    use detsim_record::samples::{RecordBuilder, ms};
 
     #[test]
     fn recovery_ends_with_the_first_write_invoked_after_the_fault() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         let before = history.put(0, 1_000, "k", "before");
         history.wrote(before, 1_004, 2);
         let after = history.put(0, 2_500, "k", "after");
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_delete_is_no_recovery() {
-        let mut history = History::new(2);
+        let mut history = RecordBuilder::new(2);
         history.stops(1_000, &[1], "kill n2");
         let delete = history.delete(0, 2_000, "k", "");
         history.deleted(delete, 2_005, 1, 0);
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn only_a_stalled_request_at_a_remaining_member_makes_an_outage() {
         let measured = |killed: usize, latency: u64, later: u64| {
-            let mut history = History::new(3);
+            let mut history = RecordBuilder::new(3);
             history.raft(500, 1, RaftRole::Leader, 2, 2);
             let before = history.put(0, 1_000, "k", "before");
             history.wrote(before, 1_004, 2);
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn catch_up_and_request_cost_are_measured() {
-        let mut history = History::new(2);
+        let mut history = RecordBuilder::new(2);
         let early = history.put(0, 950, "k", "early");
         history.wrote(early, 960, 2);
         let write = history.put(0, 1_100, "k", "v");

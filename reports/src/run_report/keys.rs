@@ -289,7 +289,7 @@ fn add_never_seen(keys: &mut Keys, doubtful: Doubtful) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detsim_record::samples::{History, stale_read};
+    use detsim_record::samples::{RecordBuilder, stale_read};
 
     #[test]
     fn writes_are_in_revision_order_with_writer_and_readers() {
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn an_observed_write_is_attributed_to_its_only_possible_writer() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         let put = history.put(0, 10, "k", "v");
         history.unknown(put, 20);
         let get = history.get(0, 30, "k");
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_key_in_a_finding_is_listed_even_if_never_written() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         let requested = history.get(0, 10, "k");
         history.get(0, 20, "l");
         let keys = keys(&history.run, &BTreeSet::from([requested]));
@@ -346,7 +346,7 @@ mod tests {
 
     #[test]
     fn a_range_delete_removes_existing_keys() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         for (at, key) in [(10, "a"), (20, "b"), (30, "z")] {
             let put = history.put(0, at, key, "v");
             history.wrote(put, at + 5, i64::try_from(at).unwrap() / 10 + 1);

@@ -267,11 +267,11 @@ fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detsim_record::samples::History;
+    use detsim_record::samples::RecordBuilder;
 
     #[test]
     fn points_advance_within_their_boxes_and_boxes_of_a_row_are_apart() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         // The long put takes effect after the short one, which was invoked later.
         let long = history.put(0, 10, "k", "long");
         let short = history.put(1, 20, "k", "short");

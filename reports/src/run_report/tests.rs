@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::story::{MemberState, MemberTimelines};
-use detsim_record::samples::{History, healthy, ms, stale_read};
+use detsim_record::samples::{RecordBuilder, healthy, ms, stale_read};
 use detsim_record::{
     Blob, Effect, Fault, FaultEvent, FaultKind, Finding, MemberIndex, NemesisEvent, Release,
     ServerProcess, Severity,
@@ -64,7 +64,7 @@ fn a_report_contains_its_plan_and_binary_digest() {
 
 #[test]
 fn findings_of_one_rule_share_a_box_that_links_all_operations_of_the_first() {
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     let ops: Vec<OpId> = (0..100).map(|at| history.put(0, at, "k", "v")).collect();
     let mut run = history.run;
     let found = |rule: &str, at: u64| Finding {
@@ -171,7 +171,7 @@ fn faults_last_until_something_ends_them() {
             ("kill n3".to_owned(), Some(8_000), "started again".to_owned()),
         ]
     );
-    let mut history = History::new(3);
+    let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.begins(10, (0, FaultKind::Disk), &[0], "disk n1 hang");
     history.begins(20, (1, FaultKind::Pause), &[1, 2], "pause n2 n3");
@@ -190,7 +190,7 @@ fn faults_last_until_something_ends_them() {
         rate_ppm: None,
     };
     let effect: Effect = [("connections reset".to_owned(), 2)].into();
-    history.marked(140, &[], "reset n1 | n2", vec![FaultEvent::Happens { fault, effect }]);
+    history.fault_events(140, &[], "reset n1 | n2", vec![FaultEvent::Happens { fault, effect }]);
     let ends: Vec<Option<u64>> = band_texts(&history.run).into_iter().map(|it| it.1).collect();
     let reset = Some(140);
     assert_eq!(
@@ -206,7 +206,7 @@ fn faults_last_until_something_ends_them() {
 #[test]
 fn a_finding_lists_every_active_fault() {
     let mut run = stale_read();
-    let mut history = History::new(3);
+    let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.begins(10, (0, FaultKind::Clock), &[0], "clock n1 freeze-wall");
     history.begins(20, (1, FaultKind::Processor), &[1], "processor n2 step=2ms");
@@ -222,7 +222,7 @@ fn a_finding_lists_every_active_fault() {
 
 #[test]
 fn a_member_that_is_asked_to_restart_comes_back() {
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     history.starts(0, &[0], "start n1");
     let fault = Fault {
         id: 0,
@@ -232,7 +232,7 @@ fn a_member_that_is_asked_to_restart_comes_back() {
         rate_ppm: None,
     };
     let fault_events = vec![FaultEvent::Happens { fault, effect: Effect::new() }];
-    history.marked(10, &[0], "restart n1", fault_events);
+    history.fault_events(10, &[0], "restart n1", fault_events);
     history.stops(20, &[0], "n1 exits code=0");
     history.starts(20, &[0], "start n1");
     history.nemesis_event(30, &[], "heal");
@@ -251,12 +251,12 @@ fn a_partly_healed_fault_goes_on_where_it_was_not_healed() {
         links: links.iter().map(|it| (Some(MemberIndex(it.0)), Some(MemberIndex(it.1)))).collect(),
         rate_ppm: None,
     };
-    let mut history = History::new(3);
-    history.marked(10, &[], "a", vec![FaultEvent::Begins(cut(&[(0, 1), (0, 2), (2, 0)]))]);
-    history.marked(20, &[], "b", vec![FaultEvent::Narrows(cut(&[(0, 2), (2, 0)]))]);
-    history.marked(30, &[], "c", vec![FaultEvent::Narrows(cut(&[(0, 2)]))]);
+    let mut history = RecordBuilder::new(3);
+    history.fault_events(10, &[], "a", vec![FaultEvent::Begins(cut(&[(0, 1), (0, 2), (2, 0)]))]);
+    history.fault_events(20, &[], "b", vec![FaultEvent::Narrows(cut(&[(0, 2), (2, 0)]))]);
+    history.fault_events(30, &[], "c", vec![FaultEvent::Narrows(cut(&[(0, 2)]))]);
     history.ends(30, &[0], "d");
-    history.marked(40, &[], "e", vec![FaultEvent::Forced(MemberIndex(0))]);
+    history.fault_events(40, &[], "e", vec![FaultEvent::Forced(MemberIndex(0))]);
     let expected = [("a", 20, "b"), ("n1 | n3 remains of a", 30, "d"), ("e", 40, "")];
     let expected = expected.map(|(what, to, by)| (what.to_owned(), Some(to), by.to_owned()));
     assert_eq!(band_texts(&history.run), expected);
@@ -265,7 +265,7 @@ fn a_partly_healed_fault_goes_on_where_it_was_not_healed() {
 
 #[test]
 fn a_change_of_version_is_in_the_story_and_on_the_members_lane() {
-    let mut run = History::new(1).run;
+    let mut run = RecordBuilder::new(1).run;
     for (at, version) in [(0, "3.5.1"), (1, "3.5.1"), (2, "3.6.2")] {
         assert_eq!(view(&html(&run))["versions"], serde_json::json!([]));
         let started = ms(at);
@@ -285,7 +285,7 @@ fn a_change_of_version_is_in_the_story_and_on_the_members_lane() {
 #[test]
 fn hostile_values_stay_text() {
     let evil = "</script><script>alert(1)</script>";
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     history.starts(0, &[0], &format!("start {evil}"));
     let put = history.put(0, 1, evil, "<!--<b>&\u{202e}");
     history.unknown(put, 5);
@@ -318,7 +318,7 @@ fn hostile_values_stay_text() {
 
 #[test]
 fn binary_and_long_values_are_shown() {
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     let put = history.put(0, 1, "k", &"x".repeat(100_000));
     history.wrote(put, 2, 2);
     let put = history.put(0, 3, "raw", "");
@@ -330,7 +330,7 @@ fn binary_and_long_values_are_shown() {
     assert_eq!(data["ops"]["call"][1], "put raw = \\xff00 (2 bytes)");
 }
 
-fn run_put(history: &mut History, op: detsim_record::OpId, bytes: &'static [u8]) {
+fn run_put(history: &mut RecordBuilder, op: detsim_record::OpId, bytes: &'static [u8]) {
     let operation = &mut history.run.history.operations[op.0 as usize];
     if let detsim_record::Call::Put(put) = &mut operation.call {
         put.value = Blob(bytes.into());
@@ -339,7 +339,7 @@ fn run_put(history: &mut History, op: detsim_record::OpId, bytes: &'static [u8])
 
 #[test]
 fn an_empty_record_has_a_report() {
-    let mut run = History::new(0).run;
+    let mut run = RecordBuilder::new(0).run;
     let fault_events = vec![FaultEvent::Ended(MemberIndex(4)), FaultEvent::ends(3, Effect::new())];
     run.history.nemesis_events.push(NemesisEvent {
         fault_events,
@@ -351,7 +351,7 @@ fn an_empty_record_has_a_report() {
 #[test]
 fn watch_events_belong_to_the_cluster_that_their_member_was_in() {
     use detsim_record::{Event, KeyValue, Outcome, Restored, WatchMessage, Watched};
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     let ops = [100, 3000].map(|at| history.put(0, at, "k", "v"));
     history.wrote(ops[0], 101, 2);
     history.wrote(ops[1], 3001, 2);

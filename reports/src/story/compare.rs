@@ -94,7 +94,7 @@ fn verdict(run: &RunRecord) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detsim_record::samples::{History, stale_read};
+    use detsim_record::samples::{RecordBuilder, stale_read};
 
     #[test]
     fn equal_runs_are_reported_as_identical() {
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn runs_are_shown_from_their_first_difference() {
         let run = |value: &str| {
-            let mut history = History::new(1);
+            let mut history = RecordBuilder::new(1);
             history.put(1, 1_000, "k", "same");
             history.put(1, 2_000, "k", value);
             history.run

@@ -43,14 +43,14 @@ mod tests {
 
     #[test]
     fn a_restarted_member_has_nothing_of_its_role_before_the_kill() {
-        let mut history = detsim_record::samples::History::new(1);
+        let mut history = detsim_record::samples::RecordBuilder::new(1);
         let leader = detsim_record::RaftRole::Leader;
         history.starts(0, &[0], "start n1");
         history.raft(10, 0, leader, 2, 1);
         history.stops(50, &[0], "kill n1");
         history.raft(50, 0, leader, 2, 1);
         history.starts(50, &[0], "start n1 wipe");
-        history.raft_again(70, 0, 1, leader, 2, 1);
+        history.raft_of_incarnation(70, 0, 1, leader, 2, 1);
         history.stops(80, &[0], "kill n1");
         history.nemesis_event(90, &[], "heal");
         let moments = moments(&history.run).into_iter().skip(3);

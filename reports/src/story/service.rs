@@ -104,9 +104,9 @@ fn push(services: &mut Vec<Service>, next: Service) {
 mod tests {
     use super::*;
     use detsim_record::Ready;
-    use detsim_record::samples::{History, ms};
+    use detsim_record::samples::{RecordBuilder, ms};
 
-    fn shown(history: &History) -> Vec<(u64, u64, bool)> {
+    fn shown(history: &RecordBuilder) -> Vec<(u64, u64, bool)> {
         let services = services(&history.run, &MemberTimelines::of(&history.run));
         let shown = |service: &Service| {
             (service.from / 1_000_000, service.to / 1_000_000, service.is_served)
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_member_serves_while_requests_are_answered() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         history.starts(0, &[0], "start n1");
         history.run.internals.ready = vec![Ready { at: ms(300), member: MemberIndex(0) }];
         for at in [1_000, 2_000, 9_000] {
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn availability_is_unknown_without_requests_or_a_process() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         history.starts(0, &[0], "start n1");
         history.nemesis_event(5_000, &[], "heal");
         assert_eq!(shown(&history), []);
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_member_that_never_answers_is_unavailable() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         history.starts(0, &[0], "start n1");
         let lost = history.put(1, 500, "k", "w");
         history.unknown(lost, 3_500);

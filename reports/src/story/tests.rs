@@ -1,7 +1,7 @@
 //! Tests of which events a run's summary mentions, and in which order, on handwritten records.
 
 use super::*;
-use detsim_record::samples::{History, healthy, ms, stale_read};
+use detsim_record::samples::{RecordBuilder, healthy, ms, stale_read};
 use detsim_record::{FaultEvent, FaultKind, RaftRole, Severity};
 
 fn rendered(run: &RunRecord) -> Vec<String> {
@@ -24,9 +24,9 @@ fn a_story_lists_faults_elections_and_the_first_finding_in_time_order() {
 
 #[test]
 fn a_kill_is_told_even_if_the_member_starts_at_once() {
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     history.starts(0, &[0], "start n1");
-    history.marked(1_000, &[0], "kill n1", vec![FaultEvent::Ended(MemberIndex(0))]);
+    history.fault_events(1_000, &[0], "kill n1", vec![FaultEvent::Ended(MemberIndex(0))]);
     history.starts(1_000, &[0], "start n1");
     history.nemesis_event(2_000, &[], "heal");
     let lines = rendered(&history.run);
@@ -36,14 +36,14 @@ fn a_kill_is_told_even_if_the_member_starts_at_once() {
 #[test]
 fn events_relevant_to_the_first_finding_are_selected() {
     let mut run = stale_read();
-    let mut history = History::new(3);
+    let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     for fault in 0..40 {
         let at = 100 + u64::from(fault) * 1_000;
         history.begins(at, (fault, FaultKind::Pause), &[2], &format!("pause n3 again {fault}"));
         history.ends(at + 500, &[fault], "resume n3");
     }
-    history.marked(
+    history.fault_events(
         20_000,
         &[1],
         "start n2 wipe",
@@ -78,7 +78,7 @@ fn an_early_finding_is_shown_with_the_events_before_it() {
 
 #[test]
 fn a_story_reports_availability_changes() {
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     history.starts(0, &[0], "start n1");
     history.raft(100, 0, RaftRole::Leader, 2, 1);
     let put = history.put(0, 1_000, "k", "v");
@@ -98,7 +98,7 @@ fn a_story_reports_availability_changes() {
 
 #[test]
 fn a_kill_of_several_names_those_that_stay_down() {
-    let mut history = History::new(3);
+    let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.stops(1_000, &[0, 1, 2], "kill n1 n2 n3");
     history.starts(2_000, &[0, 2], "start n1 n3");

@@ -101,11 +101,11 @@ fn listed(run: &RunRecord) -> Vec<(u64, &str)> {
 mod tests {
     use super::*;
     use crate::RaftRole;
-    use crate::samples::History;
+    use crate::samples::RecordBuilder;
 
     #[test]
     fn member_ids_in_text_are_replaced_with_names() {
-        let mut history = History::new(2);
+        let mut history = RecordBuilder::new(2);
         history.run.internals.identities = vec![0x8211_f1d0_f64f_3269, 0x0bc3_c398_fb3c_1467];
         let names = Names::of(&history.run);
         assert_eq!(
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_host_with_two_member_ids_is_named_with_the_id() {
-        let mut history = History::new(1);
+        let mut history = RecordBuilder::new(1);
         history.raft(1, 0, RaftRole::Follower, 1, 0);
         history.run.internals.raft[0].identity = 0x8211_f1d0_f64f_3269;
         history.run.internals.identities = vec![0x91bc_3c39_8fb3_c146];

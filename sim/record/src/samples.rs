@@ -2,9 +2,9 @@
 
 use crate::{
     Applied, Blob, Body, Call, CheckReport, ClientId, Command, Committed, DeleteRange, Effect,
-    Fault, FaultEvent, FaultKind, Finding, Header, KeyValue, MemberIndex, MemberName, NemesisEvent,
-    OpId, Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, Rule, RunRecord,
-    Time, Verdict,
+    Fault, FaultEvent, FaultKind, Finding, Header, History, KeyValue, MemberIndex, MemberName,
+    NemesisEvent, OpId, Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply,
+    Rule, RunRecord, Time, Verdict,
 };
 
 /// The cluster ID in all samples.
@@ -16,7 +16,7 @@ pub fn ms(at: u64) -> Time {
 }
 
 /// Builds a record call by call; times are in milliseconds.
-pub struct History {
+pub struct RecordBuilder {
     /// The record so far.
     pub run: RunRecord,
 }
@@ -26,18 +26,18 @@ pub fn indices(members: &[usize]) -> Vec<MemberIndex> {
     members.iter().copied().map(MemberIndex).collect()
 }
 
-impl History {
+impl RecordBuilder {
     /// An empty run of members `n1`, `n2` and so on.
-    pub fn new(members: usize) -> History {
+    pub fn new(members: usize) -> RecordBuilder {
         let members = (1..=members).map(|number| MemberName(format!("n{number}"))).collect();
-        let history = crate::History { members, ..Default::default() };
+        let history = History { members, ..Default::default() };
         let run = RunRecord {
             world: "loop".to_owned(),
             trace_hash: Some(0xdead_beef),
             history,
             ..RunRecord::of("operations/quiet", 1)
         };
-        History { run }
+        RecordBuilder { run }
     }
 
     /// Invokes a call on the given member, and leaves it pending.
@@ -54,11 +54,12 @@ impl History {
             login: None,
             sequence: Default::default(),
         });
-        self.reach(at);
+        self.extend_to(at);
         id
     }
 
-    fn reach(&mut self, at: u64) {
+    /// Makes the run last at least until `at`, and updates the record's totals.
+    fn extend_to(&mut self, at: u64) {
         self.run.history.ended = self.run.history.ended.max(ms(at));
         self.run.simulated_ns = self.run.history.ended.0;
         self.run.operations = self.run.history.operations.len() as u64;
@@ -94,7 +95,7 @@ impl History {
         let operation = &mut self.run.history.operations[op.0 as usize];
         operation.completed = ms(at);
         operation.outcome = Some(outcome);
-        self.reach(at);
+        self.extend_to(at);
     }
 
     /// Completes an operation successfully, with this revision in its header.
@@ -136,11 +137,11 @@ impl History {
 
     /// Records an event that has only a text, and affects no process or fault.
     pub fn nemesis_event(&mut self, at: u64, members: &[usize], what: &str) {
-        self.marked(at, members, what, Vec::new());
+        self.fault_events(at, members, what, Vec::new());
     }
 
     /// Records a nemesis event with these changes to processes and faults.
-    pub fn marked(
+    pub fn fault_events(
         &mut self,
         at: u64,
         members: &[usize],
@@ -150,40 +151,40 @@ impl History {
         let event =
             NemesisEvent { fault_events, ..NemesisEvent::plain(ms(at), indices(members), what) };
         self.run.history.nemesis_events.push(event);
-        self.reach(at);
+        self.extend_to(at);
     }
 
     /// Starts the processes of these members.
     pub fn starts(&mut self, at: u64, members: &[usize], what: &str) {
         let fault_events = indices(members).into_iter().map(FaultEvent::Started).collect();
-        self.marked(at, members, what, fault_events);
+        self.fault_events(at, members, what, fault_events);
     }
 
     /// Ends the processes of these members.
     pub fn stops(&mut self, at: u64, members: &[usize], what: &str) {
         let fault_events = indices(members).into_iter().map(FaultEvent::Ended).collect();
-        self.marked(at, members, what, fault_events);
+        self.fault_events(at, members, what, fault_events);
     }
 
     /// Begins a lasting fault on the members `on`.
     pub fn begins(&mut self, at: u64, (id, kind): (u32, FaultKind), on: &[usize], what: &str) {
         let fault = Fault { id, kind, members: indices(on), links: Vec::new(), rate_ppm: None };
-        self.marked(at, on, what, vec![FaultEvent::Begins(fault)]);
+        self.fault_events(at, on, what, vec![FaultEvent::Begins(fault)]);
     }
 
     /// Ends the faults with these IDs.
     pub fn ends(&mut self, at: u64, faults: &[u32], what: &str) {
         let end = |fault: &u32| FaultEvent::ends(*fault, Effect::new());
-        self.marked(at, &[], what, faults.iter().map(end).collect());
+        self.fault_events(at, &[], what, faults.iter().map(end).collect());
     }
 
     /// Records a Raft state of a member's first process. Member IDs count from 1.
     pub fn raft(&mut self, at: u64, member: usize, role: RaftRole, term: u64, leader: u64) {
-        self.raft_again(at, member, 0, role, term, leader);
+        self.raft_of_incarnation(at, member, 0, role, term, leader);
     }
 
-    /// Like [`History::raft`], for the process with this restart count.
-    pub fn raft_again(
+    /// Like [`RecordBuilder::raft`], for the process with this restart count.
+    pub fn raft_of_incarnation(
         &mut self,
         at: u64,
         member: usize,
@@ -239,13 +240,13 @@ impl History {
 
 /// A passing run with one write and one read.
 pub fn healthy() -> RunRecord {
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     history.starts(0, &[0], "start n1");
     let put = history.put(0, 1_000, "k", "v");
     history.wrote(put, 1_010, 2);
     let get = history.get(0, 1_020, "k");
     history.read(get, 1_025, 2, "k", Some(("v", 2)));
-    history.reach(10_000);
+    history.extend_to(10_000);
     history.run.checked = vec!["linearizability: 2 operations by witness".to_owned()];
     history.run
 }
@@ -254,7 +255,7 @@ pub fn healthy() -> RunRecord {
 /// that has been overwritten. Another member is killed and restarted.
 pub fn stale_read() -> RunRecord {
     use RaftRole::{Candidate, Follower, Leader};
-    let mut history = History::new(3);
+    let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     for member in 0..3 {
         history.raft(10, member, Follower, 1, 0);
@@ -281,7 +282,7 @@ pub fn stale_read() -> RunRecord {
     history.unknown(lost, 11_100);
     history.stops(7_000, &[2], "kill n3");
     history.starts(8_000, &[2], "start n3");
-    history.raft_again(8_050, 2, 1, Follower, 3, 2);
+    history.raft_of_incarnation(8_050, 2, 1, Follower, 3, 2);
     history.ends(9_000, &[0], "heal n1 | n2 n3");
     history.raft(9_100, 0, Follower, 3, 2);
     history.nemesis_event(12_000, &[], "heal");

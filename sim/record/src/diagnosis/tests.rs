@@ -1,7 +1,7 @@
 //! Tests of precedence and sentences, on hand-written records.
 
 use super::*;
-use crate::samples::{History, ms, stale_read};
+use crate::samples::{RecordBuilder, ms, stale_read};
 use crate::{
     Body, Call, CheckReport, FaultEvent, FaultKind, MemberIndex, OpId, Restored, Severity,
 };
@@ -32,9 +32,9 @@ fn sentence(run: &RunRecord) -> String {
 
 /// Three writes are acknowledged, some disks are wiped, and the next write gets revision 2.
 fn after_wiping(members: &[usize]) -> RunRecord {
-    let mut history = History::new(3);
+    let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
-    let write = |history: &mut History, at: u64, revision: i64| {
+    let write = |history: &mut RecordBuilder, at: u64, revision: i64| {
         let put = history.put(0, at, "k", "v");
         history.wrote(put, at + 10, revision);
         put
@@ -46,7 +46,7 @@ fn after_wiping(members: &[usize]) -> RunRecord {
             FaultEvent::Wiped(MemberIndex(*member)),
             FaultEvent::Started(MemberIndex(*member)),
         ];
-        history.marked(1_100, &[*member], "start wipe", fault_events);
+        history.fault_events(1_100, &[*member], "start wipe", fault_events);
     }
     let after = write(&mut history, 2_000, 2);
     let lost = finding("linearizability/lost-write", 2_010, &[before[2], after]);
@@ -78,7 +78,7 @@ fn one_wiped_disk_of_three_excuses_no_broken_invariant() {
 
 #[test]
 fn a_restore_loses_the_writes_after_its_snapshot() {
-    let mut history = History::new(1);
+    let mut history = RecordBuilder::new(1);
     history.starts(0, &[0], "start n1");
     let saved = history.invoke(0, 0, 250, Call::Snapshot { into: "monday".to_owned() });
     let body = Body::Snapshot { size_bytes: 1, version: String::new(), revision: 2, index: 5 };
@@ -88,7 +88,7 @@ fn a_restore_loses_the_writes_after_its_snapshot() {
         history.wrote(put, at + 10, to);
         put
     });
-    history.marked(
+    history.fault_events(
         1_000,
         &[0],
         "restore n1",
@@ -139,11 +139,11 @@ fn counts_include_the_findings_that_were_not_kept() {
 
 #[test]
 fn only_earlier_faults_are_named() {
-    let mut history = History::new(3);
+    let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.begins(1_000, (0, FaultKind::Pause), &[1], "pause n2");
     history.stops(2_000, &[0, 2], "kill n1 n3");
-    history.marked(
+    history.fault_events(
         3_000,
         &[0],
         "start n1 wipe",

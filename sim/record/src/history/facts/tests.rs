@@ -1,14 +1,14 @@
 //! Tests of the facts, on short histories in milliseconds.
 
 use super::*;
-use crate::samples::{History, ms};
+use crate::samples::{RecordBuilder, ms};
 use crate::{Call, FaultEvent, Outcome, Put, RaftRole, Range, Txn, TxnOp};
 
 const N1: MemberIndex = MemberIndex(0);
 const N2: MemberIndex = MemberIndex(1);
 
-fn started() -> History {
-    let mut history = History::new(2);
+fn started() -> RecordBuilder {
+    let mut history = RecordBuilder::new(2);
     history.starts(0, &[0, 1], "start all");
     history
 }
@@ -33,7 +33,7 @@ fn a_restart_within_one_instant_separates_two_processes() {
     }
     history.stops(10, &[0], "kill n1");
     // An event about the whole cluster restarts only the member that it names.
-    history.marked(10, &[], "heal", vec![FaultEvent::Started(N1)]);
+    history.fault_events(10, &[], "heal", vec![FaultEvent::Started(N1)]);
     history.stops(20, &[0], "kill n1");
     let history = history.run.history;
     let processes = &history.facts().processes;
@@ -89,7 +89,7 @@ fn a_nested_read_is_proposed_but_is_no_write() {
 #[test]
 fn an_outage_that_never_ends_shows_beside_a_longer_one() {
     let mut history = started();
-    let summary = |history: &History| {
+    let summary = |history: &RecordBuilder| {
         let all = outages(&history.run.history.operations, &(ms(0)..ms(9_000)));
         OutageSummary::of(all.into_iter()).map(|all| (all.longest.lasts.as_millis(), all.has_open))
     };

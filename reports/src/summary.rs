@@ -10,9 +10,8 @@ use crate::render::table::{Cell, Table};
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::{counted, seconds};
-use detsim_results::nights::GENERATED;
 use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::{Counted, HEADING, Tally, precautions, remarks};
+use detsim_results::tally::{Counted, GENERATED, HEADING, Tally, precautions, remarks};
 
 /// How many reasons for skipped or undecided runs a row of a table shows.
 pub(crate) const REASONS_MAX: usize = 3;

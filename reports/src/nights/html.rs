@@ -153,7 +153,7 @@ impl Report<'_> {
         let mut failures = Table::new(["failure", "status"]).numbers(["nights", "runs"]);
         for history in failure_histories(self.nights) {
             let nights = format!("{}..{}", history.first, history.last);
-            failures.row(cells![title(&history), history.state.describe(), nights, history.runs]);
+            failures.row(cells![title(&history), history.status.describe(), nights, history.runs]);
         }
         let tables = [("Scenarios", tests), ("Nights", nights), ("All failures so far", failures)];
         html! { @for (name, table) in tables {

@@ -15,7 +15,7 @@ impl Report<'_> {
         let failures = failure_histories(self.nights).into_iter().map(|history| {
             serde_json::json!({
                 "signature": history.name,
-                "state": history.state.describe(),
+                "state": history.status.describe(),
                 "fails_the_night": history.is_red,
                 "first_night": history.first,
                 "last_night": history.last,

@@ -24,7 +24,7 @@ const LABELS: [&str; 5] = ["new", "recurring", "worse", "ongoing", "muted"];
 
 /// Classifies one of tonight's failures with one of the [`LABELS`].
 pub(super) fn label(history: &FailureHistory<'_>) -> &'static str {
-    match (history.state, history.lapse) {
+    match (history.status, history.lapse) {
         _ if !history.is_red => "muted",
         (FailureStatus::Back, _) | (_, Some(Lapse::Returned)) => "recurring",
         (_, Some(Lapse::Further(_) | Lapse::Worse(..))) => "worse",
@@ -68,7 +68,7 @@ impl<'a> Report<'a> {
     /// ones.
     pub(super) fn failures(&self) -> Vec<FailureHistory<'a>> {
         let mut all = failure_histories(self.nights);
-        all.retain(|history| history.state.is_seen());
+        all.retain(|history| history.status.is_seen());
         all
     }
 
@@ -115,7 +115,7 @@ impl<'a> Report<'a> {
     pub(super) fn status(&self, history: &FailureHistory<'_>) -> String {
         let tonight = self.tonight();
         let runs = tonight.runs_of(&history.failure.test);
-        let mut text = match history.state {
+        let mut text = match history.status {
             FailureStatus::New => "This failure was first seen tonight.".to_owned(),
             _ => format!("This failure was first seen in nightly run {}.", history.first),
         };
@@ -162,7 +162,7 @@ impl<'a> Report<'a> {
         let mut news = Vec::new();
         for now in failure_histories(self.nights) {
             let is_news =
-                before.iter().any(|then| then.name == now.name && then.state != now.state);
+                before.iter().any(|then| then.name == now.name && then.status != now.status);
             let baseline =
                 tonight.measured.get(&now.failure.test).map(|measured| measured.baseline);
             // A regression also ends when a run that had it becomes the baseline.
@@ -171,7 +171,7 @@ impl<'a> Report<'a> {
                     Some(night.number) == baseline && night.failures.contains_key(now.name)
                 });
             let title = title(&now);
-            news.push(match now.state {
+            news.push(match now.status {
                 FailureStatus::Resolved if is_news && is_accepted => {
                     format!("Accepted as the new baseline: {title}")
                 }

@@ -44,7 +44,7 @@ fn verdicts(nights: &[Night]) -> String {
 }
 
 fn states(nights: &[Night]) -> Vec<(&str, FailureStatus)> {
-    failure_histories(nights).iter().map(|it| (it.name, it.state)).collect()
+    failure_histories(nights).iter().map(|it| (it.name, it.status)).collect()
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use detsim::run::planned_seed;
 use detsim_record::RunRecord;
-use detsim_results::nights::GENERATED;
+use detsim_results::tally::GENERATED;
 
 use crate::job::{Job, draw};
 use crate::library::{Form, Loaded};

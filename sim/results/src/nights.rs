@@ -11,11 +11,15 @@ use detsim_record::words::counted;
 use detsim_record::{Build, Environment, Verdict};
 use serde::{Deserialize, Serialize};
 
-pub use crate::tally::GENERATED;
-use crate::tally::Tally;
+use crate::tally::{GENERATED, Tally};
 
 /// The entry in [`Night::gaps`] for a nightly run that a signal ended.
 pub const INTERRUPTED: &str = "the night was interrupted";
+/// The entry in [`Night::gaps`] for a nightly run in which all runs were skipped.
+pub const NOTHING_RAN: &str = "no scenario could run";
+/// The message for a nightly run whose self-test missed the planted bug.
+pub const BLIND: &str =
+    "the harness failed its self-test: it did not find a deliberately planted bug";
 
 /// The prefix of the name of a performance regression.
 pub const REGRESSION: &str = "performance/regression";
@@ -176,13 +180,6 @@ pub fn test_title(test: &str) -> String {
     }
 }
 
-/// The entry in [`Night::gaps`] for a nightly run in which all runs were skipped.
-pub const NOTHING_RAN: &str = "no scenario could run";
-
-/// The message for a nightly run whose self-test missed the planted bug.
-pub const BLIND: &str =
-    "the harness failed its self-test: it did not find a deliberately planted bug";
-
 impl Night {
     /// The number of runs of a test.
     pub fn runs_of(&self, test: &str) -> u64 {
@@ -246,7 +243,8 @@ pub enum FailureStatus {
     Silent(u64),
     /// Not resolved, and its test did not run tonight.
     Untested,
-    /// Considered fixed: otherwise it would have recurred by now, with 95% confidence.
+    /// Considered fixed: a retry has passed, or the failure would otherwise have recurred by now,
+    /// with 95% confidence.
     Resolved,
 }
 
@@ -270,6 +268,7 @@ impl FailureStatus {
 
     /// Whether the failure occurred tonight.
     pub fn is_seen(self) -> bool {
+        // The variants for failures that were seen are declared first.
         self <= FailureStatus::Rare
     }
 }
@@ -293,7 +292,7 @@ pub struct FailureHistory<'a> {
     /// The name that [`failure_name`] gives the failure.
     pub name: &'a str,
     /// The failure's current status.
-    pub state: FailureStatus,
+    pub status: FailureStatus,
     /// Whether the failure makes the latest nightly run red.
     pub is_red: bool,
     /// If a line mutes the failure but it is red anyway, the reason for that.
@@ -316,7 +315,7 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
         for (name, failure) in &night.failures {
             let new = FailureHistory {
                 name,
-                state: FailureStatus::New,
+                status: FailureStatus::New,
                 is_red: false,
                 lapse: None,
                 first: night.number,
@@ -332,8 +331,8 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     }
     let mut all: Vec<FailureHistory<'_>> = all.into_values().collect();
     for history in &mut all {
-        history.state = history.state(nights);
-        if history.state.is_seen() {
+        history.status = history.status(nights);
+        if history.status.is_seen() {
             let is_muted = nights.last().is_some_and(|last| last.muted.contains_key(history.name));
             if is_muted {
                 history.lapse = history.lapse(nights);
@@ -342,7 +341,7 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
         }
     }
     all.sort_by_key(|history| {
-        (!history.is_red, history.state, std::cmp::Reverse(history.failure.verdict), history.name)
+        (!history.is_red, history.status, std::cmp::Reverse(history.failure.verdict), history.name)
     });
     all
 }
@@ -360,14 +359,15 @@ pub fn verdict(nights: &[Night]) -> Verdict {
 ///
 /// This is the nightly run that the mute's comment names, or else the last one with that failure
 /// before the mute was added. If the mute is older than the archive, it refers to the archive's
-/// first nightly run.
+/// first nightly run. Returns `None` if the failure is not muted, or had not occurred by the first
+/// nightly run with the mute.
 pub fn muted_night(nights: &[Night], failure: &str) -> Option<usize> {
     let reason = nights.last()?.reason(failure)?;
     let is_without = |night: &Night| night.reason(failure) != Some(reason);
-    let written = nights.iter().rposition(is_without).map_or(0, |last| last + 1);
+    let first_muted = nights.iter().rposition(is_without).map_or(0, |last| last + 1);
     let is_named = |night: &Night| Some(night.number as i64) == number_after(reason, SEEN_IN);
-    let named = nights[..written].iter().position(is_named);
-    let mut candidates = named.into_iter().chain((0..written).rev()).chain([written]);
+    let named = nights[..first_muted].iter().position(is_named);
+    let mut candidates = named.into_iter().chain((0..first_muted).rev()).chain([first_muted]);
     candidates.find(|index| nights[*index].failures.contains_key(failure))
 }
 
@@ -387,7 +387,7 @@ impl<'a> FailureHistory<'a> {
     }
 
     /// The failure's status after the last of the `nights`.
-    fn state(&self, nights: &[Night]) -> FailureStatus {
+    fn status(&self, nights: &[Night]) -> FailureStatus {
         let (tonight, earlier) = nights.split_last().expect("a failure comes from a nightly run");
         match self.runs_missing(nights) {
             Some(0) => return FailureStatus::Resolved,
@@ -405,28 +405,32 @@ impl<'a> FailureHistory<'a> {
 
     /// The reason why the failure's mute does not cover tonight's occurrence, or `None` if it does.
     fn lapse(&self, nights: &[Night]) -> Option<Lapse<'a>> {
-        let of = |index: &usize| nights[*index].failures.get(self.name);
-        let Some(shown) = muted_night(nights, self.name) else { return Some(Lapse::Unseen) };
-        let mut returns = (shown + 1..nights.len())
-            .filter(|index| of(index).is_some() && of(&(index - 1)).is_none());
-        if returns.any(|index| self.runs_missing(&nights[..index]) == Some(0)) {
-            return Some(Lapse::Returned);
+        let Some(muted_at) = muted_night(nights, self.name) else { return Some(Lapse::Unseen) };
+        let occurs = |index: usize| nights[index].failures.contains_key(self.name);
+        for index in muted_at + 1..nights.len() {
+            if occurs(index) && self.runs_missing(&nights[..index]) == Some(0) {
+                return Some(Lapse::Returned);
+            }
         }
         // Records that version 0.2.0 wrote have no values, so compare with the first record that
         // has some.
-        let has_values =
-            |index: &usize| of(index).is_some_and(|failure| !failure.expectations.is_empty());
-        let index = (shown..nights.len()).find(has_values)?;
-        let named = number_after(nights.last()?.reason(self.name)?, VALUE).unwrap_or(i64::MAX);
-        let muted = &of(&index)?.expectations;
-        self.failure.expectations.iter().find_map(|(statement, now)| match muted.get(statement) {
-            None => Some(Lapse::Further(statement)),
-            Some(then) => {
-                // Values vary between seeds, so only one that is more than 50% worse counts.
-                let then = named.min(*then);
-                (*now > then.saturating_add(then.abs() / 2)).then_some(Lapse::Worse(statement))
+        let muted = nights[muted_at..]
+            .iter()
+            .filter_map(|night| night.failures.get(self.name))
+            .find(|failure| !failure.expectations.is_empty())?;
+        // A value in the mute's comment caps the recorded ones.
+        let cap = number_after(nights.last()?.reason(self.name)?, VALUE).unwrap_or(i64::MAX);
+        for (statement, now) in &self.failure.expectations {
+            let Some(recorded) = muted.expectations.get(statement) else {
+                return Some(Lapse::Further(statement));
+            };
+            // Values vary between seeds, so only one that is more than 50% worse counts.
+            let then = cap.min(*recorded);
+            if *now > then.saturating_add(then.abs() / 2) {
+                return Some(Lapse::Worse(statement));
             }
-        })
+        }
+        None
     }
 
     /// The number of consecutive runs of the test that must pass before the failure counts as

@@ -138,7 +138,7 @@ impl Mutes {
         for Line { place, text: name, .. } in self.failures() {
             let names = names_of(name);
             let found = failures.iter().find(|failure| names.iter().any(|own| own == failure.name));
-            let what = match found.map(|failure| failure.state) {
+            let what = match found.map(|failure| failure.status) {
                 Some(FailureStatus::Resolved) => {
                     "is resolved, so this line no longer mutes anything. You can remove the line"
                 }

@@ -23,7 +23,7 @@ use detsim::swarm::replaced::{current_name, successor};
 use detsim_record::Build;
 use detsim_record::words::counted;
 use detsim_reports::run_report;
-use detsim_results::nights::GENERATED;
+use detsim_results::tally::GENERATED;
 use serde::Deserialize;
 
 use crate::paths::{is_bundle, shown};

@@ -8,9 +8,9 @@ use std::fs;
 
 use detsim_record::samples::healthy;
 use detsim_reports::nights::{Format, Report};
-use detsim_results::nights::{GENERATED, Night};
+use detsim_results::nights::Night;
 use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
+use detsim_results::tally::{GENERATED, Tally};
 
 use super::{Workdir, text};
 

@@ -39,7 +39,7 @@ pub fn retry(
     for known in failure_histories(earlier) {
         // Every nightly run measures performance again, so a regression needs no retry.
         let is_decided = tonight.contains_key(known.name) || known.name.starts_with(REGRESSION);
-        if is_decided || known.state == FailureStatus::Resolved {
+        if is_decided || known.status == FailureStatus::Resolved {
             continue;
         }
         let Some(scripts) = scripts(context, suite, known.failure, recorder) else { continue };

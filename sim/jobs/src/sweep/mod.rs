@@ -53,7 +53,7 @@ pub(crate) use self::recorder::SweepRecorder;
 pub(crate) use self::suite::Suite;
 
 /// The name of all generated scenarios; the seed identifies each.
-pub const NAME: &str = detsim_results::nights::GENERATED;
+pub const NAME: &str = detsim_results::tally::GENERATED;
 /// The sweep's own files. All others in its directory belong to failed runs.
 pub(crate) const OWN_FILES: [&str; 6] =
     [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, "sweep.json", "index.html"];

@@ -118,12 +118,14 @@ impl Unmet {
         for deviation in &run.execution.deviations {
             let finding = deviation.finding();
             if finding.is_expectation() && run.findings.contains(&finding) {
-                let limits = run
+                // A record does not link a deviation to its measurement. But the runner ends the
+                // description of the former with the text of the latter.
+                let results = run
                     .execution
                     .performance
                     .iter()
                     .filter(|result| deviation.what.ends_with(&result.measured));
-                let badness = limits.map(|limit| limit.badness).max().unwrap_or(0);
+                let badness = results.map(|result| result.badness).max().unwrap_or(0);
                 all.push(Unmet {
                     signature: finding.signature(),
                     statement: deviation.statement.clone(),
@@ -347,36 +349,27 @@ impl RunSummary {
     /// failure does not hide another.
     pub fn by_failure(&self) -> Vec<RunSummary> {
         let own = RunSummary { also: Vec::new(), ..self.clone() };
-        let mut others = BTreeSet::from_iter(&self.also);
-        others.extend(
-            self.unmet
-                .iter()
-                .map(|unmet| &unmet.signature)
-                .filter(|signature| **signature != self.signature),
-        );
-        let others = others.into_iter().map(|signature| {
-            let (verdict, explanation) =
-                match self.unmet.iter().find(|unmet| unmet.signature == *signature) {
-                    Some(Unmet { what, .. }) => {
-                        (Verdict::Unmet, format!("An expectation of the scenario failed: {what}."))
-                    }
-                    None => (
-                        self.verdict,
-                        format!(
-                            "This failure occurred in a run whose main failure is {}.",
-                            self.failure()
-                        ),
-                    ),
-                };
-            RunSummary {
-                signature: signature.clone(),
-                verdict,
-                explanation,
-                small: None,
-                ..own.clone()
+        let mut signatures = BTreeSet::from_iter(&self.also);
+        for unmet in self.unmet.iter().filter(|unmet| unmet.signature != self.signature) {
+            signatures.insert(&unmet.signature);
+        }
+        let mut all = vec![own.clone()];
+        for signature in signatures {
+            let mut other = RunSummary { signature: signature.clone(), small: None, ..own.clone() };
+            match self.unmet.iter().find(|unmet| unmet.signature == *signature) {
+                Some(Unmet { what, .. }) => {
+                    other.verdict = Verdict::Unmet;
+                    other.explanation = format!("An expectation of the scenario failed: {what}.");
+                }
+                None => {
+                    let main = self.failure();
+                    other.explanation =
+                        format!("This failure occurred in a run whose main failure is {main}.");
+                }
             }
-        });
-        std::iter::once(own.clone()).chain(others).collect()
+            all.push(other);
+        }
+        all
     }
 
     /// The key that failures are grouped by: the signature, or the verdict if there is none.
@@ -397,7 +390,8 @@ fn real_servers(run: &RunRecord) -> Vec<String> {
         .collect()
 }
 
-/// The version of etcd that simulated members act as, unless a scenario names another.
+/// The version of etcd that simulated members act as, unless a scenario names another. It must
+/// agree with detcd's `CompatVersion::NEWEST`.
 const DEFAULT_COMPAT_VERSION: &str = "3.7";
 
 fn compat_version(run: &RunRecord) -> Option<&str> {
@@ -504,11 +498,10 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::MemberIndex;
+    use detsim_record::samples::stale_read;
+    use detsim_record::{MemberIndex, ProcessExit};
 
     use super::*;
-    use detsim_record::ProcessExit;
-    use detsim_record::samples::stale_read;
 
     #[test]
     fn a_json_line_has_the_verdict_and_statistics() {
@@ -527,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outline_says_why_a_run_failed() {
+    fn a_summary_says_why_a_run_failed() {
         let run = stale_read();
         let summary = RunSummary::of(&run);
         assert!(summary.has_failed());

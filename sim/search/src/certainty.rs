@@ -13,9 +13,10 @@ use detsim_record::{BranchOutcomes, Certainty, Time};
 
 /// The number of equal intervals between the run's start and its failure. Their bounds are the
 /// initial sample times.
-const MOMENTS: u64 = 10;
-/// Branches per sample time and round, and the number of rounds.
+const INTERVALS: u64 = 10;
+/// Branches per sample time and round.
 const BRANCHES: u32 = 2;
+/// The number of rounds that each new sample time gets.
 const ROUNDS: usize = 4;
 /// If time remains, the initial sample times get more rounds. The aim is the precision that this
 /// many branches give for a probability of 50 %. Estimates near 0 or 100 % need far fewer.
@@ -28,68 +29,45 @@ const RISE_PER_MILLE: u32 = 300;
 /// up.
 const CHI_SQUARED: i128 = 7;
 /// Branches per source of randomness.
-const BRANCHES_OF_KIND: u32 = 12;
+const BRANCHES_PER_SOURCE: u32 = 12;
 
 /// Returns whether each branch fails the same way, or `None` if there is no time to run them all.
 pub type Judge<'a> = dyn FnMut(&[Branch]) -> Option<Vec<bool>> + 'a;
 
 /// Finds when the failure observed at `at` became certain. The result is partial if `judge` runs
-/// out of time. `kinds` are the sources of randomness that the run uses.
-pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge<'_>) -> Certainty {
-    let mut search = Search { judge, next: 1 };
-    let even: Vec<u64> = (0..=MOMENTS).map(|part| at.0 / MOMENTS * part).collect();
-    let mut moments = Vec::new();
-    search.repeat(&even, ROUNDS, &mut moments);
-    let mut decided = steepest(&moments);
-    while let Some((from, to)) = decided.filter(|(from, to)| to - from > NEAR_NS) {
-        if search.repeat(&[from.midpoint(to)], ROUNDS, &mut moments) == 0 {
-            break;
-        }
-        let inside = moments.iter().filter(|odds| (from..=to).contains(&odds.at));
-        let inside: Vec<BranchOutcomes> = inside.copied().collect();
-        match steepest(&inside) {
-            Some(nearer) => decided = Some(nearer),
-            // The probability rises evenly over the interval, so it cannot be narrowed further.
-            None => break,
-        }
-    }
-    let sources =
-        Vec::from_iter(RandomSource::ALL.into_iter().filter(|(_, kind)| kinds.contains(kind)));
-    let mut of_kinds = Vec::new();
+/// out of time. `used` has the sources of randomness that the run uses.
+pub fn find(signature: &str, at: Time, used: &[RandomSource], judge: &mut Judge<'_>) -> Certainty {
+    let mut search = Search { judge, next: 1, moments: Vec::new() };
+    let initial: Vec<u64> = (0..=INTERVALS).map(|part| at.0 / INTERVALS * part).collect();
+    search.sample(&initial, ROUNDS);
+    let decided = search.bisect();
+    let mut kinds = Vec::new();
     let mut untried = Vec::new();
     if let Some((from, _)) = decided {
-        // The sources are tried in order, until time runs out.
-        of_kinds = search.of_kinds(from, &sources);
-        untried.extend(sources[of_kinds.len()..].iter().map(|(name, _)| name.to_string()));
-    }
-    // Any remaining time makes the estimates at the initial sample times more precise.
-    loop {
-        let vague = moments.iter().filter(|odds| even.contains(&odds.at) && !is_precise(odds));
-        let vague = Vec::from_iter(vague.map(|odds| odds.at));
-        if vague.is_empty() || search.repeat(&vague, 1, &mut moments) == 0 {
-            break;
+        for (name, source) in RandomSource::ALL.into_iter().filter(|(_, it)| used.contains(it)) {
+            // The sources are tried in order, until time runs out.
+            let outcomes = if untried.is_empty() { search.reseed(source, from) } else { None };
+            match outcomes {
+                Some(outcomes) => kinds.push((name.to_owned(), outcomes)),
+                None => untried.push(name.to_owned()),
+            }
         }
     }
-    Certainty {
-        signature: signature.to_owned(),
-        at: at.0,
-        moments,
-        decided,
-        untried,
-        kinds: of_kinds,
-    }
+    search.refine(&initial);
+    let moments = search.moments;
+    Certainty { signature: signature.to_owned(), at: at.0, moments, decided, untried, kinds }
 }
 
 /// Whether an estimate's 95 % confidence interval (Wilson, 1927) is at most as wide as the widest
 /// that `PRECISE_RUNS` branches can give.
-fn is_precise(odds: &BranchOutcomes) -> bool {
+fn is_precise(outcomes: &BranchOutcomes) -> bool {
     /// The square of 1.96, the normal quantile for 95 % confidence.
     const Z_SQUARED: f64 = 3.84;
     let width_squared = |failed: u32, runs: u32| {
         let variance = f64::from(failed * (runs - failed)) / f64::from(runs);
         (variance + Z_SQUARED / 4.0) / (f64::from(runs) + Z_SQUARED).powi(2)
     };
-    width_squared(odds.failed, odds.runs) <= width_squared(PRECISE_RUNS / 2, PRECISE_RUNS)
+    width_squared(outcomes.failed, outcomes.runs) <= width_squared(PRECISE_RUNS / 2, PRECISE_RUNS)
 }
 
 /// The adjacent sample times with the steepest rise in probability, if it is large and significant.
@@ -107,9 +85,9 @@ fn steepest(moments: &[BranchOutcomes]) -> Option<(u64, u64)> {
 /// Whether the failure rate is significantly higher in `after` than in `before` (chi-squared test
 /// of two proportions, p = 0.01).
 fn is_significant(before: &[BranchOutcomes], after: &[BranchOutcomes]) -> bool {
-    let count = |odds: &[BranchOutcomes]| {
-        let failed: u32 = odds.iter().map(|odds| odds.failed).sum();
-        let runs: u32 = odds.iter().map(|odds| odds.runs).sum();
+    let count = |outcomes: &[BranchOutcomes]| {
+        let failed: u32 = outcomes.iter().map(|outcomes| outcomes.failed).sum();
+        let runs: u32 = outcomes.iter().map(|outcomes| outcomes.runs).sum();
         (i128::from(failed), i128::from(runs))
     };
     let (failed_before, runs_before) = count(before);
@@ -121,14 +99,17 @@ fn is_significant(before: &[BranchOutcomes], after: &[BranchOutcomes]) -> bool {
     difference > 0 && difference * difference * runs >= CHI_SQUARED * spread
 }
 
-/// Creates branches with distinct numbers, and has them judged.
+/// Creates branches with distinct numbers, has them judged, and collects their outcomes.
 struct Search<'a, 'b> {
     judge: &'a mut Judge<'b>,
     /// The next unused branch number.
     next: u64,
+    /// The outcomes so far of the branches that reseed every source, sorted by time.
+    moments: Vec<BranchOutcomes>,
 }
 
 impl Search<'_, '_> {
+    /// New branches that reseed the sources `of`, or all sources if that is empty.
     fn branches(&mut self, at: u64, of: &[RandomSource], count: u32) -> Vec<Branch> {
         let first = self.next;
         self.next += u64::from(count);
@@ -136,48 +117,72 @@ impl Search<'_, '_> {
         (first..self.next).map(branch).collect()
     }
 
-    /// Samples `moments` for up to `rounds` rounds and adds the results to `known`. Returns the
-    /// number of rounds completed in time.
-    fn repeat(&mut self, moments: &[u64], rounds: usize, known: &mut Vec<BranchOutcomes>) -> usize {
+    /// Samples the failure's probability at each of these times, for up to `rounds` rounds. Returns
+    /// the number of rounds completed in time.
+    fn sample(&mut self, times: &[u64], rounds: usize) -> usize {
         for round in 0..rounds {
-            let Some(more) = self.odds(moments) else { return round };
-            for more in more {
-                match known.binary_search_by_key(&more.at, |odds| odds.at) {
+            let mut branches = Vec::new();
+            for at in times {
+                branches.extend(self.branches(*at, &[], BRANCHES));
+            }
+            let Some(failed) = (self.judge)(&branches) else { return round };
+            for (at, failed) in times.iter().zip(failed.chunks(BRANCHES as usize)) {
+                let more = count_outcomes(*at, failed);
+                match self.moments.binary_search_by_key(at, |known| known.at) {
                     Ok(index) => {
-                        known[index].failed += more.failed;
-                        known[index].runs += more.runs;
+                        self.moments[index].failed += more.failed;
+                        self.moments[index].runs += more.runs;
                     }
-                    Err(index) => known.insert(index, more),
+                    Err(index) => self.moments.insert(index, more),
                 }
             }
         }
         rounds
     }
 
-    /// Samples the failure's probability at each of these times.
-    fn odds(&mut self, moments: &[u64]) -> Option<Vec<BranchOutcomes>> {
-        let branches: Vec<Branch> =
-            moments.iter().flat_map(|at| self.branches(*at, &[], BRANCHES)).collect();
-        let failed = (self.judge)(&branches)?;
-        let counted = moments.iter().zip(failed.chunks(BRANCHES as usize));
-        Some(counted.map(|(at, failed)| odds(*at, failed)).collect())
+    /// Narrows down the interval in which the probability rises most. Returns `None` if the samples
+    /// show no clear rise.
+    fn bisect(&mut self) -> Option<(u64, u64)> {
+        let (mut from, mut to) = steepest(&self.moments)?;
+        while to - from > NEAR_NS {
+            let completed = self.sample(&[from.midpoint(to)], ROUNDS);
+            if completed == 0 {
+                break;
+            }
+            let mut inside = self.moments.clone();
+            inside.retain(|outcomes| (from..=to).contains(&outcomes.at));
+            // If the probability rises evenly over the interval, it cannot be narrowed further.
+            let Some(nearer) = steepest(&inside) else { break };
+            (from, to) = nearer;
+        }
+        Some((from, to))
     }
 
-    /// Samples the failure's probability with one source of randomness reseeded at a time.
-    fn of_kinds(
-        &mut self,
-        at: u64,
-        sources: &[(&str, RandomSource)],
-    ) -> Vec<(String, BranchOutcomes)> {
-        let counted = sources.iter().map_while(|(name, kind)| {
-            let branches = self.branches(at, &[*kind], BRANCHES_OF_KIND);
-            Some(((*name).to_owned(), odds(at, &(self.judge)(&branches)?)))
-        });
-        counted.collect()
+    /// Samples the failure's probability if only one source of randomness is reseeded. Returns
+    /// `None` if time has run out.
+    fn reseed(&mut self, source: RandomSource, at: u64) -> Option<BranchOutcomes> {
+        let branches = self.branches(at, &[source], BRANCHES_PER_SOURCE);
+        let failed = (self.judge)(&branches)?;
+        Some(count_outcomes(at, &failed))
+    }
+
+    /// Samples these times until their estimates are precise, or time runs out.
+    fn refine(&mut self, times: &[u64]) {
+        loop {
+            let vague = self.moments.iter().filter(|it| times.contains(&it.at) && !is_precise(it));
+            let vague = Vec::from_iter(vague.map(|outcomes| outcomes.at));
+            if vague.is_empty() {
+                return;
+            }
+            let completed = self.sample(&vague, 1);
+            if completed == 0 {
+                return;
+            }
+        }
     }
 }
 
-fn odds(at: u64, failed: &[bool]) -> BranchOutcomes {
+fn count_outcomes(at: u64, failed: &[bool]) -> BranchOutcomes {
     let count = failed.iter().filter(|failed| **failed).count();
     BranchOutcomes { at, failed: count as u32, runs: failed.len() as u32 }
 }
@@ -210,8 +215,8 @@ mod tests {
         let (from, to) = found.decided.expect("it was decided at once");
         assert!(from < 7_300_000_000 && 7_300_000_000 <= to && to - from <= NEAR_NS);
         assert_eq!(found.certain_from(), Some(to));
-        for (kind, odds) in &found.kinds {
-            assert_eq!(odds.failed, if kind == "network" { 0 } else { 12 }, "{kind}");
+        for (kind, outcomes) in &found.kinds {
+            assert_eq!(outcomes.failed, if kind == "network" { 0 } else { 12 }, "{kind}");
         }
         assert_eq!(found.kinds.len(), 5);
     }

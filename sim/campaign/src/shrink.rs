@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use detsim::language::ast::Line;
-use detsim::shrink::{self, Attempt, Cause, Judge, SAMPLE, Shrunk};
+use detsim::shrink::{self, Attempt, Cause, Judge, SAMPLE, Shrunk, Wanted};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::counted;
 use detsim_record::{Finding, RunRecord, Severity, Verdict};
@@ -64,9 +64,9 @@ pub fn shrink_run(
 /// Returns the text of a shrunk scenario. Its header comment says where it came from, what fails,
 /// and what the failure needs.
 pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
-    let Shrunk { script, record, ingredients, is_minimal, often, is_unfinished } = shrunk;
-    let often = often.map_or(String::new(), |often| {
-        format!(" {often} of {SAMPLE} other seeds fail the same way.")
+    let Shrunk { script, record, ingredients, is_minimal, failing_seeds, is_unfinished } = shrunk;
+    let often = failing_seeds.map_or(String::new(), |count| {
+        format!(" {count} of {SAMPLE} other seeds fail the same way.")
     });
     let found = Diagnosis::of(record).map(|diagnosis| diagnosis.sentence).unwrap_or_default();
     let mut comments = vec![format!("{}, from {}.", record.signature, loaded.name), found];
@@ -168,14 +168,14 @@ impl Judge for Runs<'_> {
         !self.left.is_zero() && self.pool.has_time()
     }
 
-    fn failing(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
+    fn failing(&mut self, attempts: &[Attempt], wanted: Wanted) -> Vec<(usize, RunRecord)> {
         // The index of the first attempt that is known to fail.
         let first = AtomicUsize::new(usize::MAX);
         let left = Mutex::new(self.left);
         let work =
             |(at, Attempt { script, seed, operations_max, signature }): (usize, &Attempt)| {
                 let cpu_time = self.cpu_time_max.min(*lock(&left));
-                let is_needed = wants_all || at <= first.load(Ordering::Relaxed);
+                let is_needed = wanted == Wanted::All || at <= first.load(Ordering::Relaxed);
                 if cpu_time.is_zero() || !is_needed {
                     return None;
                 }

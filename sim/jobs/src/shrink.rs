@@ -109,7 +109,7 @@ fn shrink_one(
         needs: shrunk.ingredients.clone(),
         has_untested: !shrunk.is_minimal,
         is_unfinished: shrunk.is_unfinished,
-        failing_seeds: shrunk.often.unwrap_or(0),
+        failing_seeds: shrunk.failing_seeds.unwrap_or(0),
         explanation,
         consequences,
         scenario: format!("{name}-small.scenario"),

@@ -27,9 +27,16 @@ pub struct Beliefs {
     priors: Vec<Prior>,
     /// The edits that have kept the failure.
     pub accepted: BTreeSet<usize>,
-    /// The groups of edits whose runs have passed, without the edits that were accepted since. Each
-    /// has the probability that its run would have failed if all its edits were harmless.
-    passed: Vec<(BTreeSet<usize>, f64)>,
+    passed: Vec<PassedRun>,
+}
+
+/// A run that has passed with a group of edits.
+#[derive(Clone, Debug)]
+struct PassedRun {
+    /// The edits of the group, without those that were accepted since.
+    suspects: BTreeSet<usize>,
+    /// The probability that the run would have failed if all its edits were harmless.
+    chance_to_fail: f64,
 }
 
 impl Beliefs {
@@ -40,19 +47,20 @@ impl Beliefs {
     /// Notes that the script still fails after these edits.
     pub fn accept(&mut self, group: &BTreeSet<usize>) {
         self.accepted.extend(group);
-        for (suspects, _) in &mut self.passed {
-            suspects.retain(|edit| !group.contains(edit));
+        for run in &mut self.passed {
+            run.suspects.retain(|edit| !group.contains(edit));
         }
     }
 
-    /// Notes that a run with these edits has passed.
-    pub fn reject(&mut self, group: BTreeSet<usize>, chance_to_fail: f64) {
-        self.passed.push((group, chance_to_fail));
+    /// Notes that a run with these edits has passed. `chance_to_fail` is the probability that it
+    /// would have failed if all of them were harmless.
+    pub fn reject(&mut self, suspects: BTreeSet<usize>, chance_to_fail: f64) {
+        self.passed.push(PassedRun { suspects, chance_to_fail });
     }
 
     /// The number of passing runs that had exactly these edits, apart from the accepted ones.
     pub fn rejections(&self, group: &BTreeSet<usize>) -> usize {
-        self.passed.iter().filter(|(suspects, _)| suspects == group).count()
+        self.passed.iter().filter(|run| run.suspects == *group).count()
     }
 
     /// The current risk of each edit. Small groups are evaluated first, because an edit that is
@@ -60,8 +68,8 @@ impl Beliefs {
     fn risks(&self) -> Vec<f64> {
         let mut risks = Vec::from_iter(self.priors.iter().map(|prior| prior.risk));
         let mut passed = Vec::from_iter(&self.passed);
-        passed.sort_by_key(|(suspects, _)| suspects.len());
-        for (suspects, chance_to_fail) in passed {
+        passed.sort_by_key(|run| run.suspects.len());
+        for PassedRun { suspects, chance_to_fail } in passed {
             let harmless: f64 = suspects.iter().map(|edit| 1.0 - risks[*edit]).product();
             for edit in suspects {
                 risks[*edit] = (risks[*edit] / (1.0 - chance_to_fail * harmless)).min(1.0);
@@ -71,7 +79,7 @@ impl Beliefs {
     }
 
     /// The edits to try next. `None` if every edit is accepted or abandoned.
-    pub fn next(&self) -> Option<BTreeSet<usize>> {
+    pub fn next_group(&self) -> Option<BTreeSet<usize>> {
         let risks = self.risks();
         let is_open = |edit: &usize| {
             !self.accepted.contains(edit)

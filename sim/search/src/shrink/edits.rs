@@ -56,6 +56,9 @@ const FRAME: [&str; 7] = ["cluster", "option", "app", "expect", "workload", "run
 /// The keywords of the lines whose settings hold for the whole run.
 const SETUP: [&str; 3] = ["option", "cluster", "member"];
 
+/// The words that precede a request or a comparison in a transaction.
+const CLAUSE_KEYWORDS: [&str; 4] = ["if", "then", "else", "and"];
+
 /// The keywords that take a member out of service, and those that bring it back.
 const OPPOSITES: [(&[&str], &[&str]); 2] =
     [(&["kill", "stop", "power-loss"], &["start"]), (&["pause"], &["resume"])];
@@ -108,7 +111,7 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
     }
     let first_start = lines.all.iter().position(|line| line.keyword() == "start");
     let mut edits = Vec::new();
-    for (index, line) in free(lines) {
+    for (index, line) in changeable(lines) {
         let is_frame = FRAME.contains(&line.keyword()) || Some(index) == first_start;
         // Few failures need more than a handful of lines, however often a kind of line occurs.
         let share = 5.0 / kinds.len() as f64 / kinds[line.keyword()];
@@ -122,14 +125,14 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
         edits.push(edit(Edit::Line(index), 0.5, 20.0));
         for (at, word) in line.words.iter().enumerate() {
             if ["rate=", "clients="].contains(&name_of(word))
-                && let Some(less) = smaller(word, 4)
+                && let Some(less) = divided(word, 4)
             {
                 edits.push(edit(Edit::Replace(index, at, less), 0.4, 5.0));
             }
         }
     }
-    let declared =
-        free(lines).filter(|(_, line)| ["cluster", "member", "app"].contains(&line.keyword()));
+    let declared = changeable(lines)
+        .filter(|(_, line)| ["cluster", "member", "app"].contains(&line.keyword()));
     let names = declared.flat_map(|(_, line)| &line.words[1..]).filter(|word| !word.contains('='));
     edits.extend(names.map(|name| edit(Edit::Member(name.clone()), 0.6, 3.0)));
     edits
@@ -138,12 +141,12 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
 /// The edits of options, flags and the items of lists.
 pub fn settings(lines: &Lines, pass: Pass, keeps_deadlines: bool) -> Edits {
     let mut all = BTreeSet::new();
-    for (_, line) in free(lines) {
+    for (_, line) in changeable(lines) {
         let is_setting = |word: &&String| line.keyword() == "option" || word.contains('=');
         for word in line.words[1..].iter().filter(is_setting) {
-            let is_free = SETUP.contains(&line.keyword()) && !is_kept(word, keeps_deadlines);
+            let is_removable = SETUP.contains(&line.keyword()) && !is_kept(word, keeps_deadlines);
             let items = items(word);
-            if is_free && items.is_empty() {
+            if is_removable && items.is_empty() {
                 all.insert(word.as_str());
             }
             all.extend(items);
@@ -155,10 +158,19 @@ pub fn settings(lines: &Lines, pass: Pass, keeps_deadlines: bool) -> Edits {
 }
 
 /// The edits that make a script easier to read: they remove words, or simplify numbers and times.
-/// For each word, milder edits come first, so that a stronger one overrides them.
+/// For each word or gap, milder edits come first, so that a stronger one overrides them.
 pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
+    let mut edits = word_edits(lines, keeps_deadlines);
+    edits.extend(gap_edits(lines));
+    // An edit that the parser rejects would invalidate every group that contains it.
+    edits.retain(|(edit, _)| apply(lines, &[edit]).script(0).is_some());
+    edits
+}
+
+/// The edits that remove words or reduce their numbers.
+fn word_edits(lines: &Lines, keeps_deadlines: bool) -> Edits {
     let mut edits = Vec::new();
-    for (index, line) in free(lines).filter(|(_, line)| line.keyword() != "check") {
+    for (index, line) in changeable(lines).filter(|(_, line)| line.keyword() != "check") {
         let is_load = ["workload", "nemesis"].contains(&line.keyword());
         for span in removable(line) {
             let word = &line.words[span.start];
@@ -173,7 +185,7 @@ pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
                 (true, true) => &[2, 8, TO_MINIMUM],
                 (true, false) => &[8, TO_MINIMUM],
             };
-            let mut less = Vec::from_iter(divisors.iter().filter_map(|by| smaller(word, *by)));
+            let mut less = Vec::from_iter(divisors.iter().filter_map(|by| divided(word, *by)));
             less.dedup();
             // Try to turn compactions off, because any that remains would be reported as a cause.
             let is_compactions = word.starts_with("compactions=");
@@ -188,7 +200,13 @@ pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
             }
         }
     }
-    for (index, gap) in lines.gaps().into_iter().filter(|(at, _)| !lines.all[*at].is_pinned()) {
+    edits
+}
+
+/// The edits that round or shorten the time before a line.
+fn gap_edits(lines: &Lines) -> Edits {
+    let mut edits = Vec::new();
+    for (index, gap) in lines.gaps().into_iter().filter(|(at, _)| !lines.all[*at].is_fixed()) {
         let mut propose = |other, risk| {
             if other != gap {
                 edits.push(edit(Edit::Gap(index, other), risk, 0.5));
@@ -201,16 +219,15 @@ pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
         }
         propose(GAP_MIN.min(gap), 0.4);
     }
-    // An edit that the parser rejects would invalidate every group that contains it.
-    edits.retain(|(edit, _)| apply(lines, &[edit]).script(0).is_some());
     edits
 }
 
 /// The lines that may change, with their indices.
-fn free(lines: &Lines) -> impl Iterator<Item = (usize, &Line)> {
-    lines.all.iter().enumerate().filter(|(_, line)| !line.is_pinned())
+fn changeable(lines: &Lines) -> impl Iterator<Item = (usize, &Line)> {
+    lines.all.iter().enumerate().filter(|(_, line)| !line.is_fixed())
 }
 
+/// Whether a word is a setting that must not be changed or removed.
 fn is_kept(word: &str, keeps_deadlines: bool) -> bool {
     let is_among = |settings: &[&str]| settings.iter().any(|setting| word.starts_with(setting));
     is_unshrinkable(word) || is_among(&KEPT) || keeps_deadlines && is_among(&DEADLINES)
@@ -228,9 +245,8 @@ fn removable(line: &Line) -> Vec<Range<usize>> {
     let mut spans =
         Vec::from_iter(words.clone().filter(|at| !is_argument(at)).map(|at| at..at + 1));
     if line.keyword() == "txn" {
-        let ends_clause = |word: &String| {
-            ["if", "then", "else", "and"].contains(&word.as_str()) || word.starts_with("via=")
-        };
+        let ends_clause =
+            |word: &String| CLAUSE_KEYWORDS.contains(&word.as_str()) || word.starts_with("via=");
         let ends = words.clone().filter(|at| ends_clause(&line.words[*at]));
         let ends = Vec::from_iter(ends.chain([words.end]));
         spans
@@ -259,8 +275,13 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
     for index in &gone {
         cancel_opposite(&mut lines, *index);
     }
-    for line in lines.all.iter_mut().filter(|line| !line.is_pinned()) {
+    for line in lines.all.iter_mut().filter(|line| !line.is_fixed()) {
+        let was_joined = line.keyword() == "txn" && line.words.iter().any(|word| word == "and");
         remove_words(line, &settings, &members);
+        remove_dangling_ands(line);
+        if was_joined {
+            unwrap_single_request(line);
+        }
     }
     let is_bare = |line: &Line| {
         let has_arguments = line.words.len() > line.keyword_index() + 1;
@@ -309,11 +330,8 @@ fn cancel_opposite(lines: &mut Lines, index: usize) {
 }
 
 /// Removes the words that edits have emptied, these settings, and each mention of these members.
-/// A transaction that has only one request left becomes that request.
 fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&str>) {
     let is_setup = SETUP.contains(&line.keyword());
-    let was_joined = line.keyword() == "txn" && line.words.iter().any(|word| word == "and");
-    let mut kept: Vec<String> = Vec::new();
     for mut word in std::mem::take(&mut line.words) {
         let all = items(&word);
         let left = Vec::from_iter(all.iter().copied().filter(|item| !settings.contains(item)));
@@ -326,24 +344,33 @@ fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&
         let is_gone = word.is_empty()
             || is_setup && settings.contains(word.as_str())
             || members.contains(word.strip_prefix("via=").unwrap_or(&word));
-        // Removing a request from a transaction leaves a superfluous `and`.
-        let follows =
-            |words: &[&str]| kept.last().is_some_and(|last| words.contains(&last.as_str()));
-        if is_gone || word == "and" && follows(&["if", "then", "else", "and"]) {
+        if !is_gone {
+            line.words.push(word);
+        }
+    }
+}
+
+/// Removes each `and` of a transaction that has lost the request or comparison on one side.
+fn remove_dangling_ands(line: &mut Line) {
+    for word in std::mem::take(&mut line.words) {
+        let previous = line.words.last().map_or("", String::as_str);
+        if word == "and" && CLAUSE_KEYWORDS.contains(&previous) {
             continue;
         }
-        if follows(&["and"]) && (word.contains('=') || word.starts_with(';') || word == "else") {
-            kept.pop();
+        if previous == "and" && (word.contains('=') || word.starts_with(';') || word == "else") {
+            line.words.pop();
         }
-        kept.push(word);
+        line.words.push(word);
     }
-    kept.pop_if(|word| word == "and");
-    let joins = |word: &String| ["if", "else", "and"].contains(&word.as_str());
-    let has_request = kept.iter().any(|word| ["put", "get", "delete"].contains(&word.as_str()));
-    if was_joined && has_request && !kept.iter().any(joins) {
-        kept.retain(|word| word != "txn" && word != "then");
+    line.words.pop_if(|word| word == "and");
+}
+
+/// Turns a transaction that has no condition and only one request into that request.
+fn unwrap_single_request(line: &mut Line) {
+    let has_any = |words: &[&str]| line.words.iter().any(|word| words.contains(&word.as_str()));
+    if has_any(&["put", "get", "delete"]) && !has_any(&["if", "else", "and"]) {
+        line.words.retain(|word| word != "txn" && word != "then");
     }
-    line.words = kept;
 }
 
 /// Removes lines. A request that refers to the revision of a removed write then refers to the write
@@ -360,7 +387,7 @@ fn remove_lines(lines: &mut Lines, gone: &BTreeSet<usize>) {
         let asked =
             line.revisions().filter_map(|(at, old)| Some((at, renamed.get_key_value(old)?)));
         for (at, (old, new)) in Vec::from_iter(asked) {
-            let (setting, revision) = parts(&line.words[at]);
+            let (setting, revision) = split_setting(&line.words[at]);
             let offset = &revision[old.len()..];
             line.words[at] = match new.parse::<i64>() {
                 // A number takes no offset, so add it here. The offset is empty if there is none.
@@ -376,26 +403,26 @@ fn remove_lines(lines: &mut Lines, gone: &BTreeSet<usize>) {
 }
 
 /// Splits a word into `name=` and value.
-fn parts(word: &str) -> (&str, &str) {
+fn split_setting(word: &str) -> (&str, &str) {
     let at = word.find('=').map_or(0, |sign| sign + 1);
     word.split_at(at)
 }
 
 /// The `name=` of a setting. It is empty for any other word.
 fn name_of(word: &str) -> &str {
-    parts(word).0
+    split_setting(word).0
 }
 
 /// The items of a setting that is one of the `LISTS`. Empty for any other word.
 fn items(word: &str) -> Vec<&str> {
-    let (name, list) = parts(word);
+    let (name, list) = split_setting(word);
     if LISTS.contains(&name) { list.trim_matches('"').split(',').collect() } else { Vec::new() }
 }
 
 /// A setting with its number divided; `None` if it has no number that can become smaller.
-fn smaller(word: &str, divisor: u32) -> Option<String> {
+fn divided(word: &str, divisor: u32) -> Option<String> {
     use ValueType::{Count, Percent, Rate, Size, Span};
-    let (name, text) = parts(word);
+    let (name, text) = split_setting(word);
     let count = |number: u64| (number / u64::from(divisor)).max(1);
     let less = match [Count, Rate, Size, Percent, Span].iter().find_map(|kind| kind.read(text))? {
         Value::Count(number) if number > 0 => Value::Count(count(number)),

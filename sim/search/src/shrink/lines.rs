@@ -11,8 +11,9 @@ use detsim_language::value::{Settings, Value, ValueType, show_duration};
 use detsim_language::{Script, Vocabulary, parse, refuse_idle};
 
 /// How important a line is believed to be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
+    /// Nothing is known about the line.
     Ordinary,
     /// A finding cites the line's request, so the failure probably needs it.
     Cited,
@@ -65,8 +66,9 @@ impl Line {
         self.words.get(self.keyword_index()).map_or("", String::as_str)
     }
 
-    pub fn is_pinned(&self) -> bool {
-        self.role >= Role::Needed
+    /// Whether the line must not be changed or removed.
+    pub fn is_fixed(&self) -> bool {
+        matches!(self.role, Role::Needed | Role::Pinned)
     }
 
     /// The name that the line gives to the revision of its response, with `as=`.
@@ -133,14 +135,14 @@ impl Lines {
         Lines { all: lines.collect(), vocabulary }
     }
 
-    /// Whether these lines have all the pinned ones of `other`, word for word.
-    pub fn keeps_pins_of(&self, other: &Lines) -> bool {
-        let own = self.all.iter().filter(|line| line.is_pinned());
-        own.eq(other.all.iter().filter(|line| line.is_pinned()))
+    /// Whether these lines have all the fixed ones of `other`, word for word.
+    pub fn keeps_fixed_lines_of(&self, other: &Lines) -> bool {
+        let own = self.all.iter().filter(|line| line.is_fixed());
+        own.eq(other.all.iter().filter(|line| line.is_fixed()))
     }
 
     /// How many lines are cited by a finding.
-    pub fn cited(&self) -> usize {
+    pub fn cited_count(&self) -> usize {
         self.all.iter().filter(|line| line.role == Role::Cited).count()
     }
 
@@ -155,7 +157,7 @@ impl Lines {
         let asked = BTreeSet::from_iter(asked.map(|(_, name)| name));
         let text = |line: &Line| {
             let unused =
-                line.revision_name().filter(|name| !asked.contains(name) && !line.is_pinned());
+                line.revision_name().filter(|name| !asked.contains(name) && !line.is_fixed());
             let unused = unused.map(|name| format!("as={name}"));
             let words = line.words.iter().filter(|word| Some(*word) != unused.as_ref());
             let words = Vec::from_iter(words.map(String::as_str));
@@ -196,10 +198,10 @@ impl Lines {
     }
 
     /// Changes the gap before a line, which moves the later lines of its `run`.
-    pub fn set_gap(&mut self, changed: usize, shorter: Duration) {
+    pub fn set_gap(&mut self, changed: usize, new_gap: Duration) {
         let mut clock = Duration::ZERO;
         for (index, gap) in self.gaps() {
-            clock += if index == changed { shorter } else { gap };
+            clock += if index == changed { new_gap } else { gap };
             let words = &mut self.all[index].words;
             words[1] = show_duration(clock);
             if words[0] != "at" {
@@ -236,10 +238,10 @@ impl Lines {
         lines
     }
 
-    /// The words of the lines that begin stalls.
+    /// The words of the lines that begin stalls and may be changed. `stall ... never` ends a stall.
     fn stalls(&mut self) -> impl Iterator<Item = &mut Vec<String>> {
         let stalls =
-            self.all.iter_mut().filter(|line| line.keyword() == "stall" && !line.is_pinned());
+            self.all.iter_mut().filter(|line| line.keyword() == "stall" && !line.is_fixed());
         stalls.map(|line| &mut line.words).filter(|words| words.iter().all(|word| word != "never"))
     }
 
@@ -255,7 +257,8 @@ impl Lines {
     }
 
     /// A copy that repeats everything between the start of its cluster and its checks, so that a
-    /// race gets several chances in one run.
+    /// race gets several chances in one run. Each round ends by healing the faults, and by giving
+    /// the cluster a moment to recover.
     pub fn repeated(&self, rounds: u64) -> Lines {
         let keywords = || self.all.iter().map(Line::keyword);
         // A script without `start` has its first line as its setup.

@@ -79,13 +79,21 @@ pub struct Attempt {
     pub signature: Option<String>,
 }
 
+/// Which of the attempts that reproduce the failure a [`Judge`] must report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// The attempts after the first such one may be left out.
+    First,
+    /// Every attempt must be run, as far as time allows.
+    All,
+}
+
 /// Runs attempts and decides whether they reproduce the failure.
 pub trait Judge {
     /// Whether anything more can be tried.
     fn has_time(&self) -> bool;
-    /// The index and record of each attempt that reproduces the failure, in order. Unless
-    /// `wants_all` is set, the attempts after the first such one may be left out.
-    fn failing(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)>;
+    /// The index and record of each attempt that reproduces the failure, in order.
+    fn failing(&mut self, attempts: &[Attempt], wanted: Wanted) -> Vec<(usize, RunRecord)>;
     /// Reports the current line count, for progress display.
     fn now_has(&mut self, lines: usize);
 }
@@ -142,12 +150,13 @@ pub struct Shrunk {
     pub script: Script,
     /// The record of that script's run.
     pub record: RunRecord,
-    /// A summary of the script's members, faults and operations, from [`needs`].
+    /// A summary of the script's members, faults and operations, from [`needs`]. If the script
+    /// repeats its body to amplify a race, this describes one round.
     pub ingredients: String,
     /// Whether the removal of every line was tried, and made the failure disappear.
     pub is_minimal: bool,
     /// How many of `SAMPLE` other seeds reproduce the failure. `None` if time ran out.
-    pub often: Option<u64>,
+    pub failing_seeds: Option<u64>,
     /// Whether time ran out before every edit was tried.
     pub is_unfinished: bool,
 }
@@ -176,13 +185,13 @@ pub fn shrink(
     let small = shrinker.amplified(small, Lines::with_longer_stalls, &others);
     let Version { lines, record, fails } =
         shrinker.amplified(small, |lines| lines.repeated(ROUNDS), &others);
-    let often = fails.into_iter().map(u64::from).sum();
+    let failing_seeds = fails.into_iter().map(u64::from).sum();
     Shrunk {
         script: lines.script(record.seed).unwrap_or_else(|| script.clone()),
         record: RunRecord { is_shrunk: !is_unfinished, ..record },
         ingredients,
-        is_minimal: !is_unfinished && !lines.all.iter().any(Line::is_pinned),
-        often: shrinker.judge.has_time().then_some(often),
+        is_minimal: !is_unfinished && !lines.all.iter().any(Line::is_fixed),
+        failing_seeds: shrinker.judge.has_time().then_some(failing_seeds),
         is_unfinished,
     }
 }
@@ -193,7 +202,8 @@ struct Version {
     lines: Lines,
     /// The record of a failing run, which has the seed.
     record: RunRecord,
-    /// Whether the script fails with each of the `SEEDS` that were tried.
+    /// Whether the script fails with each of the other seeds that were tried. These are the `SEEDS`
+    /// during the search, and the `SAMPLE` seeds for the result.
     fails: Vec<bool>,
 }
 
@@ -237,7 +247,7 @@ impl Shrinker<'_> {
         if has_guesses {
             guesses.extend(evidence.with_requests().into_iter().chain(evidence.with_workloads()));
         }
-        let first = self.guess(guesses, record.seed);
+        let first = self.best_guess(guesses, record.seed);
         let first = first.or_else(|| self.reproduce(evidence.until_finding(), record.seed));
         let small = self.reduce(first.unwrap_or(whole));
         if !has_guesses {
@@ -258,7 +268,7 @@ impl Shrinker<'_> {
         } else {
             return small;
         };
-        let Some(other) = self.guess(guesses, small.record.seed) else { return small };
+        let Some(other) = self.best_guess(guesses, small.record.seed) else { return small };
         let other = self.reduce(other);
         // If time has run out, other seeds were not tried, so the failure rates mean nothing.
         let has_time = self.judge.has_time();
@@ -270,11 +280,11 @@ impl Shrinker<'_> {
     /// The version with these lines, if they fail with this seed.
     fn reproduce(&mut self, lines: Lines, seed: u64) -> Option<Version> {
         let attempt = self.attempt(lines, seed)?;
-        self.first(vec![attempt]).map(|(_, version)| version)
+        self.first_failing(vec![attempt]).map(|(_, version)| version)
     }
 
     /// The cheapest guess that fails with several seeds, or else the one that fails most often.
-    fn guess(&mut self, guesses: Vec<Guess>, seed: u64) -> Option<Version> {
+    fn best_guess(&mut self, guesses: Vec<Guess>, seed: u64) -> Option<Version> {
         // A guess that depends on luck is also tried with longer stalls and another seed, at twice
         // its cost.
         let mut tries = Vec::new();
@@ -306,15 +316,15 @@ impl Shrinker<'_> {
         version = self.amplified(version, Lines::with_longer_stalls, &SEEDS);
         let mut first = edits::settings(&version.lines, Pass::First, keeps_deadlines);
         first.extend(edits::coarse(&version.lines, Pass::First));
-        version = self.edit(version, first);
+        version = self.apply_edits(version, first);
         version = self.narrow_stalls(version);
         while self.judge.has_time() {
             let mut fine = edits::settings(&version.lines, Pass::Later, keeps_deadlines);
             fine.extend(edits::fine(&version.lines, keeps_deadlines));
-            version = self.edit(version, fine);
+            version = self.apply_edits(version, fine);
             let before = version.lines.all.clone();
             let coarse = edits::coarse(&version.lines, Pass::Later);
-            version = self.edit(version, coarse);
+            version = self.apply_edits(version, coarse);
             if version.lines.all == before {
                 break;
             }
@@ -323,7 +333,7 @@ impl Shrinker<'_> {
     }
 
     /// Replaces random samples of stall locations with the source lines at which threads stalled
-    /// last.
+    /// last, unless that makes a frequent failure rare.
     fn narrow_stalls(&mut self, version: Version) -> Version {
         let places = evidence::latest_places(&version.record);
         if places.is_empty() || version.lines.text().contains("places=") {
@@ -334,7 +344,7 @@ impl Shrinker<'_> {
             let lines = version.lines.stalling_at(&places[..places.len().min(count)]);
             Guess { lines, cost: 1, is_concurrent: true }
         });
-        match self.guess(guesses.into(), version.record.seed) {
+        match self.best_guess(guesses.into(), version.record.seed) {
             Some(narrow) if version.is_rare() || !narrow.is_rare() => narrow,
             _ => version,
         }
@@ -361,7 +371,7 @@ impl Shrinker<'_> {
 
     /// Applies as many edits as keep the failure. If the result then fails with fewer seeds, this
     /// undoes the edits on which one of the lost seeds depends.
-    fn edit(&mut self, base: Version, edits: Edits) -> Version {
+    fn apply_edits(&mut self, base: Version, edits: Edits) -> Version {
         // The first try uses the seed that has failed, so it is more likely to fail than other
         // seeds. It counts as one more failure among three other seeds, and as at least even odds.
         let chance = (1.0 + 3.0 * base.rate()).max(2.0) / 4.0;
@@ -395,12 +405,14 @@ impl Shrinker<'_> {
         let mut beliefs = Beliefs::new(edits.iter().map(|(_, prior)| *prior).collect());
         let mut current = base.clone();
         while self.judge.has_time() {
-            // A removed setting reverts to its default, which may ask for more requests.
+            // A removed setting reverts to its default, which may ask for more requests. This chosen
+            // margin allows some growth, but not a much more expensive run.
             let operations_max = 2 * current.record.operations + 100;
             let mut attempts = Vec::new();
+            // For each attempt, the beliefs to return to if it fails, and its group of edits.
             let mut if_failing = Vec::new();
             while attempts.len() < TOGETHER
-                && let Some(group) = beliefs.next()
+                && let Some(group) = beliefs.next_group()
             {
                 let chosen = Vec::from_iter(beliefs.accepted.union(&group).map(|at| &edits[*at].0));
                 let lines = edits::apply(&base.lines, &chosen);
@@ -410,10 +422,11 @@ impl Shrinker<'_> {
                 }
                 let is_valid = self.is_valid(&lines);
                 let tries = beliefs.rejections(&group) as u64;
+                // Each retry takes a new seed, beyond those that measure the failure rate.
                 let seed = if tries == 0 { seed } else { SEEDS[SEEDS.len() - 1] + tries };
                 // A cited request may be removed only if the signature stays the same. Otherwise a
                 // less informative finding could replace the original.
-                let has_lost_proof = lines.cited() < current.lines.cited();
+                let has_lost_proof = lines.cited_count() < current.lines.cited_count();
                 let signature = has_lost_proof.then(|| current.record.signature.clone());
                 if let Some((attempt, lines)) = self.attempt(lines, seed) {
                     attempts.push((Attempt { operations_max, signature, ..attempt }, lines));
@@ -424,7 +437,7 @@ impl Shrinker<'_> {
             if attempts.is_empty() {
                 break;
             }
-            if let Some((index, version)) = self.first(attempts) {
+            if let Some((index, version)) = self.first_failing(attempts) {
                 let (earlier, group) = if_failing.swap_remove(index);
                 beliefs = earlier;
                 beliefs.accept(&group);
@@ -439,14 +452,14 @@ impl Shrinker<'_> {
     }
 
     fn is_valid(&self, lines: &Lines) -> bool {
-        lines.keeps_pins_of(&self.original) && lines.script(0).is_some()
+        lines.keeps_fixed_lines_of(&self.original) && lines.script(0).is_some()
     }
 
     /// Prepares an attempt. Returns `None` if the lines are invalid, or have already passed with
     /// this seed.
     fn attempt(&self, lines: Lines, seed: u64) -> Option<(Attempt, Lines)> {
         let is_new = !self.passed.contains(&(digest(&lines.text()), seed));
-        if !is_new || !lines.keeps_pins_of(&self.original) {
+        if !is_new || !lines.keeps_fixed_lines_of(&self.original) {
             return None;
         }
         let script = lines.script(seed)?;
@@ -454,9 +467,9 @@ impl Shrinker<'_> {
     }
 
     /// The first attempt that reproduces the failure, with its index.
-    fn first(&mut self, attempts: Vec<(Attempt, Lines)>) -> Option<(usize, Version)> {
+    fn first_failing(&mut self, attempts: Vec<(Attempt, Lines)>) -> Option<(usize, Version)> {
         let (attempts, mut lines): (Vec<Attempt>, Vec<Lines>) = attempts.into_iter().unzip();
-        let found = self.judge.failing(&attempts, false).into_iter().next();
+        let found = self.judge.failing(&attempts, Wanted::First).into_iter().next();
         let passed = attempts
             .iter()
             .zip(&lines)
@@ -482,7 +495,7 @@ impl Shrinker<'_> {
     fn run_with(&mut self, lines: &Lines, seeds: &[u64]) -> (Vec<bool>, Option<RunRecord>) {
         let attempts = seeds.iter().filter_map(|seed| self.attempt(lines.clone(), *seed));
         let attempts = Vec::from_iter(attempts.map(|(attempt, _)| attempt));
-        let failing = self.judge.failing(&attempts, true);
+        let failing = self.judge.failing(&attempts, Wanted::All);
         let fails =
             seeds.iter().map(|seed| failing.iter().any(|(at, _)| attempts[*at].seed == *seed));
         (fails.collect(), failing.into_iter().next().map(|(_, record)| record))

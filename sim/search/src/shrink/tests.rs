@@ -34,9 +34,9 @@ impl Judge for Words {
         true
     }
 
-    fn failing(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
+    fn failing(&mut self, attempts: &[Attempt], wanted: Wanted) -> Vec<(usize, RunRecord)> {
         let failing = attempts.iter().enumerate().filter(|(_, attempt)| self.fails(attempt));
-        let failing = failing.take(if wants_all { usize::MAX } else { 1 });
+        let failing = failing.take(if wanted == Wanted::All { usize::MAX } else { 1 });
         failing.map(|(at, attempt)| (at, RunRecord { seed: attempt.seed, ..record() })).collect()
     }
 
@@ -86,7 +86,7 @@ fn everything_a_failure_does_not_need_is_removed() {
         "seed 7\ncluster n1 n2 pre-vote=false\nstart all\nworkload register\n\
          at 10ms partition n1 | n2\nrun 20ms\ncheck all\n"
     );
-    assert_eq!(shrunk.often, Some(8));
+    assert_eq!(shrunk.failing_seeds, Some(8));
     assert!(shrunk.is_minimal && judge.runs < 100, "{} runs", judge.runs);
 }
 
@@ -111,7 +111,7 @@ fn a_line_stays_if_other_seeds_need_it() {
     let judge = &mut Words { for_other_seeds: "k150", ..needing(&["start all", "k260"]) };
     let shrunk = shrunk(&many_writes(), judge);
     assert!(shrunk.script.to_string().ends_with("all\nput k150 v\nput k260 v\n"), "{shrunk:?}");
-    assert_eq!(shrunk.often, Some(8));
+    assert_eq!(shrunk.failing_seeds, Some(8));
 }
 
 #[test]

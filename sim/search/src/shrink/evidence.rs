@@ -16,7 +16,7 @@ use detsim_language::ast::{self, Action, Answer, Request, StartAction, Statement
 use detsim_record::{Blob, Call, OpId, Operation, PerMember, RunRecord, Severity, Time, TxnOp};
 
 use super::lines::{Lines, Role, digest};
-use super::requests::{Writer, branches, is_rewritten};
+use super::requests::{Converter, branches, is_rewritten};
 use crate::timeline::{Step, steps};
 
 /// How long before the first cited operation each guess begins.
@@ -83,7 +83,9 @@ impl<'a> Evidence<'a> {
 
     /// Guesses with explicit requests in place of the workloads.
     pub fn with_requests(&self) -> Vec<Guess> {
-        let mut writer = Writer::new(&self.record.history);
+        let mut converter = Converter::new(&self.record.history);
+        let mut places = latest_places(self.record);
+        places.truncate(PLACES);
         let mut guesses = Vec::new();
         for from in self.beginnings() {
             let faults =
@@ -94,23 +96,18 @@ impl<'a> Evidence<'a> {
                 if chosen.len() > LINES_MAX {
                     break;
                 }
-                let requests = self.write(&mut writer, chosen);
-                let merged = |time_of: fn(&Operation) -> Time| {
-                    let requests = requests.iter().map(|(operation, request)| {
-                        let role =
-                            if self.is_cited(operation) { Role::Cited } else { Role::Ordinary };
-                        let statement = Statement::Operation(request.clone());
-                        (Step::scheduled(time_of(operation), statement), role)
-                    });
-                    Vec::from_iter(faults.iter().cloned().chain(requests))
-                };
-                let places = &latest_places(self.record);
-                let timed = self.timed(merged(|operation| operation.invoked), from);
-                let timed = timed.stalling_at(&places[..places.len().min(PLACES)]);
-                let ordered = self.in_order(merged(time_of_effect), from);
-                for (lines, is_concurrent) in [(ordered, false), (timed, true)] {
-                    guesses.push(Guess { cost: self.cost(&lines, from), lines, is_concurrent });
+                let mut as_invoked = faults.clone();
+                let mut by_effect = faults.clone();
+                for (operation, request) in self.convert(&mut converter, chosen) {
+                    let role = if self.is_cited(operation) { Role::Cited } else { Role::Ordinary };
+                    let statement = Statement::Operation(request);
+                    as_invoked.push((Step::scheduled(operation.invoked, statement.clone()), role));
+                    by_effect.push((Step::scheduled(time_of_effect(operation), statement), role));
                 }
+                let lines = self.in_order(by_effect, from);
+                guesses.push(Guess { cost: self.cost(&lines, from), lines, is_concurrent: false });
+                let lines = self.timed(as_invoked, from).stalling_at(&places);
+                guesses.push(Guess { cost: self.cost(&lines, from), lines, is_concurrent: true });
             }
         }
         guesses
@@ -241,14 +238,13 @@ impl<'a> Evidence<'a> {
             self.cited.iter().any(|cited| matches!(cited.call, Call::Concurrency(_)));
         let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
         let mut chosen = BTreeSet::from_iter(self.cited.iter().map(|operation| operation.id));
-        for operation in self
-            .record
-            .history
-            .operations
-            .iter()
-            .rev()
-            .filter(|operation| operation.invoked <= self.end)
-        {
+        for operation in self.record.history.operations.iter().rev() {
+            // A call of the lock or election service blocks, and depends on earlier ones.
+            let is_unrelated_lock =
+                matches!(operation.call, Call::Concurrency(_)) && !has_cited_lock;
+            if operation.invoked > self.end || is_unrelated_lock {
+                continue;
+            }
             let overlaps = |own: &Range<Blob>| {
                 cited_keys.iter().any(|cited| own.start < cited.end && cited.start < own.end)
             };
@@ -257,10 +253,6 @@ impl<'a> Evidence<'a> {
                 cited.member == operation.member
                     && discriminant(&cited.call) == discriminant(&operation.call)
             };
-            // A call of the lock or election service blocks, and depends on earlier ones.
-            if matches!(operation.call, Call::Concurrency(_)) && !has_cited_lock {
-                continue;
-            }
             let limit = if !operation.call.is_read() {
                 count.max(usize::from(has_cited_key))
             } else if has_cited_key && from <= operation.invoked && self.cited.iter().any(is_like) {
@@ -268,10 +260,11 @@ impl<'a> Evidence<'a> {
             } else {
                 continue;
             };
-            let next = boundaries.range(Time(operation.invoked.0 + 1)..).next();
+            let next_boundary = boundaries.range(Time(operation.invoked.0 + 1)..).next();
             let outcome = operation.outcome.as_ref().map(discriminant);
             // A discriminant has no order, so a hash stands for the operation's kind.
-            let kind = digest(&(next, discriminant(&operation.call), outcome, has_cited_key));
+            let kind =
+                digest(&(next_boundary, discriminant(&operation.call), outcome, has_cited_key));
             let seen = counts.entry(kind).or_default();
             *seen += 1;
             if *seen <= limit {
@@ -283,17 +276,17 @@ impl<'a> Evidence<'a> {
 
     /// Converts the operations in `open` to requests, together with the operations that they refer
     /// to. The result is in the history's order.
-    fn write(
+    fn convert(
         &self,
-        writer: &mut Writer<'_>,
+        converter: &mut Converter<'_>,
         mut open: BTreeSet<OpId>,
     ) -> Vec<(&'a Operation, ast::Operation)> {
         let mut written = BTreeMap::new();
         while let Some(id) = open.pop_first() {
             let operation = self.record.history.operation(id);
             if operation.invoked <= self.end && !written.contains_key(&id) {
-                written.insert(id, (operation, writer.write(operation)));
-                open.append(&mut writer.referred);
+                written.insert(id, (operation, converter.convert(operation)));
+                open.append(&mut converter.referred);
             }
         }
         let each = |(operation, requests): (_, Vec<_>)| {
@@ -310,6 +303,7 @@ impl<'a> Evidence<'a> {
         // `clock` is when the next `run` begins, and `last` is the time of its last `at` line.
         let mut clock = from;
         let mut last = None;
+        // A `run` must outlast its last `at` line, and is left out if it would take no time.
         let run = |clock: Time, last: Option<Time>, until: Time| {
             let until = last.map_or(until, |last| until.max(Time(last.0 + 1)));
             (clock < until).then(|| (Statement::Run(until.since(clock)), Role::Ordinary))
@@ -368,9 +362,9 @@ impl<'a> Evidence<'a> {
         self.checked(statements)
     }
 
-    /// Appends the run's checks to these statements. For a safety violation, only the checkers that
-    /// found something are kept. A run then ends with its last line, and does not wait for the
-    /// cluster to recover.
+    /// Appends the run's checks to these statements. For a safety violation, a `check` without
+    /// names is limited to the checkers that found something. A run then ends with its last
+    /// line, and does not wait for the cluster to recover.
     fn checked(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
         let found =
             self.record.findings.iter().filter(|finding| finding.severity == Severity::Safety);

@@ -74,7 +74,8 @@ impl Loss {
             Loss::Everything
         } else if size.saturating_sub(copies.len()) <= size / 2 {
             Loss::Minority
-        } else if in_quorum(record).any(|(when, member)| at < when && is_intact(member, when)) {
+        } else if signs_of_quorum(record).any(|(when, member)| at < when && is_intact(member, when))
+        {
             Loss::Rejoined
         } else if survivors.iter().any(|member| is_intact(*member, Time::NEVER)) {
             Loss::Apart
@@ -84,13 +85,13 @@ impl Loss {
     }
 }
 
-/// The times at which members lost data. A wipe does not count if the member was added again first,
-/// because a new member has no data to keep. A restore does not count, because it begins another
-/// cluster.
+/// The times at which members lost data. A wipe does not count if it follows the addition of a
+/// member, because the wiped member is then taken to be the new one, which has no data to keep. A
+/// restore does not count, because it begins another cluster.
 fn losses(history: &History) -> Vec<(Time, MemberIndex)> {
     let Facts { processes, faults, .. } = history.facts();
     let emptied = processes.data_changes.iter().filter(|change| match change.data {
-        NewData::Wiped => !is_added_anew(change, history),
+        NewData::Wiped => !follows_member_add(change, history),
         NewData::Moved => true,
         NewData::Restored | NewData::CopiedFrom(_) => false,
     });
@@ -105,7 +106,7 @@ fn losses(history: &History) -> Vec<(Time, MemberIndex)> {
 }
 
 /// Whether any member was added between the wiped member's previous start and its wipe.
-fn is_added_anew(wipe: &DataChange, history: &History) -> bool {
+fn follows_member_add(wipe: &DataChange, history: &History) -> bool {
     let started = history.facts().processes.starts(wipe.host).rfind(|at| *at < wipe.at);
     history.operations.iter().any(|operation| {
         matches!(operation.call, Call::MemberAdd { .. })
@@ -155,7 +156,7 @@ fn cluster_size(at: Time, record: &RunRecord, plan: &Script) -> usize {
 
 /// The times at which members showed that a quorum accepts them, by becoming ready or by serving a
 /// linearizable request.
-fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
+fn signs_of_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
     let served = record
         .history
         .operations

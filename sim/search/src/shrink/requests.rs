@@ -19,7 +19,7 @@ const VALUE_MAX: usize = 32;
 /// which keeps `timeout=` off the lines of ordinary requests.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// Whether [`Writer`] recreates this kind of request from the history, so that the script's own
+/// Whether [`Converter`] recreates this kind of request from the history, so that the script's own
 /// copy must be dropped.
 pub fn is_rewritten(request: &Request) -> bool {
     use Request::*;
@@ -64,7 +64,8 @@ pub fn branches(operation: &Operation) -> Vec<Vec<TxnOp>> {
     }
 }
 
-/// The requests that a transaction has executed, including those of nested transactions.
+/// The requests that a transaction has executed, including those of nested transactions. A nested
+/// transaction without a response is assumed to have succeeded.
 fn taken(txn: &Txn, reply: &TxnReply) -> Vec<TxnOp> {
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     let executed = branch.iter().enumerate().flat_map(|(index, request)| {
@@ -80,7 +81,7 @@ fn taken(txn: &Txn, reply: &TxnReply) -> Vec<TxnOp> {
 }
 
 /// Converts the operations of one history to requests.
-pub struct Writer<'a> {
+pub struct Converter<'a> {
     history: &'a History,
     /// The write that created each revision.
     creators: BTreeMap<i64, &'a Operation>,
@@ -91,8 +92,8 @@ pub struct Writer<'a> {
     pub referred: BTreeSet<OpId>,
 }
 
-impl<'a> Writer<'a> {
-    pub fn new(history: &'a History) -> Writer<'a> {
+impl<'a> Converter<'a> {
+    pub fn new(history: &'a History) -> Converter<'a> {
         let mut creators: BTreeMap<i64, &Operation> = BTreeMap::new();
         let mut leases: BTreeMap<i64, Vec<OpId>> = BTreeMap::new();
         for operation in &history.operations {
@@ -109,16 +110,16 @@ impl<'a> Writer<'a> {
                 *creator = std::cmp::min_by_key(*creator, operation, |write| write.completed);
             }
         }
-        Writer { history, creators, leases, referred: BTreeSet::new() }
+        Converter { history, creators, leases, referred: BTreeSet::new() }
     }
 
     /// The requests for an operation, which accept any response. The result is empty if a script
     /// cannot express the operation.
-    pub fn write(&mut self, operation: &Operation) -> Vec<ast::Operation> {
-        let mut requests = Vec::from_iter(self.without_keys(operation));
+    pub fn convert(&mut self, operation: &Operation) -> Vec<ast::Operation> {
+        let mut requests = Vec::from_iter(self.other_request(operation));
         for branch in branches(operation) {
             let mut success = Vec::from_iter(
-                branch.iter().filter_map(|request| self.on_keys(request, operation)),
+                branch.iter().filter_map(|request| self.key_value_request(request, operation)),
             );
             if success.len() > 1 {
                 success = vec![Request::Txn { compare: Vec::new(), success, failure: Vec::new() }];
@@ -128,6 +129,7 @@ impl<'a> Writer<'a> {
         let via =
             self.history.members.at(operation.member).map(|name| Target::Name(name.0.clone()));
         let took = operation.completed.min(self.history.ended).since(operation.invoked);
+        // A timeout is written in whole milliseconds, and must exceed the original time.
         let took = Duration::from_millis(took.as_millis() as u64 + 1);
         let timeout = match operation.outcome {
             _ if matches!(operation.call, Call::Watch(_)) => None,
@@ -135,7 +137,7 @@ impl<'a> Writer<'a> {
             // The original client may have had a longer timeout than the script's.
             _ => (took > SLOW).then(|| 2 * took),
         };
-        let name = is_write(operation).then(|| format!("write{}", operation.id.0));
+        let name = is_write(operation).then(|| revision_name(operation));
         let with_settings = |request| {
             let expect = vec![Answer::Any];
             ast::Operation { request, via: via.clone(), timeout, name: name.clone(), expect }
@@ -144,23 +146,24 @@ impl<'a> Writer<'a> {
     }
 
     /// The request for an operation that is not a key-value request.
-    fn without_keys(&mut self, operation: &Operation) -> Option<Request> {
+    fn other_request(&mut self, operation: &Operation) -> Option<Request> {
         Some(match operation.call {
             Call::Watch(ref watch) => self.watch(watch, operation)?,
-            Call::Compact { revision, physical } => {
-                Request::Compact { revision: Some(self.revision(revision, operation)), physical }
-            }
+            Call::Compact { revision, physical } => Request::Compact {
+                revision: Some(self.refer_to_revision(revision, operation)),
+                physical,
+            },
             Call::HashKv { revision } => {
-                Request::Hash { revision: self.revision(revision, operation) }
+                Request::Hash { revision: self.refer_to_revision(revision, operation) }
             }
             Call::LeaseGrant { id, ttl_s } => {
                 let granted = operation.renewal().map_or(id, |(granted, _)| granted);
-                Request::LeaseGrant { id: self.lease(granted), ttl_s }
+                Request::LeaseGrant { id: self.refer_to_lease(granted), ttl_s }
             }
-            Call::LeaseRevoke { id } => Request::LeaseRevoke { id: self.lease(id) },
-            Call::LeaseKeepAlive { id } => Request::LeaseKeepAlive { id: self.lease(id) },
+            Call::LeaseRevoke { id } => Request::LeaseRevoke { id: self.refer_to_lease(id) },
+            Call::LeaseKeepAlive { id } => Request::LeaseKeepAlive { id: self.refer_to_lease(id) },
             Call::LeaseTimeToLive { id, keys } => {
-                Request::LeaseTimeToLive { id: self.lease(id), keys }
+                Request::LeaseTimeToLive { id: self.refer_to_lease(id), keys }
             }
             Call::LeaseLeases => Request::LeaseList,
             Call::Hash => Request::HashDatabase,
@@ -170,7 +173,9 @@ impl<'a> Writer<'a> {
             Call::AlarmList => Request::AlarmList,
             Call::Status => Request::Status,
             Call::Concurrency(ref call) => {
-                self.lease(call.contender().map_or(0, |contender| contender.lease));
+                if let Some(contender) = call.contender() {
+                    self.refer_to_lease(contender.lease);
+                }
                 Request::Concurrency((**call).clone())
             }
             _ => return None,
@@ -178,11 +183,11 @@ impl<'a> Writer<'a> {
     }
 
     /// The request for one of an operation's [`branches`], or `None` if it is not valid UTF-8.
-    fn on_keys(&mut self, request: &TxnOp, operation: &Operation) -> Option<Request> {
+    fn key_value_request(&mut self, request: &TxnOp, operation: &Operation) -> Option<Request> {
         Some(match request {
             TxnOp::Range(range) => {
                 let (key, extent) = keys(&range.key, &range.range_end)?;
-                let revision = self.revision(range.revision, operation);
+                let revision = self.refer_to_revision(range.revision, operation);
                 Request::Get { key, extent, revision, how: options(range) }
             }
             TxnOp::Put(put) => {
@@ -197,7 +202,7 @@ impl<'a> Writer<'a> {
                     key,
                     value,
                     size,
-                    lease: self.lease(put.lease),
+                    lease: self.refer_to_lease(put.lease),
                     prev_kv: put.prev_kv,
                 }
             }
@@ -216,7 +221,8 @@ impl<'a> Writer<'a> {
         Some(Request::Watch {
             key,
             extent,
-            revision: (start_revision != 0).then(|| self.revision(start_revision, operation)),
+            revision: (start_revision != 0)
+                .then(|| self.refer_to_revision(start_revision, operation)),
             prev_kv,
             progress: (request_progress_ms > 0).then(|| Duration::from_millis(request_progress_ms)),
             stream: (stream != 0).then(|| format!("s{stream}")),
@@ -225,9 +231,10 @@ impl<'a> Writer<'a> {
     }
 
     /// Expresses a revision relative to the newest write at or below it that completed before
-    /// `operation`. The last compaction is referred to as well, because it decides whether that
-    /// revision can be read.
-    fn revision(&mut self, number: i64, operation: &Operation) -> Revision {
+    /// `operation`. A past revision whose own write is unknown becomes that of this earlier write.
+    /// Without any such write, the number stays as it is. The last compaction is referred to as
+    /// well, because it decides whether the revision can be read.
+    fn refer_to_revision(&mut self, number: i64, operation: &Operation) -> Revision {
         let mut writes = self.creators.range(..=number).rev().map(|(_, write)| write);
         let Some(write) = writes.find(|write| write.precedes(operation)) else {
             return number.into();
@@ -242,14 +249,19 @@ impl<'a> Writer<'a> {
         // A revision that was still in the future must stay as far ahead.
         let newest = answered.filter_map(Operation::revision).max();
         let ahead = number - newest.unwrap_or(number).min(number);
-        Revision { after: Some(format!("write{}", write.id.0)), offset: ahead }
+        Revision { after: Some(revision_name(write)), offset: ahead }
     }
 
     /// Notes that a request refers to a lease, and returns its ID.
-    fn lease(&mut self, id: i64) -> i64 {
+    fn refer_to_lease(&mut self, id: i64) -> i64 {
         self.referred.extend(self.leases.get(&id).into_iter().flatten());
         id
     }
+}
+
+/// The name that a script gives to the revision of a write, with `as=`.
+fn revision_name(write: &Operation) -> String {
+    format!("write{}", write.id.0)
 }
 
 /// Whether an operation has successfully executed a put or a delete.

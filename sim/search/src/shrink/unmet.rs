@@ -13,9 +13,7 @@ use detsim_language::Script;
 use detsim_language::ast::{
     Answer, Expect, Extent, Operation, Request, Statement, Target, WatchEnd,
 };
-use detsim_record::{
-    Call, FaultKind, LastingFault, LinkEnd, Outcome, PerMember, RunRecord, Time, Verdict,
-};
+use detsim_record::{Call, FaultKind, LastingFault, LinkEnd, PerMember, RunRecord, Time, Verdict};
 
 /// A cluster is assumed to have fully recovered this long after its last fault.
 const RECOVERED: Duration = Duration::from_secs(10);
@@ -38,14 +36,14 @@ pub fn needed(plan: &Script) -> BTreeSet<usize> {
     let is_needed = |statement: &Statement| match statement {
         // Waits are needed, because leases expire during them.
         Statement::Wait(_) | Statement::Run(_) if has_leases => true,
-        _ if request(statement).is_some_and(is_passing_read) => false,
+        _ if request(statement).is_some_and(is_standalone_read) => false,
         _ => depends_on(unmet, statement),
     };
     (0..at).filter(|at| is_needed(earlier[*at])).chain([at]).collect()
 }
 
 /// Whether a request is a read that no later line can depend on.
-fn is_passing_read(request: &Request) -> bool {
+fn is_standalone_read(request: &Request) -> bool {
     matches!(request, Request::Get { .. } | Request::Watch { end: WatchEnd::After(_), .. })
 }
 
@@ -66,8 +64,8 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
     let sets_up =
         request(earlier).is_some() && !is_write || matches!(earlier, Statement::Restore(_));
     match unmet {
-        Statement::Operation(operation) if operation.expect.iter().any(is_trouble) => true,
-        Statement::Operation(operation) => sets_up || is_write && sees(operation, earlier),
+        Statement::Operation(operation) if operation.expect.iter().any(may_reflect_fault) => true,
+        Statement::Operation(operation) => sets_up || is_write && may_see(operation, earlier),
         Statement::Expect(Expect::Leader { among, .. }) if among == &[Target::All] => sets_up,
         Statement::Expect(
             Expect::Running { .. }
@@ -97,7 +95,7 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
 }
 
 /// Whether an expected response may be one that a healthy cluster would not give.
-fn is_trouble(answer: &Answer) -> bool {
+fn may_reflect_fault(answer: &Answer) -> bool {
     // A field or a metric can reflect anything that has happened, so these count too.
     use Answer::{Alarm, Code, Error, Fail, Field, Metric, NoMetric, Unknown};
     matches!(
@@ -107,11 +105,12 @@ fn is_trouble(answer: &Answer) -> bool {
 }
 
 /// Whether what an operation expects may depend on an earlier write.
-fn sees(operation: &Operation, write: &Statement) -> bool {
+fn may_see(operation: &Operation, write: &Statement) -> bool {
+    // Every write advances the revision.
+    if operation.expect.iter().any(|answer| matches!(answer, Answer::Revision(_))) {
+        return true;
+    }
     let (key, extent) = match &operation.request {
-        _ if operation.expect.iter().any(|answer| matches!(answer, Answer::Revision(_))) => {
-            return true;
-        }
         Request::Get { revision, .. } if *revision != 0.into() => return true,
         Request::Get { .. } | Request::Put { .. } | Request::Delete { .. }
             if operation.expect.iter().all(|answer| *answer == Answer::Ok) =>
@@ -132,6 +131,15 @@ fn sees(operation: &Operation, write: &Statement) -> bool {
             Extent::To(end) => key <= written && (written < end || end == "\0"),
         },
         _ => true,
+    }
+}
+
+/// Whether a correct member may answer a call with old data while there is a fault.
+fn may_lag(call: &Call) -> bool {
+    match call {
+        Call::Range(range) => range.serializable,
+        Call::Watch(_) => true,
+        _ => false,
     }
 }
 
@@ -170,22 +178,20 @@ impl Unmet {
         let finding = record.findings.first()?;
         let statement = failed_at(plan).and_then(|at| plan.statements().nth(at));
         let statement = statement.map(|(_, statement)| statement.clone());
-        let is_request = statement.as_ref().and_then(request).is_some();
-        let mut requested = finding.operations.iter().map(|op| record.history.operation(*op));
-        let is_wrong = requested.any(|operation| {
-            let may_lag = matches!(&operation.call, Call::Range(range) if range.serializable);
-            let may_lag = may_lag || matches!(operation.call, Call::Watch(_));
-            is_request && !may_lag && matches!(operation.outcome, Some(Outcome::Ok(_)))
-        });
-        let deviation =
-            record.execution.deviations.iter().find(|own| {
-                is_request && own.at == finding.at && own.operations == finding.operations
+        let mut answer = None;
+        let mut is_inexcusable = false;
+        if statement.as_ref().and_then(request).is_some() {
+            let mut deviations = record.execution.deviations.iter();
+            answer = deviations
+                .find(|own| own.at == finding.at && own.operations == finding.operations)
+                .and_then(|own| own.response.clone());
+            is_inexcusable = finding.operations.iter().any(|op| {
+                let operation = record.history.operation(*op);
+                operation.reply().is_some() && !may_lag(&operation.call)
             });
-        Some(Unmet {
-            statement,
-            answer: deviation.and_then(|own| own.response.clone()),
-            strain: (!is_wrong).then(|| Strain::of(record, finding.at)),
-        })
+        }
+        let strain = (!is_inexcusable).then(|| Strain::of(record, finding.at));
+        Some(Unmet { statement, answer, strain })
     }
 
     /// Whether a smaller run fails the same expectation in the same way, under conditions that are

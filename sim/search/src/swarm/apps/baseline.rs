@@ -14,6 +14,8 @@ use detsim_record::{Activity, App, Call, History, RunRecord, Time, words};
 
 /// An activity, and the prefix of its keys if they have one.
 type Habit = (Activity, Option<String>);
+/// The number of applications that show each habit.
+type HabitCounts = BTreeMap<Habit, usize>;
 
 /// What the applications of a profile did in runs without faults.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +37,7 @@ pub struct Baseline {
     pub(super) lifetimes: BTreeMap<String, Duration>,
     /// The activities that the other applications show continuously, each with the number of
     /// applications that show it.
-    pub(super) habits: BTreeMap<Habit, usize>,
+    pub(super) habits: HabitCounts,
     /// The behaviour of the Kubernetes controller, if the profile tests one.
     pub(super) controller: Option<super::kubernetes::Controller>,
     /// The scenario of a run that has failed even without faults.
@@ -50,7 +52,7 @@ pub(super) const SETTLED: Duration = Duration::from_secs(10);
 impl Baseline {
     /// Derives the baseline from runs without faults. Each `run` statement begins a period, and
     /// only activities that show in every period count. `commands` has the command of each
-    /// application by name.
+    /// application by name. There must be at least one run.
     pub(super) fn of(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> Baseline {
         let lifetimes = lifetimes(runs, commands);
         let outlasted =
@@ -72,31 +74,16 @@ impl Baseline {
             baseline.startup =
                 startups.filter(|startup| *startup > SETTLED).fold(baseline.startup, Duration::max);
             let ends = execution.runs.iter().skip(1).chain([&history.ended]);
-            periods.extend(
-                execution.runs.iter().zip(ends).map(|(from, until)| (history, *from..*until)),
-            );
+            for (from, until) in execution.runs.iter().zip(ends) {
+                periods.push(baseline.habits_in(history, &(*from..*until)));
+            }
         }
-        let all = Vec::from_iter(
-            periods.iter().map(|(history, period)| baseline.habits_in(history, period)),
-        );
-        // `None` sorts first, so a habit that some period lacks has no count.
-        let fewest =
-            |habit: &Habit| all.iter().map(|counts| counts.get(habit).copied()).min().flatten();
-        let steady = BTreeMap::from_iter(
-            all.iter()
-                .flat_map(BTreeMap::keys)
-                .filter_map(|habit| Some((habit.clone(), fewest(habit)?))),
-        );
-        let is_implied = |habit: &Habit, count| {
-            steady.iter().any(|(other, others)| implies(other, habit) && *others >= count)
-        };
-        baseline.habits = steady.clone();
-        baseline.habits.retain(|habit, count| !is_implied(habit, *count));
+        baseline.habits = steady_habits(&periods);
         baseline
     }
 
     /// How many of the applications that keep running show each habit in a period.
-    fn habits_in(&self, history: &History, period: &Range<Time>) -> BTreeMap<Habit, usize> {
+    fn habits_in(&self, history: &History, period: &Range<Time>) -> HabitCounts {
         let names = Vec::from_iter(history.apps.iter().map(|app| history.app_name(app)));
         let mut counts = BTreeMap::new();
         for app in
@@ -113,6 +100,23 @@ impl Baseline {
         }
         counts
     }
+}
+
+/// The habits that show in every period, each with its lowest count. A habit is left out if another
+/// one implies it for at least as many applications.
+fn steady_habits(periods: &[HabitCounts]) -> HabitCounts {
+    let mut steady = periods.first().cloned().unwrap_or_default();
+    for period in periods {
+        steady.retain(|habit, _| period.contains_key(habit));
+        for (habit, count) in &mut steady {
+            *count = period[habit].min(*count);
+        }
+    }
+    let all = steady.clone();
+    steady.retain(|habit, count| {
+        !all.iter().any(|(other, other_count)| implies(other, habit) && *other_count >= *count)
+    });
+    steady
 }
 
 /// The time from an application's first start until `at`.

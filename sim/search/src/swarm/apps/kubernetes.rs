@@ -13,13 +13,13 @@ use detsim_language::value::{Settings, Value, show_duration};
 use detsim_record::kubernetes::Object;
 use detsim_record::{RunRecord, Verdict, words};
 
-use super::super::lineup::Turn;
 use super::super::profiles::ProfileLines;
 use super::{AppSwarm, Baseline, Drawn, PHASE, RESTORE, commands, restore};
 
 /// The application that applies the user's manifests. Its command begins with kubectl.
 pub const APPLY: &str = "apply";
-/// So many of the user's objects are changed and deleted. Each needs runs of kubectl.
+/// At most this many of the user's objects are changed and deleted, because each needs runs of
+/// kubectl.
 const OBJECTS_MAX: usize = 3;
 
 /// What a controller did in runs without faults.
@@ -34,7 +34,7 @@ pub struct Controller {
 /// One action of the user, and its result in runs without faults.
 #[derive(Clone, Debug, Default)]
 struct Step {
-    /// What the user does, in words: `changes Widget default/small`.
+    /// What the user does, in words: `changes the objects`.
     story: String,
     /// The name and the command of each kubectl that takes the step.
     commands: Vec<(String, String)>,
@@ -79,7 +79,7 @@ impl AppSwarm<'_> {
                 };
             }
             if seed == 0 {
-                let given = Turn::alone(self.profile, seed).expand();
+                let given = self.profile_lines(seed);
                 let stored =
                     Object::all(record.history.registry_reads().last().unwrap_or_default());
                 controller.steps.extend(user_steps(&given, &stored));
@@ -98,7 +98,7 @@ impl AppSwarm<'_> {
 
     /// The scenario of a seed. Consecutive seeds take turns with the faults of each step.
     pub(super) fn draw_controller(&self, controller: &Controller, seed: u64) -> Drawn {
-        let given = Turn::alone(self.profile, seed).expand();
+        let given = self.profile_lines(seed);
         let stream = &mut Streams::new(seed).stream("swarm/kubernetes");
         let mut features = Vec::new();
         let mut faults = Vec::new();
@@ -166,7 +166,7 @@ impl AppSwarm<'_> {
         if self.profile.restores {
             // The restore undoes the step, so the user takes it again.
             let lost = restore(&given.members, Duration::from_secs(5));
-            let again = controller.steps[step].lines();
+            let again = controller.steps[step].statement();
             all.push((
                 RESTORE,
                 fault("save backup".to_owned(), format!("{lost}\nwait 30s\n{again}")),
@@ -177,7 +177,7 @@ impl AppSwarm<'_> {
 
     /// The scenario with a fault for each step. Without any, it only reads the objects.
     fn controller_script(&self, controller: &Controller, seed: u64, faults: &[Fault]) -> Script {
-        let mut given = Turn::alone(self.profile, seed).expand();
+        let mut given = self.profile_lines(seed);
         let api = api_server(&given).expect("the profile has one").to_owned();
         let copies = copies(&given).join(" ");
         // Without faults, a controller has no reason to exit. A restart would hide a wrong flag.
@@ -212,7 +212,7 @@ impl AppSwarm<'_> {
             lines.push("reseed # pin".to_owned());
         }
         for (index, step) in controller.steps.iter().enumerate() {
-            let start = if index == 0 { format!("start {copies} # pin") } else { step.lines() };
+            let start = if index == 0 { format!("start {copies} # pin") } else { step.statement() };
             match faults.get(index) {
                 Some(Fault { before, after }) => {
                     let objects = Statement::Expect(Expect::Objects(step.objects.clone()));
@@ -231,20 +231,16 @@ impl AppSwarm<'_> {
 
 impl Step {
     /// The statement that takes the step.
-    fn lines(&self) -> String {
+    fn statement(&self) -> String {
         let names = Vec::from_iter(self.commands.iter().map(|(name, _)| name.as_str())).join(" ");
         format!("start {names} # pin: the user {}", self.story)
     }
 }
 
-/// The steps that change and delete the user's objects. Those are the custom resources among the
+/// The objects that the user would change or delete. Those are the custom resources among the
 /// manifests. If there is none, they are the objects that do not just prepare for a controller.
-fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
+fn user_objects(stored: &[Object]) -> Vec<&Object> {
     const SETUP: [&str; 4] = ["CustomResourceDefinition", "Namespace", "ServiceAccount", "Role"];
-    let apply = commands(given).find(|(name, _)| *name == APPLY);
-    let Some((kubectl, _)) = apply.and_then(|(_, command)| command.split_once(" apply ")) else {
-        return Vec::new();
-    };
     let is_custom = |object: &&Object| {
         stored.iter().any(|definition| definition.0["spec"]["names"]["kind"] == object.kind())
     };
@@ -253,9 +249,19 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
     if own.iter().any(is_custom) {
         own.retain(is_custom);
     }
+    own
+}
+
+/// The steps that change and delete the user's objects. There are none unless the application
+/// `APPLY` runs `kubectl apply`.
+fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
+    let apply = commands(given).find(|(name, _)| *name == APPLY);
+    let Some((kubectl, _)) = apply.and_then(|(_, command)| command.split_once(" apply ")) else {
+        return Vec::new();
+    };
     let mut change = Step { story: "changes the objects".to_owned(), ..Step::default() };
     let mut delete = Step { story: "deletes the objects".to_owned(), ..Step::default() };
-    for (object, number) in own.into_iter().take(OBJECTS_MAX).zip(1..) {
+    for (object, number) in user_objects(stored).into_iter().take(OBJECTS_MAX).zip(1..) {
         let text = |field| object.metadata(field).as_str().unwrap_or("default");
         let version = object.0["apiVersion"].as_str().unwrap_or_default();
         // Kinds of the core group have the version `v1`, without a group.
@@ -311,9 +317,10 @@ fn common(one: &[Object], other: &[Object]) -> Vec<String> {
             continue;
         }
         for (one, other) in one.iter().zip(&other) {
-            let parts = one.split_inclusive([' ', '/', '-', '.']);
-            let shared = parts
-                .zip(other.split_inclusive([' ', '/', '-', '.']))
+            const SEPARATORS: [char; 4] = [' ', '/', '-', '.'];
+            let shared = one
+                .split_inclusive(SEPARATORS)
+                .zip(other.split_inclusive(SEPARATORS))
                 .take_while(|(one, other)| one == other);
             entries.push(String::from_iter(shared.map(|(part, _)| part)) + "*");
         }

@@ -100,7 +100,7 @@ impl AppSwarm<'_> {
     /// Finds out what the applications do without faults. `run` must run a script with a seed. It
     /// is called twice, and more often if the applications turn out to need users or more time.
     pub fn learn(&self, run: impl Fn(&Script, u64) -> RunRecord) -> Baseline {
-        if kubernetes::api_server(&Turn::alone(self.profile, 1).expand()).is_some() {
+        if kubernetes::api_server(&self.profile_lines(1)).is_some() {
             return self.learn_controller(run);
         }
         let mut known = Baseline::default();
@@ -109,7 +109,7 @@ impl AppSwarm<'_> {
         if !known.users.is_empty() {
             first = run(&self.without_faults(&known, 1), 1);
         }
-        let given = Turn::alone(self.profile, 1).expand();
+        let given = self.profile_lines(1);
         let commands = BTreeMap::from_iter(commands(&given));
         let seen = Baseline::of(std::slice::from_ref(&first), &commands);
         if seen.ttl > Some(PHASE) || !seen.startup.is_zero() {
@@ -125,9 +125,14 @@ impl AppSwarm<'_> {
         Baseline { users: known.users, failure, ..Baseline::of(&runs, &commands) }
     }
 
+    /// The profile's lines with the choices of this seed.
+    fn profile_lines(&self, seed: u64) -> ProfileLines {
+        Turn::alone(self.profile, seed).expand()
+    }
+
     /// The scenario from which the baseline is learned. `known` has what earlier runs have shown.
     fn without_faults(&self, known: &Baseline, seed: u64) -> Script {
-        let given = Turn::alone(self.profile, seed).expand();
+        let given = self.profile_lines(seed);
         let tests = commands(&given).filter(|(_, command)| is_test(command));
         let exits = Vec::from_iter(
             tests.map(|(name, _)| format!("expect {name} exits code=0 within={TEST_MAX}")),
@@ -146,7 +151,7 @@ impl AppSwarm<'_> {
         if let Some(controller) = &baseline.controller {
             return self.draw_controller(controller, seed);
         }
-        let given = Turn::alone(self.profile, seed).expand();
+        let given = self.profile_lines(seed);
         let stream = &mut Streams::new(seed).stream("swarm/apps");
         let lasting = Vec::from_iter(
             app_names(&given).filter(|name| !baseline.lifetimes.contains_key(*name)),
@@ -154,14 +159,17 @@ impl AppSwarm<'_> {
         // Faults must come while a program runs, even if it is done within milliseconds.
         let longest =
             baseline.lifetimes.values().max().map(|life| life.saturating_sub(baseline.startup));
-        let life = longest.filter(|life| lasting.is_empty() && *life < PACE);
+        let short_life = longest.filter(|life| lasting.is_empty() && *life < PACE);
         // Half of the seeds add one or two other themes, unless the program is too short for that.
-        let more = if life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
-        let mut nemeses = self.nemeses(baseline, &given, seed, more, stream);
-        let features =
-            Vec::from_iter(nemeses.iter().map(|nemesis| format!("nemesis {}", kind(nemesis))));
+        let extra_themes =
+            if short_life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
+        let mut nemeses = self.nemeses(baseline, &given, seed, extra_themes, stream);
+        let features = Vec::from_iter(
+            nemeses.iter().map(|nemesis| format!("nemesis {}", nemesis_kind(nemesis))),
+        );
         let story = format!("Generated from seed {seed}. Without faults, {baseline}.");
-        let restores = nemeses.extract_if(.., |nemesis| *nemesis == RESTORE).count() > 0;
+        let restores = nemeses.contains(&RESTORE);
+        nemeses.retain(|nemesis| *nemesis != RESTORE);
         let mut setup = given.clone();
         if nemeses.contains(&"token-expiry") {
             add_flag(&mut setup.flags, Flag::new("auth-token-ttl", "5"));
@@ -169,11 +177,14 @@ impl AppSwarm<'_> {
         let mut lines = self.beginning(setup, baseline, seed, &story);
 
         let ttl = baseline.ttl.unwrap_or_default();
-        let pace = life.map_or(PACE, |life| Duration::from_millis(life.as_millis() as u64 + 1));
-        let phase = given.faults.unwrap_or(match life {
+        let pace =
+            short_life.map_or(PACE, |life| Duration::from_millis(life.as_millis() as u64 + 1));
+        let phase = given.faults.unwrap_or(match short_life {
             // At the pace of a short program, a full phase would have thousands of instantaneous
             // faults.
-            Some(_) if nemeses.iter().all(|nemesis| INSTANT.contains(&kind(nemesis))) => 4 * pace,
+            Some(_) if nemeses.iter().all(|nemesis| INSTANT.contains(&nemesis_kind(nemesis))) => {
+                4 * pace
+            }
             _ => {
                 PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)).max(longest.unwrap_or_default())
             }
@@ -209,16 +220,16 @@ impl AppSwarm<'_> {
         Drawn { script: self.script(&lines), features, profiles: Vec::new() }
     }
 
-    /// The nemeses of this seed's theme, and of up to `more` other random themes.
+    /// The nemeses of this seed's theme, and of up to `extra_themes` other random themes.
     fn nemeses(
         &self,
         baseline: &Baseline,
         given: &ProfileLines,
         seed: u64,
-        more: usize,
+        extra_themes: usize,
         stream: &mut Stream,
     ) -> Vec<&'static str> {
-        let is_allowed = |nemesis: &&str| match kind(nemesis) {
+        let is_allowed = |nemesis: &&str| match nemesis_kind(nemesis) {
             RESTORE => self.profile.restores,
             "stale-member" | "leaderless-member" if given.members.len() < 3 => false,
             kind => !given.without.contains(&kind),
@@ -231,12 +242,12 @@ impl AppSwarm<'_> {
         );
         let Some(turn) = seed.checked_rem(themes.len() as u64) else { return Vec::new() };
         let mut nemeses = themes[turn as usize].to_vec();
-        for _ in 0..more {
-            let more = stream
-                .pick(&themes)
-                .iter()
-                .filter(|new| nemeses.iter().all(|chosen| kind(chosen) != kind(new)));
-            nemeses.extend(Vec::from_iter(more));
+        for _ in 0..extra_themes {
+            let mut theme = stream.pick(&themes).to_vec();
+            theme.retain(|new| {
+                nemeses.iter().all(|chosen| nemesis_kind(chosen) != nemesis_kind(new))
+            });
+            nemeses.extend(theme);
         }
         nemeses
     }
@@ -304,6 +315,11 @@ impl AppSwarm<'_> {
         lines
     }
 
+    /// Parses generated lines.
+    ///
+    /// # Panics
+    ///
+    /// If they are not a valid scenario.
     fn script(&self, lines: &[String]) -> Script {
         let parsed = parse(&self.profile.name, &lines.join("\n"), self.vocabulary);
         parsed.unwrap_or_else(|errors| panic!("a generated scenario is invalid: {}", errors[0]))
@@ -311,7 +327,7 @@ impl AppSwarm<'_> {
 }
 
 /// The name of a nemesis of `THEMES`, without its settings.
-fn kind(nemesis: &str) -> &str {
+fn nemesis_kind(nemesis: &str) -> &str {
     nemesis.split(' ').next().unwrap_or_default()
 }
 

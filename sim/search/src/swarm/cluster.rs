@@ -33,7 +33,7 @@ pub struct Cluster {
 }
 
 impl Swarm {
-    /// The scenario of a seed for this cluster: one workload, and two or three families of faults.
+    /// The scenario of a seed for this cluster: one workload, and up to three families of faults.
     pub fn draw_for(&self, cluster: &Cluster, seed: u64) -> Drawn {
         let streams = &Streams::new(seed);
         let mut stream = streams.stream("swarm/cluster");
@@ -63,6 +63,7 @@ impl Swarm {
         self.adapt(&mut given, &stage, timing.election_ms);
         let ProfileLines { workloads, nemeses, without, .. } = &given;
         let mut settings = options(streams, &timing, self.scale);
+        // The latency is not random for a given cluster, and `recovery` is set below.
         settings.0.retain(|(name, _)| !["latency", "recovery"].contains(&name.as_str()));
         settings
             .0
@@ -73,7 +74,8 @@ impl Swarm {
         statements
             .extend(self.reproduce.clone().map(|names| option("reproduce", Value::Text(names))));
         statements.extend(cluster.setup.iter().cloned());
-        statements.extend(self.anchor(true));
+        // The operator's settings are not inspected, so the members may compare hashes.
+        statements.extend(self.anchor());
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(fault_phases(nemeses, phase, 1, Duration::ZERO));
         statements.extend(self.ending(streams, without));

@@ -57,7 +57,8 @@ fn final_restart(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Stat
     vec![crashes, Statement::Run(millis(300)), Statement::Do(Action::Heal(None))]
 }
 
-/// Reads all keys at the end, to expose lost writes that no client read back.
+/// Reads all keys at the end, to expose lost writes that no client read back. One read is
+/// linearizable, and the other is served locally by any member.
 fn read_all() -> [Statement; 2] {
     let local = vec![("serializable".to_owned(), Value::Switch)];
     [(Vec::new(), None), (local, Some(Target::Any))].map(|(how, via)| {

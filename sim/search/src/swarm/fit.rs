@@ -1,5 +1,6 @@
 //! Removes from a generated scenario what its world or its servers do not support, such as a fault
-//! or a flag. Otherwise the run would be skipped.
+//! or a flag. Otherwise the run would be skipped. This module also adds what only some worlds or
+//! servers need, such as the workaround for a known bug.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -129,13 +130,18 @@ impl Swarm {
     }
 
     /// Succeeds if the world can run some variant of a profile. Several seeds are tried, because
-    /// some choices of a profile may fit where others do not.
-    fn try_profile(&self, profile: &SwarmProfile) -> Result<ProfileLines, String> {
+    /// some choices of a profile may fit where others do not. The error is that of the last seed.
+    fn try_profile(&self, profile: &SwarmProfile) -> Result<(), String> {
+        const SEEDS: u64 = 8;
         let fit = |seed| self.fit_profile(Turn::alone(profile, seed).expand());
-        (2..=8).fold(fit(1), |earlier, seed| earlier.or_else(|_| fit(seed)))
+        if (1..SEEDS).any(|seed| fit(seed).is_ok()) {
+            return Ok(());
+        }
+        fit(SEEDS).map(drop)
     }
 
-    /// Whether a profile may stall within code that the servers do not have.
+    /// Whether a profile may stall within code that the servers do not have. Only a sample of its
+    /// variants is examined, so a rare choice can be missed.
     fn lacks_code_of(&self, profile: &SwarmProfile) -> bool {
         let lacks = |statement: &Statement| match statement {
             Statement::Nemesis(nemesis) => self.lacks_code(nemesis),
@@ -251,7 +257,9 @@ impl Swarm {
         };
         let grows = given.scripted().any(adds)
             || nemeses.iter().any(|nemesis| nemesis.kind == "membership");
+        // The check of the WAL expects a working disk, and the WAL in the data directory.
         let checks_wal = !breaks_disks && !grows && !has("wal-dir");
+        // With this flag, the known bug `snapshot-assertion` would end too many runs.
         let asserts = !flags.contains(&Flag::new("snapshot-catchup-entries", "1"));
         let checks = match (asserts, checks_wal) {
             // All checks together would take a quarter of the CPU time, so most seeds get only
@@ -273,10 +281,10 @@ impl Swarm {
         all.find(|defect| !reproduced().any(|name| [defect.name, Options::ALL].contains(&name)))
     }
 
-    /// A put of a key that is never deleted. It is needed if the servers hash an empty store
-    /// wrongly and the run `compares` hashes. `converge` does not need it, because it puts a key of
-    /// its own first.
-    pub(super) fn anchor(&self, compares: bool) -> Option<Statement> {
+    /// A put of a key that is never deleted, if the servers hash an empty store wrongly. A run needs
+    /// it if its members compare hashes. `converge` does not, because it puts a key of its own
+    /// first.
+    pub(super) fn anchor(&self) -> Option<Statement> {
         let is_avoided = self.avoided_by(Workaround::Avoid(EMPTY_STORE)).is_some();
         let request = Request::Put {
             key: ANCHOR.to_owned(),
@@ -285,7 +293,7 @@ impl Swarm {
             lease: 0,
             prev_kv: false,
         };
-        (is_avoided && compares).then_some(Statement::Operation(Operation::new(request)))
+        is_avoided.then_some(Statement::Operation(Operation::new(request)))
     }
 
     pub(super) fn fit_workload(&self, mut workload: Named) -> Named {

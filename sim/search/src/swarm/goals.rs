@@ -28,21 +28,23 @@ pub struct Goal {
     pub meaning: &'static str,
     /// The capabilities that a world needs to reach the condition, and to observe it.
     pub needs: &'static [Capability],
+    /// Finds the time at which a run first reached the condition.
     moment: fn(&Evidence<'_>) -> Option<Time>,
 }
 
 impl Goal {
+    /// Sets the capabilities that the goal needs, in place of any earlier ones.
     const fn needing(self, needs: &'static [Capability]) -> Goal {
         Goal { needs, ..self }
     }
 
     /// Marks a coverage goal that needs a simulated world, for example for its Raft log.
-    const fn simulated(self) -> Goal {
+    const fn needing_simulation(self) -> Goal {
         self.needing(&[Capability::VirtualTime])
     }
 
     /// Marks a coverage goal that only the members' internals show.
-    const fn inside(self) -> Goal {
+    const fn needing_internals(self) -> Goal {
         self.needing(&[Capability::Internals])
     }
 }
@@ -57,7 +59,7 @@ const fn goal(
 
 /// The coverage goals of 0.2.0 that are gone, each with the state that replaces it. Profiles may
 /// still name them.
-pub(super) const COVERED: [(&str, &str); 11] = [
+pub(super) const REPLACED_GOALS: [(&str, &str); 11] = [
     ("compaction-in-cut", "compaction"),
     ("conf-change", "membership-change"),
     ("defragmented", "defragmentation"),
@@ -84,15 +86,16 @@ pub const GOALS: &[Goal] = &[
             operation.call.is_write() && goes_to_deposed_leader(run, operation)
         })
     }),
-    goal("split-vote", "two members campaigned in a term that nobody won", split_vote).inside(),
+    goal("split-vote", "two members campaigned in a term that nobody won", split_vote)
+        .needing_internals(),
     goal("power-loss-of-all", "all members lost their power at once", power_loss_of_all)
         .needing(&[Capability::PowerLoss]),
     goal("entries-lost-at-restart", "a member restarted with a shorter raft log", lost_at_restart)
-        .inside(),
+        .needing_internals(),
     goal("torn-tail-repaired", "a member truncated the torn tail of its log", |run| {
         run.record.internals.repairs.first().map(|repair| repair.at)
     })
-    .inside(),
+    .needing_internals(),
     goal("disk-ended-a-member", "a member exited because its disk failed", |run| {
         Some(run.record.history.own_exits().find(|exit| exits::exemption(exit).is_some())?.at)
     }),
@@ -121,14 +124,15 @@ pub const GOALS: &[Goal] = &[
             is_unknown(operation) && run.committed_at(operation.id).is_some()
         })
     })
-    .simulated(),
-    goal("unknown-lost", "a write of unknown outcome never took effect", unknown_lost).inside(),
+    .needing_simulation(),
+    goal("unknown-lost", "a write of unknown outcome never took effect", unknown_lost)
+        .needing_internals(),
     goal("applied-after-timeout", "a write took effect after its client gave up", |run| {
         run.invocation(|operation| {
             run.committed_at(operation.id).is_some_and(|at| at > operation.completed)
         })
     })
-    .simulated(),
+    .needing_simulation(),
     goal("txn-else", "a transaction took its else branch", |run| {
         run.success(|_, reply| matches!(&reply.body, Body::Txn(txn) if !txn.succeeded))
     }),
@@ -153,15 +157,15 @@ pub const GOALS: &[Goal] = &[
     goal("compacted-by-itself", "the leader compacted history automatically", |run| {
         own_proposal(run, |call| matches!(call, Call::Compact { .. }))
     })
-    .simulated(),
+    .needing_simulation(),
     goal("alarm-raised", "a member raised an alarm by itself", |run| {
         own_proposal(run, |call| matches!(call, Call::AlarmRaise(_)))
     })
-    .simulated(),
+    .needing_simulation(),
     goal(
         "wrong-watch-in-company",
         "an invalid watch shared its stream with one that received events",
-        wrong_in_company,
+        invalid_watch_on_shared_stream,
     ),
     goal("watch-progress", "an idle watch got a progress notification", |run| {
         run.watch_message(|message| message.progress)
@@ -173,45 +177,46 @@ pub const GOALS: &[Goal] = &[
     goal("lease-expired", "a lease expired", |run| {
         run.commit(|entry| matches!(entry.command, Command::LeaseExpired { .. }))
     })
-    .simulated(),
+    .needing_simulation(),
     goal(
         "lease-expired-unrenewed",
         "a lease expired after its renewal failed",
         lease_expired_unrenewed,
     )
-    .simulated(),
+    .needing_simulation(),
     goal("lease-expiry-takes-keys", "a key was deleted when its lease expired", lease_takes_keys)
-        .inside(),
+        .needing_internals(),
     goal("lease-outlived-leader", "a lease was renewed under two leaders", lease_outlived_leader),
     goal("stale-serializable-read", "a serializable read saw an old revision", stale_serializable),
     goal("write-race", "two clients wrote a key at the same time", write_race),
     goal("transfer-abandoned", "a member received only part of a raft snapshot", |run| {
         run.sample(|sample| sample.paths.abandoned_transfers > 0)
     })
-    .inside(),
+    .needing_internals(),
     goal("round-lingered", "a member delayed a ReadIndex request to batch more reads", |run| {
         run.sample(|sample| sample.paths.lingered > 0)
     })
-    .inside(),
+    .needing_internals(),
     goal(
         "posts-only",
         "a follower without Raft streams kept up through HTTP POSTs",
         subjects::posts_only,
     )
-    .inside(),
+    .needing_internals(),
     goal(
         "append-window-full",
         "a leader reached its limit of in-flight appends to a follower",
         subjects::window_full,
     )
-    .inside(),
+    .needing_internals(),
     goal("member-replaced", "a member was added after one was removed", subjects::member_replaced),
     goal(
         "conf-changes-in-a-second",
         "the voters changed twice within a second",
         subjects::changes_in_a_second,
     ),
-    goal("single-voter-left", "removals left one voter", subjects::single_voter_left).inside(),
+    goal("single-voter-left", "removals left one voter", subjects::single_voter_left)
+        .needing_internals(),
     goal(
         "unsafe-change-refused",
         "a membership change was refused because it would endanger the quorum",
@@ -230,33 +235,33 @@ pub const GOALS: &[Goal] = &[
         })
     }),
     goal("messages-reordered", "a raft message overtook another", subjects::messages_reordered)
-        .inside(),
+        .needing_internals(),
     goal("lease-checkpointed", "a leader checkpointed the remaining TTL of leases", |run| {
         run.commit(|entry| matches!(entry.command, Command::LeaseCheckpoints(_)))
     })
-    .simulated(),
+    .needing_simulation(),
     goal("range-streamed", "a range was read in chunks", |run| {
         run.success(|operation, _| matches!(&operation.call, Call::Range(range) if range.streamed))
     })
     .needing(&[Capability::RangeStream]),
     goal("request-denied", "a request lacked permission", |run| run.error(&["permission denied"]))
-        .simulated(),
+        .needing_simulation(),
     goal("request-outdated", "users or roles changed while a request was in flight", |run| {
         run.error(&["revision of auth store is old"])
     })
-    .simulated(),
+    .needing_simulation(),
     goal(
         "right-revoked",
         "a user lost a role, or a role lost a permission",
         subjects::right_revoked,
     )
-    .simulated(),
+    .needing_simulation(),
     goal(
         "lock-handed-over",
         "a call of the lock or election service waited for a release",
         subjects::lock_handed_over,
     )
-    .simulated(),
+    .needing_simulation(),
     goal(
         "read-delayed",
         "a linearizable read succeeded after half a second or more",
@@ -265,14 +270,15 @@ pub const GOALS: &[Goal] = &[
     goal("overloaded", "a member refused writes because it was behind in applying", |run| {
         run.error(&["too many requests"])
     })
-    .inside(),
+    .needing_internals(),
     goal("downgrade-refused", "a downgrade was refused", |run| {
         run.error(&["invalid downgrade target", "downgrade job in progress"])
     })
-    .simulated(),
+    .needing_simulation(),
     goal("downgraded", "a downgrade was enabled, and members were restarted", subjects::downgraded)
-        .inside(),
-    goal("forced", "a member served after --force-new-cluster", subjects::forced).simulated(),
+        .needing_internals(),
+    goal("forced", "a member served after --force-new-cluster", subjects::forced)
+        .needing_simulation(),
     goal("hash-after-compaction", "a member answered HashKV after a compaction", |run| {
         run.success(|_, reply| matches!(reply.body, Body::HashKv { compact_revision: 1.., .. }))
     }),
@@ -287,11 +293,11 @@ pub const GOALS: &[Goal] = &[
         "a member did not install a snapshot that it was sent",
         subjects::snapshot_unused,
     )
-    .inside(),
+    .needing_internals(),
     goal("short-log-refused", "a member exited because its log lacked entries", |run| {
         Some(run.record.history.exits.iter().find(|exit| exit.reason.contains("[lastIndex("))?.at)
     })
-    .simulated(),
+    .needing_simulation(),
     goal(
         "lease-asked-at-once",
         "a lease was renewed or inspected within 100 ms of its grant",
@@ -300,7 +306,7 @@ pub const GOALS: &[Goal] = &[
     goal("start-refused", "a member refused to start with wrong flags", |run| {
         Some(run.record.history.exits.iter().find(|exit| exit.expected)?.at)
     })
-    .simulated(),
+    .needing_simulation(),
     goal("restored", "a cluster served from a restored snapshot", subjects::restored)
         .needing(&[Capability::Backups]),
 ];
@@ -335,6 +341,7 @@ fn split_vote(run: &Evidence<'_>) -> Option<Time> {
     split.map(|vote| vote.at)
 }
 
+/// Every host of the run counts, so a spare host that keeps its power hides this goal.
 fn power_loss_of_all(evidence: &Evidence<'_>) -> Option<Time> {
     let losses = &evidence.facts().processes.power_losses;
     let mut instants = losses.chunk_by(|(at, _), (next, _)| at == next);
@@ -364,7 +371,7 @@ fn own_proposal(run: &Evidence<'_>, predicate: fn(&Call) -> bool) -> Option<Time
     })
 }
 
-fn wrong_in_company(run: &Evidence<'_>) -> Option<Time> {
+fn invalid_watch_on_shared_stream(run: &Evidence<'_>) -> Option<Time> {
     let with_events =
         run.record.history.watched.iter().filter(|watched| !watched.message.events.is_empty());
     let reported: BTreeSet<_> = with_events.map(|watched| watched.op).collect();
@@ -423,6 +430,8 @@ fn lease_expired_unrenewed(run: &Evidence<'_>) -> Option<Time> {
     })
 }
 
+/// Entries are matched by their index alone, so the result is reliable only for a run with one log.
+/// A restore begins another.
 fn lease_takes_keys(run: &Evidence<'_>) -> Option<Time> {
     // The expiry of a lease with keys is the only internal entry that advances the revision.
     let expiries = run
@@ -467,6 +476,7 @@ fn stale_serializable(run: &Evidence<'_>) -> Option<Time> {
     })
 }
 
+/// Finds two overlapping puts of one key.
 fn write_race(run: &Evidence<'_>) -> Option<Time> {
     let mut last: BTreeMap<_, Time> = BTreeMap::new();
     run.operations().find_map(|operation| {

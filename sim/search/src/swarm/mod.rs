@@ -237,7 +237,7 @@ impl Swarm {
         statements.extend(hosts.into_iter().chain(given.preload));
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
         let within = Some(Duration::from_secs(60));
-        let anchor = self.anchor(compares_hashes(&flag_features, &nemeses));
+        let anchor = self.anchor().filter(|_| compares_hashes(&flag_features, &nemeses));
         let is_prepared = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
         // Half of the seeds with nothing to prepare skip this wait, so that faults also hit a
         // cluster that is still forming.

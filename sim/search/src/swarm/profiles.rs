@@ -22,7 +22,7 @@ use detsim_language::value::{Value, meant};
 use detsim_language::{Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
 use super::apps::Baseline;
-use super::goals::{COVERED, GOALS};
+use super::goals::{GOALS, REPLACED_GOALS};
 use super::lineup::Turn;
 use super::names;
 use super::replaced::{current_name, successor};
@@ -237,7 +237,7 @@ impl SwarmProfile {
         };
         match setting.split_once('=') {
             Some(("goal", goal)) => {
-                let goal = meant(&COVERED, goal).unwrap_or(goal);
+                let goal = meant(&REPLACED_GOALS, goal).unwrap_or(goal);
                 let all =
                     GOALS.iter().map(|goal| goal.name).chain(STATES.iter().map(|state| state.name));
                 self.subject.goal = Some(known("coverage goal", goal, all)?);

@@ -49,7 +49,7 @@ impl ReadTx {
     ///
     /// If a page cannot be read, or is damaged.
     pub fn buckets(&self) -> Result<Vec<Bytes>, BoltError> {
-        let rows = Rows::begin(self, Start::Root(self.meta.root), b"");
+        let rows = Rows::begin(self, Start::Root(self.meta.root), b"")?;
         let mut names = Vec::new();
         for row in rows.elements() {
             let Row { key, is_bucket, .. } = row?;
@@ -89,7 +89,7 @@ impl ReadTx {
     ///
     /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn rows_from(&self, bucket: &[u8], key: &[u8]) -> Result<Rows<'_>, BoltError> {
-        Ok(Rows::begin(self, self.start(bucket)?, key))
+        Rows::begin(self, self.start(bucket)?, key)
     }
 
     /// All rows of a bucket, read at once.
@@ -99,6 +99,8 @@ impl ReadTx {
     /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn leaves(&self, bucket: &[u8]) -> Result<Leaves, BoltError> {
         let start = self.start(bucket)?;
+        // Opening a mapped file walks all its leaves, and keeps them for the first reader of each
+        // bucket, until the first commit.
         let opened = match start {
             Start::Root(root) => self.shared.borrow_mut().opened.remove(&root),
             Start::Inline(_) => None,
@@ -106,9 +108,9 @@ impl ReadTx {
         if let Some(pages) = opened {
             return Ok(Leaves::new(pages, self.meta.page_bytes));
         }
-        let mut rows = Rows::begin(self, start, b"");
+        let mut rows = Rows::begin(self, start, b"")?;
         let mut pages = Vec::new();
-        while let Some(page) = rows.leaf()? {
+        while let Some(page) = rows.next_leaf()? {
             pages.push(page);
         }
         Ok(Leaves::new(pages, self.meta.page_bytes))
@@ -139,8 +141,14 @@ impl ReadTx {
         Ok(needed)
     }
 
-    /// The snapshot body in chunks of `chunk_bytes`; the last may be shorter.
+    /// The snapshot body in chunks of `chunk_bytes`; the last may be shorter. The iterator ends
+    /// after an error.
+    ///
+    /// # Panics
+    ///
+    /// If `chunk_bytes` is zero.
     pub fn body(&self, chunk_bytes: usize) -> impl Iterator<Item = Result<Bytes, BoltError>> + '_ {
+        assert!(chunk_bytes > 0, "a chunk has at least one byte");
         let mut offset = 0;
         std::iter::from_fn(move || {
             let left = self.size_bytes() - offset;
@@ -175,6 +183,7 @@ impl ReadTx {
         self.shared.borrow().pager.fault(page, fault)
     }
 
+    /// The leaf that covers `key`, in the tree whose root is the page `id`.
     fn leaf(&self, mut id: u64, key: &[u8]) -> Result<Page, BoltError> {
         for _ in 0..DEPTH_MAX {
             let page = self.load(id)?;
@@ -218,21 +227,19 @@ pub struct Rows<'t> {
     tx: &'t ReadTx,
     /// The path from the root: each page with the index of its next element.
     stack: Vec<(Page, usize)>,
-    /// A deferred error from seeking to the first row.
-    failed: Option<BoltError>,
 }
 
 impl<'t> Rows<'t> {
-    fn begin(tx: &'t ReadTx, start: Start, key: &[u8]) -> Rows<'t> {
-        let mut rows = Rows { tx, stack: Vec::new(), failed: None };
+    fn begin(tx: &'t ReadTx, start: Start, key: &[u8]) -> Result<Rows<'t>, BoltError> {
+        let mut rows = Rows { tx, stack: Vec::new() };
         match start {
             Start::Inline(page) => {
                 let index = page.find(key).unwrap_or_else(|index| index);
                 rows.stack.push((page, index));
             }
-            Start::Root(root) => rows.failed = rows.descend(root, key).err(),
+            Start::Root(root) => rows.descend(root, key)?,
         }
-        rows
+        Ok(rows)
     }
 
     /// Pushes the path from the page `id` down to the first row at or after `key`.
@@ -253,11 +260,8 @@ impl<'t> Rows<'t> {
         Err(self.tx.fault(id, PageFault::TooDeep))
     }
 
-    /// The next element, buckets included.
-    fn element(&mut self) -> Result<Option<Row>, BoltError> {
-        if let Some(error) = self.failed.take() {
-            return Err(error);
-        }
+    /// The next element, buckets included. After an error, there is none.
+    fn next_element(&mut self) -> Result<Option<Row>, BoltError> {
         while let Some((page, index)) = self.stack.last_mut() {
             if *index == page.len() {
                 self.stack.pop();
@@ -269,16 +273,16 @@ impl<'t> Rows<'t> {
                 return Ok(Some(Row::at(page, at)));
             }
             let child = page.child(at);
-            self.descend(child, b"")?;
+            if let Err(error) = self.descend(child, b"") {
+                self.stack.clear();
+                return Err(error);
+            }
         }
         Ok(None)
     }
 
     /// The next leaf page. None of its elements may have been consumed.
-    fn leaf(&mut self) -> Result<Option<Page>, BoltError> {
-        if let Some(error) = self.failed.take() {
-            return Err(error);
-        }
+    fn next_leaf(&mut self) -> Result<Option<Page>, BoltError> {
         while let Some((page, index)) = self.stack.pop() {
             if page.is_leaf() {
                 return Ok(Some(page));
@@ -294,7 +298,7 @@ impl<'t> Rows<'t> {
 
     /// Iterates over all elements, including nested buckets.
     pub(super) fn elements(mut self) -> impl Iterator<Item = Result<Row, BoltError>> {
-        std::iter::from_fn(move || self.element().inspect_err(|_| self.stack.clear()).transpose())
+        std::iter::from_fn(move || self.next_element().transpose())
     }
 }
 
@@ -303,14 +307,10 @@ impl Iterator for Rows<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            match self.element() {
-                Ok(Some(row)) if row.is_bucket => {}
-                Ok(Some(row)) => return Some(Ok((row.key, row.value))),
-                Ok(None) => return None,
-                Err(error) => {
-                    self.stack.clear();
-                    return Some(Err(error));
-                }
+            match self.next_element().transpose()? {
+                Ok(row) if row.is_bucket => {}
+                Ok(row) => return Some(Ok((row.key, row.value))),
+                Err(error) => return Some(Err(error)),
             }
         }
     }

@@ -374,7 +374,7 @@ impl Shared {
         apply_changes(&mut transaction)?;
         let mut pending = match transaction.finish(options.sequential) {
             Ok(pending) => pending,
-            Err((error, allocated)) => {
+            Err(write::Aborted { error, allocated }) => {
                 for extent in allocated {
                     self.free.add(extent);
                 }

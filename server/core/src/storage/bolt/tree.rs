@@ -1,8 +1,8 @@
 //! B+ tree operations within a transaction: put, delete, rebalancing underfull pages, and spilling
 //! modified nodes to new pages.
 //!
-//! Pages are never modified in place. Spilling a node frees the pages that it was read from;
-//! dropping the `Work` discards both effects.
+//! Pages are never modified in place. Spilling a node only records the pages to write and the pages
+//! to free. It does take pages from the freelist at once, so a failed commit must return them.
 
 use bytes::{Bytes, BytesMut};
 
@@ -28,10 +28,17 @@ pub(super) struct Work<'a> {
     pub base: u64,
     /// The current high water mark.
     pub high_water: u64,
+    /// The pages taken from the freelist, to which a failed commit returns them.
     pub allocated: Vec<Extent>,
+    /// The pages that the new state no longer uses.
     pub freed: Vec<Extent>,
     /// Pages to write.
     pub pages: Vec<(u64, Bytes)>,
+}
+
+/// The page that a node was read from, for error messages. It is 0 for a new or an inline node.
+fn source_page(node: &TreeNode) -> u64 {
+    node.source.map_or(0, |extent| extent.id)
 }
 
 impl Work<'_> {
@@ -45,14 +52,15 @@ impl Work<'_> {
         }
         match link {
             Link::TreeNode(node) => Ok(node),
-            Link::Page(_) => unreachable!("it was read"),
+            Link::Page(_) => unreachable!("the page was just replaced by its node"),
         }
     }
 
+    /// The error for a path that is still not at a leaf when it reaches `link`.
     fn too_deep(&self, link: &Link) -> BoltError {
         let page = match link {
             Link::Page(id) => *id,
-            Link::TreeNode(node) => node.source.map_or(0, |extent| extent.id),
+            Link::TreeNode(node) => source_page(node),
         };
         self.pager.fault(page, PageFault::TooDeep)
     }
@@ -133,7 +141,7 @@ impl Work<'_> {
     }
 
     /// Deletes rows and returns whether any existed. Keys of consecutive rows in one leaf need only
-    /// one descent of the tree.
+    /// one descent of the tree. It is an error if a key names a bucket.
     pub fn delete(
         &mut self,
         name: &[u8],
@@ -146,11 +154,15 @@ impl Work<'_> {
             let leaf = self.leaf(root, &key)?;
             let rows = leaf.rows();
             let Ok(from) = rows.binary_search_by(|row| row.key.cmp(&key)) else { continue };
-            let is_next = |row: &&Row| keys.next_if_eq(&row.key).is_some();
-            let last = from + rows[from + 1..].iter().take_while(is_next).count();
-            if rows.drain(from..=last).any(|row| row.is_bucket) {
+            let mut end = from + 1;
+            while end < rows.len() && keys.peek() == Some(&rows[end].key) {
+                keys.next();
+                end += 1;
+            }
+            if rows[from..end].iter().any(|row| row.is_bucket) {
                 return Err(BoltError::incompatible(name));
             }
+            rows.drain(from..end);
             has_deleted = true;
             leaf.is_unbalanced = true;
         }
@@ -160,11 +172,11 @@ impl Work<'_> {
     /// Merges underfull nodes, and reduces the tree's height where possible.
     pub fn rebalance(&mut self, root: &mut Link) -> Result<(), BoltError> {
         match root {
-            Link::TreeNode(node) if node.needs_rebalance() => self.settle(node, 0)?,
+            Link::TreeNode(node) if node.needs_rebalance() => self.merge_underfull(node, 0)?,
             _ => return Ok(()),
         }
-        loop {
-            let Link::TreeNode(node) = root else { return Ok(()) };
+        // A root that is left with one child is replaced by it, and one without becomes a leaf.
+        while let Link::TreeNode(node) = root {
             node.unpack();
             let Elements::Branch(children) = &mut node.elements else { return Ok(()) };
             if !node.is_unbalanced || children.len() > 1 {
@@ -181,20 +193,21 @@ impl Work<'_> {
                 None => node.elements = Elements::Leaf(Vec::new()),
             }
         }
+        Ok(())
     }
 
     /// Merges a branch's underfull children with their siblings, recursively.
-    fn settle(&mut self, node: &mut TreeNode, depth: usize) -> Result<(), BoltError> {
+    fn merge_underfull(&mut self, node: &mut TreeNode, depth: usize) -> Result<(), BoltError> {
         node.unpack();
         let Elements::Branch(children) = &mut node.elements else { return Ok(()) };
         if depth == DEPTH_MAX {
-            return Err(self.too_deep(&Link::Page(node.source.map_or(0, |extent| extent.id))));
+            return Err(self.pager.fault(source_page(node), PageFault::TooDeep));
         }
         for child in children.iter_mut() {
             if let Link::TreeNode(below) = &mut child.link
                 && below.needs_rebalance()
             {
-                self.settle(below, depth + 1)?;
+                self.merge_underfull(below, depth + 1)?;
             }
         }
         let mut index = 0;
@@ -211,8 +224,10 @@ impl Work<'_> {
                 children.remove(index);
                 node.is_unbalanced = true;
             } else if children.len() == 1 {
+                // An only child has no sibling to merge with.
                 index += 1;
             } else {
+                // The first child merges with its right sibling, and any other with its left.
                 let left = index.saturating_sub(1);
                 self.join(children, left)?;
                 node.is_unbalanced = true;
@@ -234,8 +249,7 @@ impl Work<'_> {
             (Elements::Branch(below), Elements::Branch(more)) => below.append(more),
             _ => {
                 let flags = if right.is_leaf() { LEAF } else { BRANCH };
-                let page = right.source.map_or(0, |extent| extent.id);
-                return Err(self.pager.fault(page, PageFault::InvalidType { flags }));
+                return Err(self.pager.fault(source_page(right), PageFault::InvalidType { flags }));
             }
         }
         self.freed.extend(right.source);
@@ -270,6 +284,7 @@ impl Work<'_> {
             Elements::EditedBranch(edit) => self.spill_branch_edit(edit, fill_percent),
             Elements::Leaf(rows) => Ok(self.write_leaves(&rows, fill_percent)),
             Elements::Branch(children) => {
+                // The spare room saves a reallocation when a child or two split.
                 let mut below = Vec::with_capacity(children.len() + 2);
                 for child in children {
                     match child.link {

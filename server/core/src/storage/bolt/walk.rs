@@ -1,5 +1,6 @@
 //! Visits each reachable page once, to rebuild the freelist on open and to check for corruption. On
-//! any input the walk terminates, and needs only a few bytes per page plus the path from the root.
+//! any input the walk terminates, and needs only a few bytes per page plus the path from the root,
+//! unless the caller asks it to keep the leaves.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,7 @@ impl PageSet {
     }
 
     pub fn contains(&self, id: u64) -> bool {
-        self.words[(id / 64) as usize] & 1 << (id % 64) != 0
+        self.words[(id / 64) as usize] & (1 << (id % 64)) != 0
     }
 }
 
@@ -65,8 +66,9 @@ struct Bounds {
 }
 
 impl<'a> Walk<'a> {
-    /// Visits and returns all pages reachable from `meta`. Subtrees of unreadable pages are
-    /// skipped.
+    /// Visits and returns all pages reachable from `meta`. Each fault goes to `report`, and the
+    /// subtree of a damaged page is skipped. An I/O error or an error from `report` ends the
+    /// walk.
     pub fn all(
         pager: &'a Pager,
         meta: &Meta,
@@ -90,11 +92,11 @@ impl<'a> Walk<'a> {
         walk.reached.insert(1);
         if meta.freelist != NO_FREELIST {
             match pager.read_freelist(meta.freelist, high_water) {
-                Ok((_, pages)) => walk.reach(Extent { id: meta.freelist, pages })?,
+                Ok((_, pages)) => walk.mark_reached(Extent { id: meta.freelist, pages })?,
                 Err(error) => walk.report_fault(error)?,
             }
         }
-        walk.page(meta.root, &Bounds::default(), 0)?;
+        walk.visit_page(meta.root, &Bounds::default(), 0)?;
         Ok((walk.reached, walk.checksums))
     }
 
@@ -107,7 +109,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Marks pages as reached, and reports those that were reached before.
-    fn reach(&mut self, extent: Extent) -> Result<(), BoltError> {
+    fn mark_reached(&mut self, extent: Extent) -> Result<(), BoltError> {
         for id in extent.id..extent.id + extent.pages {
             if !self.reached.insert(id) {
                 (self.report)(id, PageFault::MultipleReferences)?;
@@ -117,7 +119,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Visits the subtree below a page, whose keys must be within `bounds`.
-    fn page(&mut self, id: u64, bounds: &Bounds, depth: usize) -> Result<(), BoltError> {
+    fn visit_page(&mut self, id: u64, bounds: &Bounds, depth: usize) -> Result<(), BoltError> {
         if id < self.high_water && self.reached.contains(id) {
             return (self.report)(id, PageFault::MultipleReferences);
         }
@@ -135,11 +137,11 @@ impl<'a> Walk<'a> {
             }
         };
         let pages = (page.bytes().len() / self.pager.page_bytes()) as u64;
-        self.reach(Extent { id, pages })?;
+        self.mark_reached(Extent { id, pages })?;
         self.checksums.add(id, page.bytes());
-        self.bounds(&page, bounds)?;
+        self.check_bounds(&page, bounds)?;
         if page.is_leaf() {
-            self.buckets(&page, depth)?;
+            self.visit_buckets(&page, depth)?;
             if let Some(leaves) = &mut self.leaves {
                 leaves.entry(self.root).or_default().push(page);
             }
@@ -152,13 +154,13 @@ impl<'a> Walk<'a> {
                 bounds.below.clone()
             };
             let bounds = Bounds { from: Some(page.key_bytes(index)), below };
-            self.page(page.child(index), &bounds, depth + 1)?;
+            self.visit_page(page.child(index), &bounds, depth + 1)?;
         }
         Ok(())
     }
 
     /// Checks that a page's sorted keys are within the bounds set by its ancestors.
-    fn bounds(&mut self, page: &Page, bounds: &Bounds) -> Result<(), BoltError> {
+    fn check_bounds(&mut self, page: &Page, bounds: &Bounds) -> Result<(), BoltError> {
         let Some(last) = page.len().checked_sub(1) else { return Ok(()) };
         if bounds.from.as_ref().is_some_and(|from| page.key(0) < &from[..]) {
             (self.report)(page.id(), PageFault::BelowAncestor)?;
@@ -170,13 +172,13 @@ impl<'a> Walk<'a> {
     }
 
     /// Visits the buckets that a leaf holds.
-    fn buckets(&mut self, page: &Page, depth: usize) -> Result<(), BoltError> {
+    fn visit_buckets(&mut self, page: &Page, depth: usize) -> Result<(), BoltError> {
         for index in (0..page.len()).filter(|&index| page.is_bucket(index)) {
             match BucketValue::parse(page.value(index)) {
                 Ok(BucketValue { inline: Some(_), .. }) => {}
                 Ok(BucketValue { root, .. }) => {
                     let outer = std::mem::replace(&mut self.root, root);
-                    self.page(root, &Bounds::default(), depth + 1)?;
+                    self.visit_page(root, &Bounds::default(), depth + 1)?;
                     self.root = outer;
                 }
                 Err(cause) => (self.report)(page.id(), PageFault::Bucket { index, cause })?,

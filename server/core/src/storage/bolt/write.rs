@@ -23,9 +23,9 @@ const FILL_PERCENT: usize = 50;
 /// The fill factor when keys are inserted in ascending order, as etcd sets it.
 pub(super) const FILL_PERCENT_SEQUENTIAL: usize = 90;
 
-/// A bucket that the transaction changes.
+/// A bucket that the transaction has opened or created.
 #[derive(Debug)]
-struct Open {
+struct OpenBucket {
     name: Bytes,
     tree: Link,
     sequence: u64,
@@ -43,6 +43,14 @@ pub(super) struct PendingCommit {
     pub leaves: Vec<Page>,
 }
 
+/// A transaction that could not be encoded.
+#[derive(Debug)]
+pub(super) struct Aborted {
+    pub error: BoltError,
+    /// The pages that it has taken from the freelist, which the caller must put back.
+    pub allocated: Vec<Extent>,
+}
+
 /// Changes that are not written yet.
 #[derive(Debug)]
 pub(super) struct Transaction<'a> {
@@ -50,7 +58,7 @@ pub(super) struct Transaction<'a> {
     meta: Meta,
     /// The root bucket.
     root: Link,
-    open: Vec<Open>,
+    open: Vec<OpenBucket>,
 }
 
 impl<'a> Transaction<'a> {
@@ -80,7 +88,7 @@ impl<'a> Transaction<'a> {
         if value.len() > VALUE_BYTES_MAX {
             return Err(BoltError::ValueTooLarge { size: value.len() });
         }
-        let index = self.bucket(bucket)?;
+        let index = self.open_bucket(bucket)?;
         let row = Row { key, value, is_bucket: false };
         let open = &mut self.open[index];
         open.is_changed = true;
@@ -93,7 +101,7 @@ impl<'a> Transaction<'a> {
         bucket: &[u8],
         keys: impl Iterator<Item = Bytes>,
     ) -> Result<(), BoltError> {
-        let index = self.bucket(bucket)?;
+        let index = self.open_bucket(bucket)?;
         let open = &mut self.open[index];
         open.is_changed |= self.work.delete(bucket, &mut open.tree, keys)?;
         Ok(())
@@ -101,7 +109,7 @@ impl<'a> Transaction<'a> {
 
     /// Raises the fill factor of a bucket whose keys are inserted in ascending order.
     pub fn set_sequential(&mut self, bucket: &[u8]) -> Result<(), BoltError> {
-        let index = self.bucket(bucket)?;
+        let index = self.open_bucket(bucket)?;
         self.open[index].fill_percent = FILL_PERCENT_SEQUENTIAL;
         Ok(())
     }
@@ -114,13 +122,13 @@ impl<'a> Transaction<'a> {
         if bucket.len() > KEY_BYTES_MAX {
             return Err(BoltError::KeyTooLarge { size: bucket.len() });
         }
-        match self.bucket(bucket) {
+        match self.open_bucket(bucket) {
             Err(BoltError::BucketNotFound { .. }) => {}
             other => return other.map(|_| ()),
         }
         let tree = Link::TreeNode(Box::new(TreeNode::empty_leaf()));
         let name = Bytes::copy_from_slice(bucket);
-        self.open.push(Open {
+        self.open.push(OpenBucket {
             name,
             tree,
             sequence: 0,
@@ -131,7 +139,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Opens a bucket if needed, and returns its index in `open`.
-    fn bucket(&mut self, name: &[u8]) -> Result<usize, BoltError> {
+    fn open_bucket(&mut self, name: &[u8]) -> Result<usize, BoltError> {
         // There are few buckets, so a linear search is enough.
         if let Some(position) = self.open.iter().position(|open| open.name == name) {
             return Ok(position);
@@ -150,7 +158,7 @@ impl<'a> Transaction<'a> {
             Some(page) => Link::TreeNode(Box::new(TreeNode::from_page(page, None))),
             None => Link::Page(value.root),
         };
-        self.open.push(Open {
+        self.open.push(OpenBucket {
             name: row.key,
             tree,
             sequence: value.sequence,
@@ -160,9 +168,8 @@ impl<'a> Transaction<'a> {
         Ok(self.open.len() - 1)
     }
 
-    /// Rebalances and spills all changes to pages, and collects the new leaves of `bucket`. An
-    /// error comes with the pages taken from the freelist, which the caller must put back.
-    pub fn finish(mut self, bucket: &str) -> Result<PendingCommit, (BoltError, Vec<Extent>)> {
+    /// Rebalances and spills all changes to pages, and collects the new leaves of `bucket`.
+    pub fn finish(mut self, bucket: &str) -> Result<PendingCommit, Aborted> {
         let mut leaves = Vec::new();
         match self.lay_out(bucket, &mut leaves) {
             Ok(meta) => {
@@ -170,11 +177,12 @@ impl<'a> Transaction<'a> {
                 pages.sort_by_key(|(id, _)| *id);
                 Ok(PendingCommit { meta, pages, freed, leaves })
             }
-            Err(error) => Err((error, self.work.allocated)),
+            Err(error) => Err(Aborted { error, allocated: self.work.allocated }),
         }
     }
 
-    /// Spills the changed buckets and then the root bucket, and returns the new meta page.
+    /// Spills the changed buckets and then the root bucket, and returns the new meta page. The new
+    /// leaves of `bucket` are added to `leaves`.
     fn lay_out(&mut self, bucket: &str, leaves: &mut Vec<Page>) -> Result<Meta, BoltError> {
         for mut open in std::mem::take(&mut self.open).into_iter().filter(|open| open.is_changed) {
             self.work.rebalance(&mut open.tree)?;

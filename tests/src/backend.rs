@@ -74,7 +74,12 @@ fn write(index: u64) -> DatabaseWrite {
     let other = BucketChange::put("key", format!("k{index}"), value(index));
     let rows = [row, other];
     let changes = schema::consistent(index, 1).into_iter().chain(rows).collect();
-    DatabaseWrite { number: DatabaseNumber(index), consistent: (index, 1), changes }
+    DatabaseWrite {
+        number: DatabaseNumber(index),
+        consistent_index: index,
+        consistent_term: 1,
+        changes,
+    }
 }
 
 /// A member's storage operations, all issued at time 0 so that the disk can be rewound to any time.

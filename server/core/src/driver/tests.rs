@@ -23,7 +23,12 @@ fn save(number: u64, sync: bool) -> Staged {
 }
 
 fn write(number: u64) -> DatabaseWrite {
-    DatabaseWrite { number: DatabaseNumber(number), consistent: (number, 1), changes: Vec::new() }
+    DatabaseWrite {
+        number: DatabaseNumber(number),
+        consistent_index: number,
+        consistent_term: 1,
+        changes: Vec::new(),
+    }
 }
 
 /// Performs a log job as if on a disk that never fails.

@@ -337,9 +337,8 @@ impl DatabaseQueue {
         // Planted defects break the two invariants that are asserted below.
         let may_fall = defect.is(Defect::WalCiAhead);
         let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
-        let consistent = (self.consistent_index, self.consistent_term)
+        let (index, term) = (self.consistent_index, self.consistent_term)
             .max(self.claimed_ahead.read(|claimed| *claimed));
-        let (index, term) = consistent;
         if self.collected.is_empty() && index <= self.written_index && conf_state.is_none() {
             return;
         }
@@ -367,6 +366,11 @@ impl DatabaseQueue {
         }
         changes.extend(schema::consistent(index, term));
         changes.extend(conf_state.as_ref().map(schema::conf_state));
-        out.push(Output::Database(DatabaseWrite { number, consistent, changes }));
+        out.push(Output::Database(DatabaseWrite {
+            number,
+            consistent_index: index,
+            consistent_term: term,
+            changes,
+        }));
     }
 }

@@ -16,7 +16,7 @@ pub struct BucketChange {
     pub key: Bytes,
     /// The new value, or `None` to delete the key.
     pub value: Option<Bytes>,
-    /// The size of the row that is deleted, if that is known.
+    /// The size of the row that is deleted. It is 0 for a put, and if the size is unknown.
     pub deleted_bytes: u64,
 }
 
@@ -66,8 +66,10 @@ pub struct DatabaseNumber(pub u64);
 pub struct DatabaseWrite {
     /// The sequence number.
     pub number: DatabaseNumber,
-    /// Index and term of the last entry whose effects it holds.
-    pub consistent: (u64, u64),
+    /// The index of the last entry whose effects it holds.
+    pub consistent_index: u64,
+    /// The term of that entry.
+    pub consistent_term: u64,
     /// The changes, in order.
     pub changes: Vec<BucketChange>,
 }
@@ -75,8 +77,7 @@ pub struct DatabaseWrite {
 impl DatabaseWrite {
     /// The receipt for this and all earlier writes. Call only once they are durable.
     pub(crate) fn committed(&self, size: DatabaseSize) -> DatabaseReceipt {
-        let (consistent_index, _) = self.consistent;
-        DatabaseReceipt { up_to: self.number, consistent_index, size }
+        DatabaseReceipt { up_to: self.number, consistent_index: self.consistent_index, size }
     }
 }
 

@@ -78,7 +78,12 @@ fn mark(index: u64) -> SnapshotMark {
 fn write(number: u64, index: u64) -> DatabaseWrite {
     let row = BucketChange::put(bucket::KEY, "k", index.to_string());
     let changes = schema::consistent(index, 1).into_iter().chain([row]).collect();
-    DatabaseWrite { number: DatabaseNumber(number), consistent: (index, 1), changes }
+    DatabaseWrite {
+        number: DatabaseNumber(number),
+        consistent_index: index,
+        consistent_term: 1,
+        changes,
+    }
 }
 
 /// Creates the log if needed, and appends committed entries that each fill a segment.

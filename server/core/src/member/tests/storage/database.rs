@@ -135,7 +135,7 @@ impl Database {
         }
         for write in writes {
             self.image.apply(&write.changes);
-            assert_eq!(self.mark().index, write.consistent.0);
+            assert_eq!(self.mark().index, write.consistent_index);
         }
         writes.last().expect("a job has a write").committed(self.size())
     }

@@ -55,7 +55,7 @@ pub(super) fn assert_alike(cluster: &mut Cluster) {
 /// The consistent indexes of the writes that the first member's hung database is to commit.
 fn committing(cluster: &Cluster) -> Vec<u64> {
     match &cluster.host(0).database_job {
-        Some(DatabaseJob::Commit(writes)) => writes.iter().map(|it| it.consistent.0).collect(),
+        Some(DatabaseJob::Commit(writes)) => writes.iter().map(|it| it.consistent_index).collect(),
         None => Vec::new(),
         Some(job) => panic!("it hangs in {}", job.name()),
     }

@@ -16,7 +16,7 @@ const PANIC: u8 = 2;
 
 /// The result of inspecting a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Directory {
+pub struct Inspection {
     /// The lines to log.
     pub lines: Vec<LogLine>,
     /// The reason to refuse to start, if any.
@@ -24,21 +24,21 @@ pub struct Directory {
 }
 
 /// Inspects the data directory at `path`. Log lines use its configured name, `data_dir`.
-pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersion) -> Directory {
-    let mut directory = Directory { lines: Vec::new(), refusal: None };
+pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersion) -> Inspection {
+    let mut inspection = Inspection { lines: Vec::new(), refusal: None };
     let names = match disk.list(path) {
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => {
             let reason = format!("failed to list data directory: {error}");
-            directory.refusal = Some(Stop { exit_code: FATAL, reason });
+            inspection.refusal = Some(Stop { exit_code: FATAL, reason });
             let line = LogLine::fatal("failed to list data directory");
-            directory.lines.push(line.with("dir", data_dir).with("error", error));
-            return directory;
+            inspection.lines.push(line.with("dir", data_dir).with("error", error));
+            return inspection;
         }
     };
     for name in names.iter().filter(|name| !matches!(&name[..], "member" | "proxy")) {
-        directory.lines.push(
+        inspection.lines.push(
             LogLine::warn("found invalid file under data directory")
                 .with("filename", name)
                 .with("data-dir", data_dir),
@@ -51,29 +51,29 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
     };
     match (has("member"), has("proxy")) {
         (true, true) => {
-            directory.refuse(
+            inspection.refuse(
                 FATAL,
                 LogLine::fatal("invalid datadir; both member and proxy directories exist"),
             );
         }
-        (true, false) => directory.log(initialized, data_dir, "member"),
+        (true, false) => inspection.log(initialized, data_dir, "member"),
         (false, true) => {
-            directory.log(initialized, data_dir, "proxy");
+            inspection.log(initialized, data_dir, "proxy");
             if compat == CompatVersion::V3_5 {
                 let line = LogLine::fatal("a v2 proxy is not supported by this server");
-                directory.refuse(FATAL, line.with("data-dir", data_dir));
+                inspection.refuse(FATAL, line.with("data-dir", data_dir));
             } else {
                 let line = LogLine::fatal("v2 http proxy has already been deprecated in 3.6");
-                directory.refuse(PANIC, line.with("dir-type", "proxy"));
+                inspection.refuse(PANIC, line.with("dir-type", "proxy"));
             }
         }
         (false, false) if compat == CompatVersion::V3_5 => {}
-        (false, false) => directory.log("Initialize and start etcd server", data_dir, "empty"),
+        (false, false) => inspection.log("Initialize and start etcd server", data_dir, "empty"),
     }
-    directory
+    inspection
 }
 
-impl Directory {
+impl Inspection {
     fn log(&mut self, text: &str, data_dir: &str, kind: &str) {
         self.lines.push(LogLine::info(text).with("data-dir", data_dir).with("dir-type", kind));
     }
@@ -95,13 +95,13 @@ mod tests {
         for name in names {
             disk.put(&format!("d/{name}"), "");
         }
-        let directory = inspect(&disk, "d", "/d", compat);
+        let inspection = inspect(&disk, "d", "/d", compat);
         let text = |line: &LogLine| {
             let fields = line.fields.iter().map(|(name, value)| format!(" {name}={value}"));
             line.message.clone() + &fields.collect::<String>()
         };
-        let refusal = directory.refusal.map(|stop| (stop.exit_code, stop.reason));
-        (directory.lines.iter().map(text).collect(), refusal)
+        let refusal = inspection.refusal.map(|stop| (stop.exit_code, stop.reason));
+        (inspection.lines.iter().map(text).collect(), refusal)
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::stored::Reader;
 /// the empty path. A member's log is in `member/wal`.
 pub type Path = str;
 
-/// Formats an operating system error as Go does.
+/// Formats the common errors of file operations as Go does. Any other keeps Rust's wording.
 pub fn go_error_text(error: &io::Error) -> String {
     let text = match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory",
@@ -92,7 +92,8 @@ pub trait Disk: fmt::Debug + Send + Sync {
         self.open(path)
     }
 
-    /// Whether a file or directory exists.
+    /// Whether a file or directory exists. A path that leads through a file may also count as
+    /// existing, because listing it fails as listing a file does. Opening it reports the error.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         match self.list(path) {
             Ok(_) => return Ok(true),
@@ -100,6 +101,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(true),
             Err(error) => return Err(error),
         }
+        // `list` need not tell a file from a missing directory.
         match self.open(path) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -110,7 +112,9 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Removes the file or directory that a failed operation has left, because it may hold the
     /// disk's last free space. Errors are ignored, because the caller reports the original failure.
     fn discard(&self, path: &Path) {
-        let _ = self.remove_if_exists(path).or_else(|_| self.remove_dir_all(path));
+        if self.remove_if_exists(path).is_err() {
+            let _ = self.remove_dir_all(path);
+        }
     }
 
     /// Removes a file; a missing one is fine.

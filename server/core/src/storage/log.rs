@@ -154,6 +154,8 @@ pub struct Staged {
 }
 
 impl Staged {
+    /// Panics if `held` messages would wait for a write that is not awaited, or if the first and
+    /// the last index do not match the number of entries.
     pub(crate) fn new(
         number: LogNumber,
         write: LogWrite,

@@ -1,6 +1,8 @@
 //! A fault-free in-memory disk for tests, fuzzing and tools.
 //!
-//! Not a simulation: nothing is volatile, slow or broken. The simulator has a disk for that.
+//! Not a simulation: nothing is volatile, slow or broken. The simulator has a disk for that. Nor
+//! does it check for a name that is already taken in `put`, `create_dir_all` and `rename`: these
+//! never fail because a file is in the way of a directory, or the reverse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -47,7 +49,7 @@ impl MemoryDisk {
         Some(lock(lock(&self.tree).files.get(path)?).bytes.clone())
     }
 
-    /// Whether a directory was ever synced while it had this name.
+    /// Whether a file had this path at any time when its directory was synced.
     #[cfg(test)]
     pub fn was_name_synced(&self, path: &Path) -> bool {
         lock(&self.tree).synced.contains(path)

@@ -72,7 +72,7 @@ pub(super) fn save_snapshot(
         Bolt::open_or_create(Arc::clone(&work.disk), "source/db", BoltOptions::ETCD).unwrap();
     schema::initialize(&mut bolt).unwrap();
     let granted = lessor.grant(7, 3600, Monotonic::ZERO).unwrap();
-    let mut changes = vec![schema::lease_granted(7, granted, 0)];
+    let mut changes = vec![schema::lease_saved(7, granted, 0)];
     for index in 1..=400u64 {
         let key = format!("key{}", below(60)).into();
         if below(6) == 0 {

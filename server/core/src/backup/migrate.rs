@@ -114,7 +114,7 @@ fn refusal(
         let unknown = if target > current { newest.next_minor() } else { current.clone() };
         return plan(format!("version {:?} is not supported", unknown.to_string()));
     }
-    if target < current { schema::refusal(target, needed) } else { None }
+    if target < current { schema::downgrade_refusal(target, needed) } else { None }
 }
 
 /// The oldest version that can read the log entries after the last snapshot.

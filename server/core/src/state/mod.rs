@@ -287,7 +287,7 @@ impl State {
         now: Monotonic,
     ) -> Result<pb::LeaseGrantResponse, ApiError> {
         let ttl = self.lessor.grant(grant.id, grant.ttl, now)?;
-        self.record(|| schema::lease_granted(grant.id, ttl, 0));
+        self.record(|| schema::lease_saved(grant.id, ttl, 0));
         let header = self.header();
         Ok(pb::LeaseGrantResponse { header, id: grant.id, ttl, error: String::new() })
     }
@@ -328,7 +328,7 @@ impl State {
             // A checkpoint for a revoked lease is ignored.
             self.lessor.set_checkpoint(id, remaining, storage, by.now);
             if is_kept && let Some((ttl, remaining)) = self.lessor.stored(id) {
-                self.record(|| schema::lease_granted(id, ttl, remaining));
+                self.record(|| schema::lease_saved(id, ttl, remaining));
             }
         }
     }

@@ -87,7 +87,7 @@ impl StorageVersion {
             LogLine::info(text).with("cluster-version", &target).with("storage-version", &stored),
         );
         if target < stored
-            && let Some(error) = schema::refusal(&target, log_version())
+            && let Some(error) = schema::downgrade_refusal(&target, log_version())
         {
             out.log(
                 LogLine::error("failed to update storage version")

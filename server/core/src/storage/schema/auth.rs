@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::bucket::{AUTH, AUTH_ROLES, AUTH_USERS};
-use super::error::{Problem, SchemaError, number};
+use super::error::{Problem, SchemaError, decode_number};
 use super::image::DatabaseImage;
 use crate::proto::authpb::{Role, User};
 use crate::storage::database::BucketChange;
@@ -21,6 +21,11 @@ pub fn auth_enabled(is_enabled: bool) -> BucketChange {
 /// Stores the auth revision, which counts changes to users and roles, starting at 1.
 pub fn auth_revision(revision: u64) -> BucketChange {
     BucketChange::put(AUTH, REVISION, Bytes::copy_from_slice(&revision.to_be_bytes()))
+}
+
+/// The only row of a new member's database.
+pub(super) fn first_auth_revision() -> BucketChange {
+    auth_revision(1)
 }
 
 /// Creates or updates a user.
@@ -88,6 +93,6 @@ impl DatabaseImage {
     /// If the row is not an eight-byte number.
     pub fn auth_revision(&self) -> Result<Option<u64>, SchemaError> {
         let value = self.get(AUTH, REVISION);
-        value.map(|value| number(AUTH, REVISION.as_bytes(), value)).transpose()
+        value.map(|value| decode_number(AUTH, REVISION.as_bytes(), value)).transpose()
     }
 }

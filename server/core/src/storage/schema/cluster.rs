@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::bucket::CLUSTER;
-use super::error::{Problem, SchemaError, version};
+use super::error::{Problem, SchemaError, decode_version};
 use super::image::DatabaseImage;
 use crate::membership::Downgrade;
 use crate::storage::database::BucketChange;
@@ -40,7 +40,7 @@ impl DatabaseImage {
     /// If the row is not a version.
     pub fn cluster_version(&self) -> Result<Option<Version>, SchemaError> {
         let value = self.get(CLUSTER, CLUSTER_VERSION);
-        value.map(|value| version(CLUSTER, CLUSTER_VERSION, value)).transpose()
+        value.map(|value| decode_version(CLUSTER, CLUSTER_VERSION, value)).transpose()
     }
 
     /// The stored downgrade status, if any.

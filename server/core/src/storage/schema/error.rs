@@ -1,4 +1,4 @@
-//! Errors for malformed database rows.
+//! Errors for malformed database rows, and the decoders of the values that several buckets hold.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -29,7 +29,7 @@ pub enum Problem {
         /// The actual length in bytes.
         found: usize,
     },
-    /// Seventeen bytes that are not a revision.
+    /// Seventeen bytes that are not a revision, or one that is too high to be loaded.
     #[error("not a revision")]
     Revision,
     /// A key that is not a member's ID in hexadecimal.
@@ -64,7 +64,11 @@ fn shown(key: &[u8]) -> String {
 }
 
 /// Decodes an eight-byte big-endian number.
-pub(super) fn number(bucket: &'static str, key: &[u8], value: &[u8]) -> Result<u64, SchemaError> {
+pub(super) fn decode_number(
+    bucket: &'static str,
+    key: &[u8],
+    value: &[u8],
+) -> Result<u64, SchemaError> {
     let bytes = value.try_into().map_err(|_| {
         SchemaError::new(bucket, key, Problem::Length { expected: 8, found: value.len() })
     })?;
@@ -72,7 +76,7 @@ pub(super) fn number(bucket: &'static str, key: &[u8], value: &[u8]) -> Result<u
 }
 
 /// Parses a version string.
-pub(super) fn version(
+pub(super) fn decode_version(
     bucket: &'static str,
     key: &str,
     value: &[u8],

@@ -52,7 +52,7 @@ impl DatabaseHasher {
     fn skips(&self, key: &[u8]) -> bool {
         let HashScope::Replicated(compat) = self.scope else { return false };
         let is = |name: &str| key == name.as_bytes();
-        is(CONSISTENT_INDEX) || is(TERM) || compat > CompatVersion::V3_5 && is(STORAGE_VERSION)
+        is(CONSISTENT_INDEX) || is(TERM) || (compat > CompatVersion::V3_5 && is(STORAGE_VERSION))
     }
 
     /// The hash.

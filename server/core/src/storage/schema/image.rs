@@ -18,7 +18,9 @@ use crate::stored::Places;
 /// built lazily for any other access.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
+    /// The leaves that the rows were read from, until a row changes.
     pub(crate) leaves: Option<Leaves>,
+    /// The same rows, once anything but a scan has needed them.
     map: OnceLock<OrdMap<Bytes, Bytes>>,
 }
 
@@ -37,7 +39,7 @@ impl Rows {
         // Build the map before the leaves are dropped.
         self.map();
         self.leaves = None;
-        self.map.get_mut().expect("it was just made")
+        self.map.get_mut().expect("the map was just built")
     }
 
     /// The rows, ascending by key.
@@ -108,7 +110,7 @@ impl DatabaseImage {
         for name in bucket::CREATED {
             image.create_bucket(Bytes::from_static(name.as_bytes()));
         }
-        image.apply(&[auth::auth_revision(1)]);
+        image.apply(&[auth::first_auth_revision()]);
         image
     }
 
@@ -127,7 +129,7 @@ impl DatabaseImage {
         self.buckets.entry(bucket).or_default().map_mut().insert(key, value);
     }
 
-    /// Applies changes in order.
+    /// Applies changes in order. Any change creates its bucket, even a deletion.
     pub fn apply(&mut self, changes: &[BucketChange]) {
         for change in changes {
             self.replace(change);

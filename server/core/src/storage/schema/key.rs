@@ -17,7 +17,8 @@ pub fn change_removed(change: &Change) -> BucketChange {
     BucketChange { deleted_bytes: change.row_bytes() as u64, ..delete }
 }
 
-/// The rows in leaves of the `key` bucket, with their offsets in the file.
+/// The rows in leaves of the `key` bucket, with their offsets in the file. A row whose key is not a
+/// revision is left out, because no store can ask for it.
 pub fn placed_rows(leaves: &Leaves) -> impl Iterator<Item = Placed<'_>> {
     let rows = leaves.placed_rows();
     rows.filter_map(|(key, row, offset)| Some(Placed { id: row_id(key)?, offset, row }))

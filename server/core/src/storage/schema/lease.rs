@@ -5,14 +5,14 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::bucket::LEASE;
-use super::error::{Problem, SchemaError, number};
+use super::error::{Problem, SchemaError, decode_number};
 use super::image::DatabaseImage;
 use crate::lease::LeaseId;
 use crate::proto::leasepb;
 use crate::storage::database::BucketChange;
 
 /// A lease was granted, or its remaining TTL (0 for none) was checkpointed.
-pub fn lease_granted(id: LeaseId, ttl_seconds: i64, remaining_seconds: i64) -> BucketChange {
+pub fn lease_saved(id: LeaseId, ttl_seconds: i64, remaining_seconds: i64) -> BucketChange {
     let lease =
         leasepb::Lease { id, ttl: ttl_seconds, remaining_ttl: remaining_seconds }.encode_to_vec();
     BucketChange::put(LEASE, bucket_key(id), lease)
@@ -32,7 +32,7 @@ impl DatabaseImage {
     pub fn leases(&self) -> impl Iterator<Item = Result<leasepb::Lease, SchemaError>> {
         self.rows(LEASE).map(|(key, value)| {
             // The row's key is not used, but it must be a valid eight-byte ID.
-            number(LEASE, key, key)?;
+            decode_number(LEASE, key, key)?;
             leasepb::Lease::decode(&value[..])
                 .map_err(|_| SchemaError::new(LEASE, key, Problem::Message("Lease")))
         })

@@ -31,12 +31,12 @@ impl DatabaseImage {
     /// All members, ordered by their IDs as strings.
     pub fn members(&self) -> impl Iterator<Item = Result<MemberInfo, SchemaError>> {
         self.rows(MEMBERS).map(|(key, value)| {
-            let wrong = |problem| SchemaError::new(MEMBERS, key, problem);
+            let invalid_row = |problem| SchemaError::new(MEMBERS, key, problem);
             let id = member_id(MEMBERS, key)?;
             let member = json::decode_member(value)
-                .map_err(|error| wrong(Problem::Text(error.to_string())))?;
+                .map_err(|error| invalid_row(Problem::Text(error.to_string())))?;
             if member.id != id {
-                return Err(wrong(Problem::OtherMember(member.id.0)));
+                return Err(invalid_row(Problem::OtherMember(member.id.0)));
             }
             Ok(member)
         })

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::bucket::META;
-use super::error::{Problem, SchemaError, number, version};
+use super::error::{Problem, SchemaError, decode_number, decode_version};
 use super::image::DatabaseImage;
 use crate::message::SnapshotMark;
 use crate::mvcc::Revision;
@@ -65,19 +65,19 @@ pub fn storage_version(version: Option<&Version>) -> BucketChange {
 
 /// A compaction has begun.
 pub fn scheduled_compact_revision(main: i64) -> BucketChange {
-    BucketChange::put(META, SCHEDULED_COMPACT, revision(main))
+    BucketChange::put(META, SCHEDULED_COMPACT, encode_revision(main))
 }
 
 /// A compaction has finished.
 pub fn finished_compact_revision(main: i64) -> BucketChange {
-    BucketChange::put(META, FINISHED_COMPACT, revision(main))
+    BucketChange::put(META, FINISHED_COMPACT, encode_revision(main))
 }
 
 fn big_endian(value: u64) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }
 
-fn revision(main: i64) -> Bytes {
+fn encode_revision(main: i64) -> Bytes {
     Bytes::copy_from_slice(&Revision::new(main, 0).bucket_key())
 }
 
@@ -108,7 +108,7 @@ impl DatabaseImage {
     pub fn conf_state(&self) -> Result<Option<ConfState>, SchemaError> {
         let Some(value) = self.get(META, CONF_STATE) else { return Ok(None) };
         let text: ConfStateText = serde_json::from_slice(value)
-            .map_err(|error| wrong(CONF_STATE, Problem::Text(error.to_string())))?;
+            .map_err(|error| invalid_row(CONF_STATE, Problem::Text(error.to_string())))?;
         Ok(Some(ConfState {
             voters: text.voters,
             learners: text.learners,
@@ -138,7 +138,7 @@ impl DatabaseImage {
     /// If the row is not a version.
     pub fn storage_version(&self) -> Result<Option<Version>, SchemaError> {
         let value = self.get(META, STORAGE_VERSION);
-        value.map(|value| version(META, STORAGE_VERSION, value)).transpose()
+        value.map(|value| decode_version(META, STORAGE_VERSION, value)).transpose()
     }
 
     /// Whether the database is in the format of 3.6 or later, which does not rely on a v2 store.
@@ -165,24 +165,24 @@ impl DatabaseImage {
     }
 
     fn meta_number(&self, key: &'static str) -> Result<Option<u64>, SchemaError> {
-        self.get(META, key).map(|value| number(META, key.as_bytes(), value)).transpose()
+        self.get(META, key).map(|value| decode_number(META, key.as_bytes(), value)).transpose()
     }
 
     fn meta_revision(&self, key: &'static str) -> Result<Option<i64>, SchemaError> {
         let Some(value) = self.get(META, key) else { return Ok(None) };
         if value.len() != Revision::BUCKET_KEY_LEN {
-            return Err(wrong(
+            return Err(invalid_row(
                 key,
                 Problem::Length { expected: Revision::BUCKET_KEY_LEN, found: value.len() },
             ));
         }
         match Revision::from_bucket_key(value) {
             Some((revision, _)) if revision.main <= Revision::LOADED_MAX => Ok(Some(revision.main)),
-            _ => Err(wrong(key, Problem::Revision)),
+            _ => Err(invalid_row(key, Problem::Revision)),
         }
     }
 }
 
-fn wrong(key: &str, problem: Problem) -> SchemaError {
+fn invalid_row(key: &str, problem: Problem) -> SchemaError {
     SchemaError::new(META, key.as_bytes(), problem)
 }

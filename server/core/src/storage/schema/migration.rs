@@ -8,7 +8,8 @@ use crate::version::Version;
 /// The implied version of a database that stores a term but no storage version.
 pub const UNWRITTEN_VERSION: Version = Version::new(3, 5, 0);
 
-/// The migration steps within one major version, each with its resulting version.
+/// The migration steps within one major version, each with its resulting version. There is one
+/// step for each minor version in between, and the major version of `to` is ignored.
 pub fn migration(from: &Version, to: &Version) -> Vec<(Version, BucketChange)> {
     let minors: Vec<i64> = if from.minor <= to.minor {
         (from.minor + 1..=to.minor).collect()
@@ -23,10 +24,10 @@ pub fn migration(from: &Version, to: &Version) -> Vec<(Version, BucketChange)> {
     minors.into_iter().map(step).collect()
 }
 
-/// The error message if the log has entries too new for a downgrade to `target`. `log` is the
-/// oldest version that can read all entries, if they need a particular one.
-pub fn refusal(target: &Version, log: Option<Version>) -> Option<String> {
-    let newest = log.filter(|newest| target < newest)?;
+/// The error message if the log has entries too new for a downgrade to `target`. `log_version`
+/// is the oldest version that can read all entries, if they need a particular one.
+pub fn downgrade_refusal(target: &Version, log_version: Option<Version>) -> Option<String> {
+    let newest = log_version.filter(|newest| target < newest)?;
     Some(format!(
         "cannot downgrade storage, WAL contains newer entries, as the target version ({target}) is \
          lower than the version ({newest}) detected from WAL logs"

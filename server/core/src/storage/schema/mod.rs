@@ -8,6 +8,7 @@ mod alarm;
 mod auth;
 mod cluster;
 mod error;
+mod file;
 mod hash;
 mod image;
 mod key;
@@ -15,7 +16,6 @@ mod lease;
 mod members;
 mod meta;
 mod migration;
-mod read;
 #[cfg(test)]
 mod tests;
 
@@ -23,16 +23,16 @@ pub use alarm::{alarm_activated, alarm_deactivated};
 pub use auth::{auth_enabled, auth_revision, role_deleted, role_saved, user_deleted, user_saved};
 pub use cluster::{cluster_version, downgrade};
 pub use error::{Problem, SchemaError};
+pub use file::initialize;
 pub use hash::{DatabaseHasher, HashScope, hash_file};
 pub use image::{DatabaseImage, Rows};
 pub use key::{change_recorded, change_removed, placed_rows, removed_rows};
-pub use lease::{lease_granted, lease_revoked};
+pub use lease::{lease_revoked, lease_saved};
 pub use members::{member_deleted, member_removed, member_saved, removal_deleted};
 pub use meta::{
     conf_state, consistent, finished_compact_revision, scheduled_compact_revision, storage_version,
 };
-pub use migration::{UNWRITTEN_VERSION, migration, refusal};
-pub use read::initialize;
+pub use migration::{UNWRITTEN_VERSION, downgrade_refusal, migration};
 
 /// Names of buckets.
 pub mod bucket {

@@ -133,7 +133,7 @@ fn members_leases_alarms_and_the_cluster_are_written_as_etcd_does() {
     let alarm = pb::AlarmMember { member_id: 1, alarm: 1 };
     changes.push(alarm_activated(&alarm));
     check(&changes[6], "alarm 08011001 = ");
-    changes.push(lease_granted(0x1234, 60, 0));
+    changes.push(lease_saved(0x1234, 60, 0));
     check(&changes[7], "lease 0000000000001234 = 08b424103c");
     changes.push(auth_enabled(true));
     check(&changes[8], "auth authEnabled = 01");

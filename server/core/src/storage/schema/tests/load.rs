@@ -101,7 +101,7 @@ impl Written {
             changes.push(lease_revoked(id));
         }
         if let Some((ttl, remaining)) = self.lessor.stored(id) {
-            changes.push(lease_granted(id, ttl, remaining));
+            changes.push(lease_saved(id, ttl, remaining));
         }
         self.image.apply(&changes);
     }

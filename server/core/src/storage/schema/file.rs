@@ -1,4 +1,4 @@
-//! Loads a database's rows from its file.
+//! The schema in a database's file: writes the rows of a new file, and loads a file's rows.
 
 use super::bucket::CREATED;
 use super::image::{DatabaseImage, Rows};
@@ -43,6 +43,6 @@ impl DatabaseImage {
 /// If the database cannot be written or synced.
 pub fn initialize(database: &mut Bolt) -> Result<(), BoltError> {
     database.create_buckets(&CREATED)?;
-    database.commit([super::auth_revision(1)])?;
+    database.commit([super::auth::first_auth_revision()])?;
     Ok(())
 }

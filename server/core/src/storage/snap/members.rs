@@ -14,6 +14,9 @@ use crate::id::MemberId;
 use crate::membership::{MemberInfo, Membership, json};
 use crate::message::SnapshotMark;
 
+/// The version of the format, as the store records it.
+const STORE_VERSION: u64 = 2;
+
 /// How many events the store keeps.
 const EVENTS_MAX: usize = 1000;
 
@@ -182,51 +185,44 @@ impl MembersImage {
     /// The store after a cluster's initial entries, which add its members. `lookups_failed` is the
     /// number of failed member lookups in the store's statistics (one since 3.6).
     pub fn founded(members: &[MemberInfo], lookups_failed: u64) -> MembersImage {
-        let mut image = Draft::default();
+        let mut draft = Draft::default();
         for member in members {
-            image.add(member);
+            draft.add(member);
         }
-        image.stats.gets_fail = lookups_failed;
-        image.finish()
+        draft.stats.gets_fail = lookups_failed;
+        draft.finish()
     }
 
     /// The store for the current membership of a running cluster.
     pub fn of(membership: &Membership) -> MembersImage {
-        let mut image = Draft::default();
+        let mut draft = Draft::default();
         for member in membership.members() {
-            image.add(member);
+            draft.add(member);
             if !member.name.is_empty() || !member.client_urls.is_empty() {
                 let attributes =
                     Attributes { name: &member.name, client_urls: &member.client_urls };
                 let path = format!("/0/members/{}/attributes", member.id);
-                image.put(Action::Set, path, to_json(&attributes));
+                draft.put(Action::Set, path, to_json(&attributes));
             }
         }
         for id in membership.removed() {
-            image.put(Action::Create, format!("/0/removed_members/{id}"), String::new());
+            draft.put(Action::Create, format!("/0/removed_members/{id}"), String::new());
         }
         if let Some(version) = membership.cluster_version() {
-            image.put(Action::Set, "/0/version".to_owned(), version.to_string());
+            draft.put(Action::Set, "/0/version".to_owned(), version.to_string());
         }
-        image.finish()
+        draft.finish()
     }
 
     /// The store as of `mark`. `membership` may be newer: voters and learners come from the mark,
     /// and members removed since then get a placeholder URL.
     pub fn at(mark: &SnapshotMark, membership: &Membership) -> MembersImage {
         let Some(conf_state) = &mark.conf_state else { return MembersImage::of(membership) };
-        let placed = |ids: &[u64], is_learner: bool| -> Vec<MemberInfo> {
-            let known = |id: &u64| membership.get(MemberId(*id)).cloned();
-            let unknown = |id: &u64| MemberInfo {
-                id: MemberId(*id),
-                peer_urls: vec![GONE.to_owned()],
-                ..MemberInfo::default()
-            };
-            let of = |id| known(id).unwrap_or_else(|| unknown(id));
-            ids.iter().map(|id| MemberInfo { is_learner, ..of(id) }).collect()
-        };
-        let mut members = placed(&conf_state.voters, false);
-        members.extend(placed(&conf_state.learners, true));
+        let mut members = Vec::new();
+        for &id in conf_state.voters.iter().chain(&conf_state.learners) {
+            let is_learner = conf_state.learners.contains(&id);
+            members.push(MemberInfo { is_learner, ..known_or_gone(membership, MemberId(id)) });
+        }
         let is_member = |id: &MemberId| members.iter().any(|member| member.id == *id);
         let removed: Vec<MemberId> = membership.removed().filter(|id| !is_member(id)).collect();
         let version = membership.cluster_version().cloned();
@@ -240,6 +236,14 @@ impl MembersImage {
     }
 }
 
+/// A member's details, or a placeholder if it has been removed.
+fn known_or_gone(membership: &Membership, id: MemberId) -> MemberInfo {
+    match membership.get(id) {
+        Some(member) => member.clone(),
+        None => MemberInfo { id, peer_urls: vec![GONE.to_owned()], ..MemberInfo::default() },
+    }
+}
+
 impl Draft {
     fn add(&mut self, member: &MemberInfo) {
         let attributes = RaftAttributes {
@@ -250,24 +254,15 @@ impl Draft {
         self.put(Action::Create, path, to_json(&attributes));
     }
 
-    /// Puts a value at a path, creating parent directories.
+    /// Puts a value at an absolute path, creating parent directories.
     fn put(&mut self, action: Action, path: String, value: String) {
         let index = self.events.len() + 1;
         let mut node = &mut self.root;
-        let ends = path.match_indices('/').skip(1).map(|(at, _)| at);
-        for end in ends.chain([path.len()]) {
-            let (above, name) = path[..end].rsplit_once('/').expect("paths begin with a slash");
-            let is_leaf = end == path.len();
-            let below = || {
-                let path = format!("{above}/{name}");
-                if is_leaf {
-                    EncodedNode::new(path, index)
-                } else {
-                    EncodedNode::directory(path, index)
-                }
-            };
+        for name in path.split('/').skip(1) {
+            let below = format!("{}/{name}", node.path.trim_end_matches('/'));
+            // A node becomes a directory when it gets its first child.
             let children = node.children.get_or_insert_default();
-            node = children.entry(name.to_owned()).or_insert_with(below);
+            node = children.entry(name.to_owned()).or_insert(EncodedNode::new(below, index));
         }
         node.value.clone_from(&value);
         match action {
@@ -296,7 +291,7 @@ impl Draft {
             watcher_hub: WatcherHub { event_history },
             current_index: count,
             stats: &self.stats,
-            current_version: 2,
+            current_version: STORE_VERSION,
         });
         MembersImage(json.into())
     }

@@ -62,8 +62,9 @@ impl V2Store {
         let mut pending = vec![&root];
         while let Some(node) = pending.pop() {
             let expires: jiff::Timestamp = node.expire_time.parse().map_err(node.invalid())?;
-            // A permanent node has the year 1, which does not fit. `add` takes 0 for no expiry.
-            let expires_ns = i64::try_from(expires.as_nanosecond()).unwrap_or(0);
+            // A permanent node has the year 1, which does not fit. It counts as etcd's 0 for no
+            // expiry, as does a time after 2262.
+            let expires_ns = v2_data::expiry(i64::try_from(expires.as_nanosecond()).unwrap_or(0));
             let is_directory = node.children.is_some();
             data.add(&node.path, v2_data::V2Node { is_directory, expires_ns });
             pending.extend(node.children());
@@ -81,6 +82,7 @@ impl DecodedNode {
         self.children.iter().flat_map(BTreeMap::values)
     }
 
+    /// For `map_err`: turns a problem into an error that names this node.
     fn invalid<E: ToString>(&self) -> impl FnOnce(E) -> V2StoreError {
         |problem| V2StoreError { path: self.path.clone(), problem: problem.to_string() }
     }
@@ -92,19 +94,29 @@ impl DecodedNode {
             below("members").map(DecodedNode::member).collect::<Result<_, _>>()?;
         let removed: Vec<_> =
             below("removed_members").map(DecodedNode::id).collect::<Result<_, _>>()?;
-        let version = |node: &DecodedNode| Version::parse(&node.value).map_err(node.invalid());
-        let version = self.child("version").map(version).transpose()?;
+        let version = match self.child("version") {
+            Some(node) => Some(Version::parse(&node.value).map_err(node.invalid())?),
+            None => None,
+        };
         Ok(Membership::from_parts(members, removed, version, Downgrade::default()))
     }
 
     /// Reads a member's directory, whose two keys each hold a part of the member's JSON.
     fn member(&self) -> Result<MemberInfo, V2StoreError> {
-        let part =
-            |node: &DecodedNode| json::decode_member(node.value.as_bytes()).map_err(node.invalid());
-        let raft = self.child("raftAttributes").ok_or("raftAttributes is missing");
-        let MemberInfo { peer_urls, is_learner, .. } = part(raft.map_err(self.invalid())?)?;
-        let published = self.child("attributes").map(part).transpose()?.unwrap_or_default();
+        let Some(raft) = self.child("raftAttributes") else {
+            return Err(self.invalid()("raftAttributes is missing"));
+        };
+        let MemberInfo { peer_urls, is_learner, .. } = raft.member_part()?;
+        // A member has attributes only once it has started and published them.
+        let published = match self.child("attributes") {
+            Some(attributes) => attributes.member_part()?,
+            None => MemberInfo::default(),
+        };
         Ok(MemberInfo { id: self.id()?, peer_urls, is_learner, ..published })
+    }
+
+    fn member_part(&self) -> Result<MemberInfo, V2StoreError> {
+        json::decode_member(self.value.as_bytes()).map_err(self.invalid())
     }
 
     fn id(&self) -> Result<MemberId, V2StoreError> {

@@ -38,6 +38,11 @@ pub(super) struct V2Node {
 /// The expiry of a node without a TTL, which etcd writes as 0.
 const PERMANENT: i64 = i64::MAX;
 
+/// Converts an expiry time as etcd writes it to that of a `V2Node`.
+pub(super) fn expiry(unix_ns: i64) -> i64 {
+    if unix_ns > 0 { unix_ns } else { PERMANENT }
+}
+
 /// There is data of the v2 API, and the operator has not allowed detcd to discard it.
 #[derive(Debug, Error)]
 #[error(
@@ -73,7 +78,7 @@ impl V2Data {
         }
     }
 
-    /// Adds a node, whose expiry is 0 without a TTL. Of two expiries the later one is kept.
+    /// Adds a node. Of two expiries the later one is kept.
     pub(super) fn add(&mut self, path: &str, V2Node { is_directory, expires_ns }: V2Node) {
         // The top-level directories cannot be deleted, and `/0` is the membership.
         if path.matches('/').count() < 2 || path.starts_with("/0/") {
@@ -81,7 +86,7 @@ impl V2Data {
         }
         let node = self.nodes.entry(path.to_owned()).or_default();
         node.is_directory |= is_directory;
-        node.expires_ns = node.expires_ns.max(if expires_ns > 0 { expires_ns } else { PERMANENT });
+        node.expires_ns = node.expires_ns.max(expires_ns);
     }
 
     /// Applies the payload of a committed entry. Anything but a v2 request has no effect.
@@ -111,9 +116,12 @@ impl V2Data {
             _ => return,
         };
         for parent in parents(&path) {
-            self.add(parent, V2Node { is_directory: true, expires_ns: 0 });
+            self.add(parent, V2Node { is_directory: true, expires_ns: PERMANENT });
         }
-        self.add(&path, V2Node { is_directory: request.dir(), expires_ns: request.expiration() });
+        self.add(
+            &path,
+            V2Node { is_directory: request.dir(), expires_ns: expiry(request.expiration()) },
+        );
     }
 
     fn delete(&mut self, request: &Request) {
@@ -146,8 +154,10 @@ impl V2Data {
         let live = self.nodes.iter().filter(|(path, _)| self.is_live(path));
         let mut names = live.filter_map(|(path, node)| name(path, *node));
         let named = names.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+        if named.is_empty() {
+            return None;
+        }
         match names.count() {
-            _ if named.is_empty() => None,
             0 => Some(named),
             more => Some(format!("{named} and {more} more")),
         }

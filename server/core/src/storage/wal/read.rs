@@ -4,6 +4,9 @@
 //! that has an unwritten sector or is cut off by the end of the file. A power loss cannot cause a
 //! frame that disagrees with an intact body, or nonzero bytes in the rest of a seemingly lost
 //! sector. These are corruption, and the log is refused.
+//!
+//! A record that is cut off in an earlier segment also gives `UnexpectedEof`. Opening such a log
+//! fails, because only the last segment is repaired, but `next_unless_torn` stops there.
 
 use super::error::WalError;
 use super::record::{self, Frame, HEADER, Parsed, RecordKind, SECTOR};
@@ -105,14 +108,11 @@ impl<'a> Reader<'a> {
         let position = self.offset;
         self.offset += HEADER + frame.body();
         assert!(self.offset <= self.length, "a record that was read lies within its segment");
-        let source = &self.sources[self.current];
-        let from = (position + HEADER - self.window_start) as usize;
-        let data =
-            parsed.data.map_or(&[][..], |data| &self.window[from + data.start..from + data.end]);
-        Ok(Some(Record { kind, data, file: &source.name, position }))
+        let data = self.data(position, &parsed);
+        Ok(Some(Record { kind, data, file: &self.sources[self.current].name, position }))
     }
 
-    /// Like `next`, but takes a torn tail for the end of the log.
+    /// Like `next`, but takes `UnexpectedEof` for the end of the log, in whichever segment.
     pub fn next_unless_torn(&mut self) -> Result<Option<Record<'_>>, WalError> {
         match self.next() {
             Err(WalError::UnexpectedEof { .. }) => Ok(None),
@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
             if frame.has_valid_padding() {
                 return Ok(Some(frame));
             }
-            return Err(self.torn_or(frame, |reader| reader.damaged("wrong padding"))?);
+            return Err(self.unreadable(frame, self.damaged("wrong padding")));
         }
         if self.body_is_whole()? {
             return Err(self.damaged("the length does not fit the record"));
@@ -186,19 +186,24 @@ impl<'a> Reader<'a> {
             }
             return Err(self.unexpected_eof(String::new()));
         }
-        match record::parse(&body[..frame.record as usize]) {
-            Ok(parsed) => {
-                let from = (self.offset + HEADER - self.window_start) as usize;
-                let data = parsed.data.clone().unwrap_or(0..0);
-                let data = &self.window[from + data.start..from + data.end];
-                let crc = crc32c::crc32c_append(self.chain(), data);
-                // A CRC record has no data. `follow_chain` checks it.
-                if parsed.kind != RecordKind::Crc as i64 && crc != parsed.crc {
-                    return Err(self.torn_or(frame, Reader::checksum)?);
-                }
-                Ok(parsed)
-            }
-            Err(cause) => Err(self.torn_or(frame, |reader| reader.damaged(cause))?),
+        let parsed = match record::parse(&body[..frame.record as usize]) {
+            Ok(parsed) => parsed,
+            Err(cause) => return Err(self.unreadable(frame, self.damaged(cause))),
+        };
+        let crc = crc32c::crc32c_append(self.chain(), self.data(self.offset, &parsed));
+        // A CRC record has no data. `follow_chain` checks it.
+        if parsed.kind != RecordKind::Crc as i64 && crc != parsed.crc {
+            return Err(self.unreadable(frame, self.checksum_mismatch()));
+        }
+        Ok(parsed)
+    }
+
+    /// The data of the record whose frame is at `position`. The record must be in the window.
+    fn data(&self, position: u64, parsed: &Parsed) -> &[u8] {
+        let from = (position + HEADER - self.window_start) as usize;
+        match &parsed.data {
+            Some(data) => &self.window[from + data.start..from + data.end],
+            None => &[],
         }
     }
 
@@ -209,7 +214,7 @@ impl<'a> Reader<'a> {
             return Err(WalError::UnexpectedKind { file, kind: parsed.kind });
         };
         if kind == RecordKind::Crc && self.chain.is_some_and(|chain| chain != parsed.crc) {
-            return Err(self.checksum());
+            return Err(self.checksum_mismatch());
         }
         if (kind == RecordKind::Crc) != (self.offset == 0) {
             return Err(self.damaged("not a checksum record at the head of its segment"));
@@ -227,27 +232,33 @@ impl<'a> Reader<'a> {
         Ok(record::begins_with_whole_record(bytes, chain))
     }
 
-    /// Classifies an unreadable record: `UnexpectedEof` if it may be a torn tail, otherwise
-    /// `error`.
-    fn torn_or(
-        &mut self,
-        frame: Frame,
-        error: impl FnOnce(&Reader<'a>) -> WalError,
-    ) -> Result<WalError, WalError> {
+    /// Whether an unreadable record may be a torn tail: it is in the last segment, and one of its
+    /// sectors was never written.
+    fn is_torn(&mut self, frame: Frame) -> Result<bool, WalError> {
         let is_last = self.current + 1 == self.sources.len();
         if !is_last || self.body_is_whole()? {
-            return Ok(error(self));
+            return Ok(false);
         }
         let mut at = self.offset + HEADER;
         let end = at.saturating_add(frame.body()).min(self.length);
         while at < end {
             let next = (at + 1).next_multiple_of(SECTOR);
             if self.bytes(at, next - at)?.iter().all(|&byte| byte == 0) {
-                return Ok(self.unexpected_eof(String::new()));
+                return Ok(true);
             }
             at = next;
         }
-        Ok(error(self))
+        Ok(false)
+    }
+
+    /// The error for an unreadable record: `UnexpectedEof` if it may be a torn tail, and otherwise
+    /// `corruption`, unless the disk fails.
+    fn unreadable(&mut self, frame: Frame, corruption: WalError) -> WalError {
+        match self.is_torn(frame) {
+            Ok(true) => self.unexpected_eof(String::new()),
+            Ok(false) => corruption,
+            Err(error) => error,
+        }
     }
 
     fn unexpected_eof(&self, detail: String) -> WalError {
@@ -260,7 +271,7 @@ impl<'a> Reader<'a> {
         WalError::Damaged { file, position: self.offset, cause }
     }
 
-    fn checksum(&self) -> WalError {
+    fn checksum_mismatch(&self) -> WalError {
         let file = self.sources[self.current].name.clone();
         WalError::Checksum { file, position: self.offset }
     }

@@ -4,15 +4,15 @@
 //! Pure functions of bytes. The checksum covers a record's data and, through the chain, all data
 //! before it; it covers neither the type nor the frame, so readers have more to check.
 //!
-//! Protobuf is encoded by hand, to match etcd's bytes without copying payloads. A tag is the field
-//! number times 8 plus the wire type: 0x08, 0x10, 0x18, 0x20 and 0x28 are the varint fields 1 to 5,
-//! and 0x1a and 0x22 are the length-delimited fields 3 and 4.
+//! Records and entries are encoded and parsed by hand, so that their payloads are not copied.
 
 use std::ops::Range;
 
+use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 
 use crate::message::SnapshotMark;
+use crate::proto::{raftpb, walpb};
 use crate::storage::log::{EntryKind, HardState, LogEntry};
 
 /// The size of each record's length prefix.
@@ -20,6 +20,13 @@ pub(super) const HEADER: u64 = 8;
 
 /// The unit of atomic disk writes.
 pub(super) const SECTOR: u64 = 512;
+
+// Protobuf tags, named by wire type and field number. A tag is the number times 8 plus the type.
+const VARINT_1: u8 = 0x08;
+const VARINT_2: u8 = 0x10;
+const VARINT_3: u8 = 0x18;
+const DATA_3: u8 = 0x1a;
+const DATA_4: u8 = 0x22;
 
 /// The type of a record, with etcd's number for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,14 +66,14 @@ impl Frame {
 
     /// Decodes a length prefix. If its highest bit is set, its top byte also holds the padding.
     pub fn decode(field: u64) -> Frame {
-        let padding = if field >> 63 == 1 { field >> 56 & 7 } else { 0 };
+        let padding = if field >> 63 == 1 { (field >> 56) & 7 } else { 0 };
         Frame { record: field & (u64::MAX >> 8), padding }
     }
 
     fn encode(self) -> u64 {
         match self.padding {
             0 => self.record,
-            padding => self.record | (0x80 | padding) << 56,
+            padding => self.record | ((0x80 | padding) << 56),
         }
     }
 
@@ -109,44 +116,51 @@ fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
     None
 }
 
-/// Decodes the field at offset `from`. Returns its number, its value or data range, and its end.
-#[inline(always)]
-fn field(bytes: &[u8], from: usize) -> Result<(u64, Field, usize), &'static str> {
-    let (tag, length) = varint(&bytes[from..]).ok_or("bad field tag")?;
-    let at = from + length;
-    let fixed = |size: usize| {
-        if at + size <= bytes.len() {
-            Ok((tag >> 3, Field::Fixed, at + size))
-        } else {
-            Err("a field reaches past the record")
-        }
-    };
-    // The wire types are 0 for a varint, 1 for 64 bits, 2 for a length with data, and 5 for 32
-    // bits.
-    match tag & 7 {
-        _ if tag >> 3 == 0 => Err("field number 0"),
-        0 => {
-            let (value, length) = varint(&bytes[at..]).ok_or("bad varint")?;
-            Ok((tag >> 3, Field::Varint(value), at + length))
-        }
-        1 => fixed(8),
-        2 => {
-            let (size, length) = varint(&bytes[at..]).ok_or("bad length")?;
-            let at = at + length;
-            let size = usize::try_from(size).ok().filter(|size| *size <= bytes.len() - at);
-            let size = size.ok_or("a field reaches past the record")?;
-            Ok((tag >> 3, Field::Data(at..at + size), at + size))
-        }
-        5 => fixed(4),
-        _ => Err("unknown wire type"),
-    }
+/// A protobuf field within a slice.
+struct Field {
+    number: u64,
+    value: Value,
+    /// The offset of the next field.
+    end: usize,
 }
 
 /// The value of a protobuf field. No record has a field of fixed size, so those are only skipped.
-enum Field {
+enum Value {
     Varint(u64),
     Data(Range<usize>),
     Fixed,
+}
+
+/// Decodes the field at offset `from`.
+#[inline(always)]
+fn field(bytes: &[u8], from: usize) -> Result<Field, &'static str> {
+    let (tag, length) = varint(&bytes[from..]).ok_or("bad field tag")?;
+    let number = tag >> 3;
+    if number == 0 {
+        return Err("field number 0");
+    }
+    let at = from + length;
+    // The wire types are 0 for a varint, 1 for 64 bits, 2 for a length with data, and 5 for 32
+    // bits.
+    let (value, end) = match tag & 7 {
+        0 => {
+            let (value, length) = varint(&bytes[at..]).ok_or("bad varint")?;
+            (Value::Varint(value), at + length)
+        }
+        1 => (Value::Fixed, at + 8),
+        2 => {
+            let (size, length) = varint(&bytes[at..]).ok_or("bad length")?;
+            let start = at + length;
+            let end = start.saturating_add(usize::try_from(size).unwrap_or(usize::MAX));
+            (Value::Data(start..end), end)
+        }
+        5 => (Value::Fixed, at + 4),
+        _ => return Err("unknown wire type"),
+    };
+    if end > bytes.len() {
+        return Err("a field reaches past the record");
+    }
+    Ok(Field { number, value, end })
 }
 
 /// Parses a `walpb.Record` that fills `bytes`. Unknown fields are skipped.
@@ -154,15 +168,15 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Parsed, &'static str> {
     let mut parsed = Parsed { kind: 0, crc: 0, data: None };
     let mut at = 0;
     while at < bytes.len() {
-        let (number, value, next) = field(bytes, at)?;
+        let Field { number, value, end } = field(bytes, at)?;
         match (number, value) {
-            (1, Field::Varint(value)) => parsed.kind = value as i64,
-            (2, Field::Varint(value)) => parsed.crc = value as u32,
-            (3, Field::Data(range)) => parsed.data = Some(range),
+            (1, Value::Varint(value)) => parsed.kind = value as i64,
+            (2, Value::Varint(value)) => parsed.crc = value as u32,
+            (3, Value::Data(range)) => parsed.data = Some(range),
             (1..=3, _) => return Err("wrong wire type"),
             _ => {}
         }
-        at = next;
+        at = end;
     }
     Ok(parsed)
 }
@@ -181,16 +195,16 @@ pub(super) fn parse_entry(bytes: &[u8]) -> Option<ParsedEntry<'_>> {
     let mut entry = ParsedEntry::default();
     let mut at = 0;
     while at < bytes.len() {
-        let (number, value, next) = field(bytes, at).ok()?;
+        let Field { number, value, end } = field(bytes, at).ok()?;
         match (number, value) {
-            (1, Field::Varint(value)) => entry.kind = value as i32,
-            (2, Field::Varint(value)) => entry.term = value,
-            (3, Field::Varint(value)) => entry.index = value,
-            (4, Field::Data(range)) => entry.data = &bytes[range],
+            (1, Value::Varint(value)) => entry.kind = value as i32,
+            (2, Value::Varint(value)) => entry.term = value,
+            (3, Value::Varint(value)) => entry.index = value,
+            (4, Value::Data(range)) => entry.data = &bytes[range],
             (1..=4, _) => return None,
             _ => {}
         }
-        at = next;
+        at = end;
     }
     Some(entry)
 }
@@ -198,14 +212,14 @@ pub(super) fn parse_entry(bytes: &[u8]) -> Option<ParsedEntry<'_>> {
 /// Whether `bytes` start with a canonically encoded record whose checksum continues `chain`, judged
 /// without its frame. If so, a frame that disagrees is the corrupt part.
 pub(super) fn begins_with_whole_record(bytes: &[u8], chain: u32) -> bool {
-    let Some(rest) = bytes.strip_prefix(&[0x08]) else { return false };
+    let Some(rest) = bytes.strip_prefix(&[VARINT_1]) else { return false };
     let Some((kind, length)) = varint(rest) else { return false };
     if i64::try_from(kind).ok().and_then(RecordKind::from_number).is_none() {
         return false;
     }
-    let Some(rest) = rest[length..].strip_prefix(&[0x10]) else { return false };
+    let Some(rest) = rest[length..].strip_prefix(&[VARINT_2]) else { return false };
     let Some((crc, length)) = varint(rest) else { return false };
-    let Some(rest) = rest[length..].strip_prefix(&[0x1a]) else { return false };
+    let Some(rest) = rest[length..].strip_prefix(&[DATA_3]) else { return false };
     let Some((size, length)) = varint(rest) else { return false };
     let data = usize::try_from(size).ok().and_then(|size| rest[length..].get(..size));
     data.is_some_and(|data| u64::from(crc32c::crc32c_append(chain, data)) == crc)
@@ -225,10 +239,10 @@ pub(super) fn put_frame(
     buffer.reserve((HEADER + frame.body()) as usize);
     let end = buffer.len() + (HEADER + frame.body()) as usize;
     buffer.extend_from_slice(&frame.encode().to_le_bytes());
-    buffer.extend_from_slice(&[0x08, kind as u8, 0x10]);
+    buffer.extend_from_slice(&[VARINT_1, kind as u8, VARINT_2]);
     encode_varint(u64::from(crc), buffer);
     if let (Some(size), Some(parts)) = (size, data) {
-        buffer.push(0x1a);
+        buffer.push(DATA_3);
         encode_varint(size, buffer);
         buffer.extend_from_slice(parts[0]);
         buffer.extend_from_slice(parts[1]);
@@ -241,13 +255,14 @@ pub(super) fn put_frame(
 #[derive(Clone, Debug)]
 pub(super) struct Encoder {
     chain: u32,
+    /// The part of the current record that precedes its payload. The buffer is reused.
     scratch: Vec<u8>,
 }
 
 impl Encoder {
     /// Continues after a record with this checksum.
     pub fn new(chain: u32) -> Encoder {
-        Encoder { chain, scratch: Vec::with_capacity(64) }
+        Encoder { chain, scratch: Vec::new() }
     }
 
     pub fn chain(&self) -> u32 {
@@ -277,53 +292,39 @@ impl Encoder {
             EntryKind::Normal => 0,
             EntryKind::ConfChange => 1,
         };
-        self.scratch.extend_from_slice(&[0x08, kind, 0x10]);
+        self.scratch.extend_from_slice(&[VARINT_1, kind, VARINT_2]);
         encode_varint(entry.term, &mut self.scratch);
-        self.scratch.push(0x18);
+        self.scratch.push(VARINT_3);
         encode_varint(entry.index, &mut self.scratch);
         if !entry.data.is_empty() {
-            self.scratch.push(0x22);
+            self.scratch.push(DATA_4);
             encode_varint(entry.data.len() as u64, &mut self.scratch);
         }
         self.put(buffer, RecordKind::Entry, &entry.data);
     }
 
     pub fn state(&mut self, buffer: &mut Vec<u8>, state: HardState) {
-        self.scratch.clear();
-        for (tag, value) in [(0x08, state.term), (0x10, state.vote), (0x18, state.commit)] {
-            self.scratch.push(tag);
-            encode_varint(value, &mut self.scratch);
-        }
-        self.put(buffer, RecordKind::State, &[]);
+        // etcd also writes the fields that are zero.
+        let message = raftpb::HardState {
+            term: Some(state.term),
+            vote: Some(state.vote),
+            commit: Some(state.commit),
+        };
+        self.put_message(buffer, RecordKind::State, &message);
     }
 
     pub fn snapshot(&mut self, buffer: &mut Vec<u8>, mark: &SnapshotMark) {
-        let mut configuration = Vec::new();
-        if let Some(conf) = &mark.conf_state {
-            for (tag, ids) in [
-                (0x08, &conf.voters),
-                (0x10, &conf.learners),
-                (0x18, &conf.voters_outgoing),
-                (0x20, &conf.learners_next),
-            ] {
-                for &id in ids {
-                    configuration.push(tag);
-                    encode_varint(id, &mut configuration);
-                }
-            }
-            if let Some(auto_leave) = conf.auto_leave {
-                configuration.extend_from_slice(&[0x28, u8::from(auto_leave)]);
-            }
-        }
+        let message = walpb::Snapshot {
+            index: Some(mark.index),
+            term: Some(mark.term),
+            conf_state: mark.conf_state.clone(),
+        };
+        self.put_message(buffer, RecordKind::Snapshot, &message);
+    }
+
+    fn put_message(&mut self, buffer: &mut Vec<u8>, kind: RecordKind, message: &impl Message) {
         self.scratch.clear();
-        self.scratch.push(0x08);
-        encode_varint(mark.index, &mut self.scratch);
-        self.scratch.push(0x10);
-        encode_varint(mark.term, &mut self.scratch);
-        if mark.conf_state.is_some() {
-            self.scratch.push(0x1a);
-            encode_varint(configuration.len() as u64, &mut self.scratch);
-        }
-        self.put(buffer, RecordKind::Snapshot, &configuration);
+        message.encode(&mut self.scratch).expect("a vector grows as needed");
+        self.put(buffer, kind, &[]);
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn records(sources: &[Source]) -> Result<Vec<LogRecord>, WalError> {
         records.push(match record.kind {
             RecordKind::Crc => continue,
             RecordKind::Metadata => LogRecord::Metadata(Bytes::copy_from_slice(record.data)),
-            RecordKind::Entry => LogRecord::Entry(with_payload(decode_entry(&record)?)),
+            RecordKind::Entry => LogRecord::Entry(decode_entry(&record)?.to_entry()),
             RecordKind::State => LogRecord::State(decode_state(&record)?),
             RecordKind::Snapshot => LogRecord::Snapshot(decode_snapshot(&record)?),
         });
@@ -98,8 +98,8 @@ struct Replay {
     start: Option<SnapshotMark>,
     /// The log's own record of `start`, once it has been read.
     matched: Option<SnapshotMark>,
-    /// The term of the entry at the snapshot's index, or 0 if none was read.
-    term_at_start: u64,
+    /// The term of the entry at the snapshot's index, if the log holds one.
+    term_at_start: Option<u64>,
     metadata: Option<Bytes>,
     state: HardState,
     entries: Vec<LogEntry>,
@@ -147,13 +147,13 @@ impl Replay {
     }
 
     fn take_entry(&mut self, record: &Record<'_>) -> Result<(), WalError> {
-        let (entry, data) = decode_entry(record)?;
+        let entry = decode_entry(record)?;
         let Some(start) = &self.start else { return Ok(()) };
         self.last_index = entry.index;
         if entry.index <= start.index {
             // Overwriting an entry also discards all entries after it.
             self.entries.clear();
-            self.term_at_start = if entry.index == start.index { entry.term } else { 0 };
+            self.term_at_start = (entry.index == start.index).then_some(entry.term);
             return Ok(());
         }
         let position = usize::try_from(entry.index - start.index - 1).unwrap_or(usize::MAX);
@@ -173,7 +173,7 @@ impl Replay {
         }
         let before = self.entries.last().map_or(start.index, |last| last.index);
         assert_eq!(entry.index - 1, before, "replayed entries are consecutive");
-        self.entries.push(with_payload((entry, data)));
+        self.entries.push(entry.to_entry());
         Ok(())
     }
 
@@ -196,8 +196,8 @@ impl Replay {
             }
             Some(start) => {
                 // A conflicting term means that a leader's snapshot replaced the whole log.
-                let has_other = ![0, start.term].contains(&self.term_at_start);
-                if self.matched.is_none() && has_other {
+                let conflicts = self.term_at_start.is_some_and(|term| term != start.term);
+                if self.matched.is_none() && conflicts {
                     self.entries.clear();
                 }
                 self.matched = Some(mark);
@@ -228,10 +228,25 @@ fn decode_snapshot(record: &Record<'_>) -> Result<SnapshotMark, WalError> {
     Ok(SnapshotMark { index, term, conf_state: decoded.conf_state })
 }
 
-/// An entry without its payload, and the payload: most entries are only passed over.
-fn decode_entry<'a>(record: &Record<'a>) -> Result<(LogEntry, &'a [u8]), WalError> {
+/// A valid entry whose payload is not copied yet, because most entries are only passed over.
+struct BorrowedEntry<'a> {
+    kind: EntryKind,
+    term: u64,
+    index: u64,
+    data: &'a [u8],
+}
+
+impl BorrowedEntry<'_> {
+    fn to_entry(&self) -> LogEntry {
+        let BorrowedEntry { kind, term, index, data } = *self;
+        LogEntry { kind, term, index, data: Bytes::copy_from_slice(data) }
+    }
+}
+
+fn decode_entry<'a>(record: &Record<'a>) -> Result<BorrowedEntry<'a>, WalError> {
     let ParsedEntry { kind, term, index, data } =
         parse_entry(record.data).ok_or_else(|| damaged(record, "not an entry"))?;
+    // These are the numbers of `raftpb.EntryType`.
     let kind = match kind {
         0 => EntryKind::Normal,
         1 if !data.is_empty() => EntryKind::ConfChange,
@@ -241,11 +256,7 @@ fn decode_entry<'a>(record: &Record<'a>) -> Result<(LogEntry, &'a [u8]), WalErro
     if term == 0 || index == 0 {
         return Err(damaged(record, "an entry without term or index"));
     }
-    Ok((LogEntry { kind, term, index, data: Bytes::new() }, data))
-}
-
-fn with_payload((entry, data): (LogEntry, &[u8])) -> LogEntry {
-    LogEntry { data: Bytes::copy_from_slice(data), ..entry }
+    Ok(BorrowedEntry { kind, term, index, data })
 }
 
 fn damaged(record: &Record<'_>, cause: &'static str) -> WalError {

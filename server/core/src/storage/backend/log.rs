@@ -98,7 +98,7 @@ impl LogStore {
         if !is_late {
             self.write_snapshot(mark, members)?;
         }
-        self.writer.record(mark).map_err(Failure::panic("failed to save snapshot"))?;
+        self.writer.record_snapshot(mark).map_err(Failure::panic("failed to save snapshot"))?;
         self.recorded = mark.index;
         if is_late {
             self.write_snapshot(mark, members)?;

@@ -141,7 +141,7 @@ pub enum WalError {
     /// The first write did not create the log.
     #[error("wal: write {number} before the log was created")]
     NotCreated {
-        /// The write's sequence number.
+        /// The write's sequence number, or 0 for a local snapshot, which has none.
         number: u64,
     },
     /// An earlier operation failed. The on-disk state is unknown, so nothing more is written or
@@ -173,7 +173,8 @@ impl WalError {
         }
     }
 
-    /// The message of etcd's fatal log line for this error.
+    /// The message of etcd's fatal log line for this error. Any error but a refusal at start counts
+    /// as a failed write.
     pub fn fatal_message(&self) -> &'static str {
         match self {
             WalError::Refused { message, .. } => message,

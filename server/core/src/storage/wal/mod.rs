@@ -62,8 +62,11 @@ pub struct Wal {
     held: Vec<(SegmentName, Box<dyn File>)>,
     tail_name: SegmentName,
     tail: Tail,
+    /// The number of the last write.
     appended: LogNumber,
+    /// The next `commit` must sync.
     needs_sync: bool,
+    /// An operation has failed, so the state on disk is unknown.
     has_failed: bool,
     /// Log lines waiting for `take_lines`.
     lines: Vec<LogLine>,
@@ -90,7 +93,7 @@ impl Wal {
     }
 
     /// Atomically creates a log in `dir`, which must not already hold one. `dir` is renamed into
-    /// place, so it cannot be the disk's root.
+    /// place, so it cannot be the disk's root, and any other files in it are removed.
     ///
     /// # Errors
     ///
@@ -197,7 +200,7 @@ impl Wal {
     /// # Errors
     ///
     /// If the record cannot be written or synced, or an earlier operation has failed.
-    pub fn record(&mut self, mark: &SnapshotMark) -> Result<(), WalError> {
+    pub fn record_snapshot(&mut self, mark: &SnapshotMark) -> Result<(), WalError> {
         self.guarded(|wal| {
             if mark.index > wal.state.commit {
                 wal.save_state(HardState { commit: mark.index, ..wal.state })?;
@@ -224,13 +227,12 @@ impl Wal {
     ///
     /// If the sync fails, or an earlier operation on the log has failed.
     pub fn release_to(&mut self, index: u64) -> Result<(), WalError> {
-        self.guarded(|wal| {
-            wal.needs_sync = true;
-            wal.sync()
-        })?;
+        self.needs_sync = true;
+        self.guarded(Wal::sync)?;
         // A segment is obsolete if its successor begins at or below the snapshot's index.
         let later = self.held.iter().skip(1).map(|(name, _)| name).chain([&self.tail_name]);
         let below = later.take_while(|name| name.first_index <= index).count();
+        // The tail counts in `below` even if no segment is held before it.
         self.held.drain(..below.min(self.held.len()));
         assert!(
             self.held.last().is_none_or(|(name, _)| *name < self.tail_name),
@@ -247,7 +249,7 @@ impl Wal {
     /// If a segment cannot be listed or durably removed, or an earlier operation has failed.
     pub fn purge(&mut self, keep: usize) -> Result<Vec<String>, WalError> {
         self.guarded(|wal| {
-            let (mut segments, _) = segment::list(&*wal.disk, &wal.dir)?;
+            let mut segments = segment::list(&*wal.disk, &wal.dir)?.segments;
             let first_held = wal.held.first().map_or(wal.tail_name, |(name, _)| *name);
             let excess = segments.len().saturating_sub(keep);
             segments.truncate(excess);
@@ -312,6 +314,7 @@ impl Wal {
     /// Otherwise a torn tail could leave those entries without a usable snapshot.
     fn save_commit_of_snapshot(&mut self, coming: HardState) -> Result<(), WalError> {
         let state = HardState { commit: self.snapshot_index, ..coming };
+        // Replay refuses a hard state without a term.
         if state.term == 0 { Ok(()) } else { self.save_state(state) }
     }
 
@@ -336,6 +339,7 @@ impl Wal {
 
     /// Finishes the tail segment and starts a new one. Both are durable on return.
     fn cut(&mut self) -> Result<(), WalError> {
+        // Only a damaged file name can have the highest number.
         let sequence = self.tail_name.sequence.checked_add(1);
         let sequence = sequence.ok_or(WalError::Sequence { from: self.held.len() })?;
         self.tail.finish()?;

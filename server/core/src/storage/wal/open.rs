@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::error::WalError;
 use super::read::{Reader, Source};
 use super::replay::{self, End, LogRecord, replay};
-use super::segment::{self, SegmentName, Tail};
+use super::segment::{self, Listing, SegmentName, Tail};
 use super::{Wal, WalSettings, sync_ancestors};
 use crate::message::SnapshotMark;
 use crate::planted::Defect;
@@ -16,7 +16,7 @@ use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber};
 /// The size of the blocks in which a torn segment is backed up.
 const COPY_BYTES: usize = 64 * 1024;
 
-/// etcd's log message after it has truncated a torn tail.
+/// etcd's log message at the end of a repair. The simulator counts repairs by it.
 pub const REPAIRED: &str = "repaired WAL";
 
 /// etcd's log messages when it cannot start from a log.
@@ -42,8 +42,8 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
 ///
 /// If there is no log, or a segment is unreadable or damaged.
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotMark>, WalError> {
-    let (names, _) = segment::list(disk, dir)?;
-    replay::committed_snapshots(&open_all(disk, dir, &names)?)
+    let names = segment::list(disk, dir)?.segments;
+    replay::committed_snapshots(&open_read_only(disk, dir, &names)?)
 }
 
 /// The newest snapshot that a log may be started from; {0, 0} where there is none.
@@ -58,8 +58,8 @@ pub(super) fn newest(disk: &dyn Disk, dir: &Path) -> Result<SnapshotMark, WalErr
 ///
 /// If there is no log, or a segment is unreadable or damaged.
 pub fn records(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogRecord>, WalError> {
-    let (names, _) = segment::list(disk, dir)?;
-    replay::records(&open_all(disk, dir, &names)?)
+    let names = segment::list(disk, dir)?.segments;
+    replay::records(&open_read_only(disk, dir, &names)?)
 }
 
 /// The entries after one of a log's `snapshots`, and its hard state. Unlike opening the log, this
@@ -73,9 +73,10 @@ pub fn entries(
     dir: &Path,
     snapshot: &SnapshotMark,
 ) -> Result<(Vec<LogEntry>, HardState), WalError> {
-    let (names, _) = segment::list(disk, dir)?;
-    let sources = following(&names, snapshot.index).and_then(|names| open_all(disk, dir, names));
-    let sources = sources.map_err(WalError::refused(UNOPENED))?;
+    let names = segment::list(disk, dir)?.segments;
+    let sources = following(&names, snapshot.index)
+        .and_then(|names| open_read_only(disk, dir, names))
+        .map_err(WalError::refused(UNOPENED))?;
     replay::entries(&sources, snapshot).map_err(WalError::refused(UNREADABLE))
 }
 
@@ -107,30 +108,28 @@ impl Wal {
         settings: WalSettings,
         snapshot: &SnapshotMark,
     ) -> Result<(Wal, LogImage, Vec<String>), WalError> {
-        let (names, ignored) = segment::list(&*disk, dir)?;
+        let Listing { segments, ignored } = segment::list(&*disk, dir)?;
         let mut notes: Vec<String> = ignored
             .iter()
             .map(|name| format!("ignored file in WAL directory: {}", join(dir, name)))
             .collect();
-        let names = following(&names, snapshot.index).map_err(WalError::refused(UNOPENED))?;
-        // A torn tail is repaired at most once. The planted defect never repairs it.
-        let mut has_repaired = settings.planted.is(Defect::WalFatalOnHole);
-        loop {
-            let sources = open_locked(&*disk, dir, names).map_err(WalError::refused(UNOPENED))?;
-            match replay(&sources, snapshot) {
-                Ok((image, end)) => {
-                    let wal = Wal::resume(disk, dir, settings, names, sources, &image, &end)?;
-                    return Ok((wal, image, notes));
-                }
-                Err(error @ WalError::UnexpectedEof { .. }) if !has_repaired => {
-                    drop(sources);
-                    repair(&*disk, dir, names, &error, &mut notes)
-                        .map_err(WalError::refused("failed to repair WAL"))?;
-                    has_repaired = true;
-                }
-                Err(error) => return Err(WalError::refused(UNREADABLE)(error)),
-            }
+        let names = following(&segments, snapshot.index).map_err(WalError::refused(UNOPENED))?;
+        let open = || open_locked(&*disk, dir, names).map_err(WalError::refused(UNOPENED));
+        let mut sources = open()?;
+        let mut replayed = replay(&sources, snapshot);
+        if let Err(error @ WalError::UnexpectedEof { .. }) = &replayed
+            && !settings.planted.is(Defect::WalFatalOnHole)
+        {
+            // The repair takes the lock of the last segment itself.
+            drop(sources);
+            repair(&*disk, dir, names, error, &mut notes)
+                .map_err(WalError::refused("failed to repair WAL"))?;
+            sources = open()?;
+            replayed = replay(&sources, snapshot);
         }
+        let (image, end) = replayed.map_err(WalError::refused(UNREADABLE))?;
+        let wal = Wal::resume(disk, dir, settings, names, sources, &image, &end)?;
+        Ok((wal, image, notes))
     }
 
     /// Prepares a log that has been replayed for appending.
@@ -193,7 +192,11 @@ fn following(names: &[SegmentName], index: u64) -> Result<&[SegmentName], WalErr
 }
 
 /// Opens segments only for reading, without locking them.
-fn open_all(disk: &dyn Disk, dir: &Path, names: &[SegmentName]) -> Result<Vec<Source>, WalError> {
+fn open_read_only(
+    disk: &dyn Disk,
+    dir: &Path,
+    names: &[SegmentName],
+) -> Result<Vec<Source>, WalError> {
     open_with(dir, names, |path| disk.open_read_only(path))
 }
 
@@ -223,7 +226,8 @@ fn open_locked(
     Ok(sources)
 }
 
-/// Backs up the last segment, then truncates its torn record.
+/// Backs up the last segment, then truncates its torn record. If `error` arose in an earlier
+/// segment and the last one is intact, nothing changes, and the next replay fails again.
 fn repair(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,12 +1,14 @@
 //! Segment files: their names, their order, and the one that is appended to.
 //!
-//! Appends are buffered. A flush before a sync ends on a 4 KiB boundary of the file, so that after
-//! a power loss every 512-byte sector holds a prefix of its intended content.
+//! Appends are buffered. If the buffer fills up between two syncs, it is written only up to a page
+//! boundary of the file, so that after a power loss every 512-byte sector holds a prefix of its
+//! intended content.
 
 use super::error::WalError;
 use super::record::{Encoder, HEADER};
 use crate::storage::disk::{Disk, File, Path};
 
+/// The alignment of writes between syncs, as in etcd.
 const PAGE: u64 = 4096;
 /// The buffer is written to the file when it reaches this size.
 const BUFFER_MAX: usize = 128 * 1024;
@@ -40,11 +42,16 @@ impl std::fmt::Display for SegmentName {
     }
 }
 
-/// The segments of a directory in order, and names that are neither segments nor temporary.
-pub(super) fn list(
-    disk: &dyn Disk,
-    dir: &Path,
-) -> Result<(Vec<SegmentName>, Vec<String>), WalError> {
+/// The content of a log's directory.
+pub(super) struct Listing {
+    /// The segments in order. There is at least one.
+    pub segments: Vec<SegmentName>,
+    /// The names of the files that are neither segments nor temporary.
+    pub ignored: Vec<String>,
+}
+
+/// Lists a log's directory. One without segments is an error.
+pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Listing, WalError> {
     let mut segments = Vec::new();
     let mut ignored = Vec::new();
     for name in disk.list(dir).map_err(WalError::io("readdir", dir))? {
@@ -57,7 +64,7 @@ pub(super) fn list(
     if segments.is_empty() {
         return Err(WalError::NoFile { dir: dir.to_owned() });
     }
-    Ok((segments, ignored))
+    Ok(Listing { segments, ignored })
 }
 
 /// Locks a segment, or fails if another handle has locked it.
@@ -112,7 +119,7 @@ impl Tail {
         }
         let partial = self.offset() % PAGE;
         self.write(self.buffer.len() - partial as usize)?;
-        assert!(self.written.is_multiple_of(PAGE), "a flush before a sync ends on a page");
+        assert!(self.written.is_multiple_of(PAGE), "a write between syncs ends on a page");
         Ok(())
     }
 

@@ -15,9 +15,16 @@ pub struct LogWriter {
     disk: Arc<dyn Disk>,
     dir: String,
     settings: WalSettings,
-    wal: Option<Wal>,
-    /// Creating the log failed, so the on-disk state is unknown.
-    has_failed: bool,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    /// The directory holds no log yet.
+    Missing,
+    /// Creating the log failed, so the state on disk is unknown.
+    Failed,
+    Open(Box<Wal>),
 }
 
 impl LogWriter {
@@ -53,14 +60,13 @@ impl LogWriter {
             disk: Arc::clone(&disk),
             dir: dir.to_owned(),
             settings,
-            wal: None,
-            has_failed: false,
+            state: State::Missing,
         };
         if !exists(&*disk, dir)? {
             return Ok((writer, None, Vec::new()));
         }
         let (wal, image, notes) = Wal::open_at(disk, dir, settings, snapshot)?;
-        writer.wal = Some(wal);
+        writer.state = State::Open(Box::new(wal));
         Ok((writer, Some(image), notes))
     }
 
@@ -69,11 +75,11 @@ impl LogWriter {
     /// # Errors
     ///
     /// If the log is not created yet, the disk fails, or an earlier operation has failed.
-    pub fn record(&mut self, mark: &SnapshotMark) -> Result<(), WalError> {
-        match &mut self.wal {
-            _ if self.has_failed => Err(WalError::Failed),
-            Some(wal) => wal.record(mark),
-            None => Err(WalError::NotCreated { number: 0 }),
+    pub fn record_snapshot(&mut self, mark: &SnapshotMark) -> Result<(), WalError> {
+        match &mut self.state {
+            State::Open(wal) => wal.record_snapshot(mark),
+            State::Failed => Err(WalError::Failed),
+            State::Missing => Err(WalError::NotCreated { number: 0 }),
         }
     }
 
@@ -84,27 +90,25 @@ impl LogWriter {
     ///
     /// If `LogWrite::Create` comes out of turn, the disk fails, or an earlier operation has failed.
     pub fn append(&mut self, number: LogNumber, write: &LogWrite) -> Result<(), WalError> {
-        if self.has_failed {
-            return Err(WalError::Failed);
-        }
-        match (&mut self.wal, write) {
-            (Some(wal), write) => wal.append(number, write),
-            (None, LogWrite::Create { metadata, entries, hard_state }) => {
-                let created = Wal::create_with(
+        match (&mut self.state, write) {
+            (State::Open(wal), _) => wal.append(number, write),
+            (State::Failed, _) => Err(WalError::Failed),
+            (State::Missing, LogWrite::Create { metadata, entries, hard_state }) => {
+                // This state remains if the creation fails.
+                self.state = State::Failed;
+                let mut wal = Wal::create_with(
                     Arc::clone(&self.disk),
                     &self.dir,
                     self.settings,
                     metadata.clone(),
                     entries,
                     *hard_state,
-                );
-                self.has_failed = created.is_err();
-                let mut wal = created?;
+                )?;
                 wal.appended = number;
-                self.wal = Some(wal);
+                self.state = State::Open(Box::new(wal));
                 Ok(())
             }
-            (None, _) => Err(WalError::NotCreated { number: number.0 }),
+            (State::Missing, _) => Err(WalError::NotCreated { number: number.0 }),
         }
     }
 
@@ -115,10 +119,10 @@ impl LogWriter {
     ///
     /// If the sync fails, or an earlier operation on the log has failed.
     pub fn commit(&mut self) -> Result<LogReceipt, WalError> {
-        match &mut self.wal {
-            _ if self.has_failed => Err(WalError::Failed),
-            Some(wal) => wal.commit(),
-            None => Ok(LogReceipt::new(LogNumber(0))),
+        match &mut self.state {
+            State::Open(wal) => wal.commit(),
+            State::Failed => Err(WalError::Failed),
+            State::Missing => Ok(LogReceipt::new(LogNumber(0))),
         }
     }
 
@@ -128,19 +132,22 @@ impl LogWriter {
     ///
     /// If the sync fails, or an earlier operation on the log has failed.
     pub fn close(mut self) -> Result<LogReceipt, WalError> {
-        match self.wal.take() {
-            Some(wal) if !self.has_failed => wal.close(),
-            _ => self.commit(),
+        match self.state {
+            State::Open(wal) => wal.close(),
+            State::Failed | State::Missing => self.commit(),
         }
     }
 
     /// Takes the log lines produced since the last call.
     pub fn take_lines(&mut self) -> Vec<LogLine> {
-        self.wal.as_mut().map(Wal::take_lines).unwrap_or_default()
+        self.wal().map(Wal::take_lines).unwrap_or_default()
     }
 
     /// The log, once it has been created.
     pub fn wal(&mut self) -> Option<&mut Wal> {
-        self.wal.as_mut()
+        match &mut self.state {
+            State::Open(wal) => Some(wal.as_mut()),
+            State::Failed | State::Missing => None,
+        }
     }
 }

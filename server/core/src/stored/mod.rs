@@ -68,27 +68,42 @@ pub struct StoredRow {
     pub checksum: u32,
 }
 
+/// The result of reading a `StoredRow`.
+#[derive(Debug)]
+pub struct RowRead {
+    /// The encoded key-value pair.
+    pub bytes: Bytes,
+    /// Whether the row had to be read, because no copy of it was in memory.
+    pub is_from_file: bool,
+}
+
 impl StoredRow {
-    /// The row's bytes, and whether they had to be read from the file.
+    /// Reads the row, and blocks on the disk if necessary.
     ///
     /// # Errors
     ///
     /// If the file cannot be read, or no longer has these bytes.
-    pub fn read(&self) -> Result<(Bytes, bool), ReadError> {
-        let (copy, was_read) = self.copy()?;
-        Ok((Bytes::from_owner(Held(copy)), was_read))
+    pub fn read(&self) -> Result<RowRead, ReadError> {
+        let in_memory = self.places.copies().get(self.id);
+        let is_from_file = in_memory.is_none();
+        let copy = match in_memory {
+            Some(copy) => copy,
+            None => self.copy()?,
+        };
+        Ok(RowRead { bytes: Bytes::from_owner(Held(copy)), is_from_file })
     }
 
-    /// Reads a private copy of the row, or returns `None` if that would block.
+    /// Reads a private copy of the row, or returns `None` if that would block or fails.
     pub fn read_cached(&self) -> Option<Vec<u8>> {
         self.places.read_cached(self)
     }
 
-    fn copy(&self) -> Result<(Arc<RowCopy>, bool), ReadError> {
+    /// The shared copy of the row, which is read if there is none.
+    fn copy(&self) -> Result<Arc<RowCopy>, ReadError> {
         let copies = self.places.copies();
         match copies.get(self.id) {
-            Some(copy) => Ok((copy, false)),
-            None => Ok((copies.add(self.id, self.places.read(self)?), true)),
+            Some(copy) => Ok(copy),
+            None => Ok(copies.add(self.id, self.places.read(self)?)),
         }
     }
 }
@@ -113,8 +128,8 @@ impl Pins {
     ///
     /// As `StoredRow::read`.
     pub fn load(rows: &[StoredRow]) -> Result<Pins, ReadError> {
-        let copy = |row: &StoredRow| row.copy().map(|(copy, _)| copy);
-        Ok(Pins { copies: rows.iter().map(copy).collect::<Result<_, _>>()?, read_bytes: 0 })
+        let copies = rows.iter().map(StoredRow::copy).collect::<Result<_, _>>()?;
+        Ok(Pins { copies, read_bytes: 0 })
     }
 
     /// Pins a row unless that would wait, or take `read_bytes` beyond `bytes_max`. Returns whether
@@ -135,7 +150,7 @@ impl Pins {
         true
     }
 
-    /// How much `try_add` has read from the page cache.
+    /// How much `try_add` has tried to read from the page cache. Failed attempts count too.
     pub fn read_bytes(&self) -> usize {
         self.read_bytes
     }

@@ -59,7 +59,8 @@ fn encode(rows: &[(RowId, u64)]) -> Box<[u8]> {
     let mut last = [0; 3];
     for &([main, sub], offset) in rows {
         for (last, number) in last.iter_mut().zip([main, sub, offset]) {
-            encode_varint(std::mem::replace(last, number) ^ number, &mut block);
+            encode_varint(*last ^ number, &mut block);
+            *last = number;
         }
     }
     // Shrinking in place may not free any memory.

@@ -33,6 +33,7 @@ struct Table {
     offsets: Offsets,
     /// The rows of a bucket that is so small that it has no page of its own.
     inline: BTreeMap<RowId, Bytes>,
+    /// The removed rows, which stay readable while an era holds them.
     removed: Vec<Weak<Removed>>,
     /// The highest row that was ever committed.
     last: RowId,
@@ -66,6 +67,16 @@ pub struct Era {
 }
 
 impl Table {
+    fn new(file: Box<dyn Reader>) -> Table {
+        Table {
+            file: file.into(),
+            offsets: Offsets::default(),
+            inline: BTreeMap::new(),
+            removed: Vec::new(),
+            last: RowId::default(),
+        }
+    }
+
     fn find(&self, id: RowId) -> Option<Place> {
         if let Some(row) = self.inline.get(&id) {
             return Some(Place::Inline(row.clone()));
@@ -95,6 +106,8 @@ impl Table {
     }
 
     fn place<'a>(&mut self, rows: impl Iterator<Item = Placed<'a>>) {
+        // The rows can be passed over only once, and there are too many to collect. So `last` and
+        // `inline` are updated while `Offsets::update` consumes them all.
         self.offsets.update(rows.map(|Placed { id, offset, row }| {
             self.last = self.last.max(id);
             match offset {
@@ -103,16 +116,6 @@ impl Table {
             };
             (id, offset)
         }));
-    }
-
-    fn new(file: Box<dyn Reader>) -> Table {
-        Table {
-            file: file.into(),
-            offsets: Offsets::default(),
-            inline: BTreeMap::new(),
-            removed: Vec::new(),
-            last: RowId::default(),
-        }
     }
 }
 
@@ -126,28 +129,31 @@ impl Places {
     /// Records where a commit has put rows. The pages that held them before may be reused once this
     /// returns.
     pub fn place<'a>(&self, rows: impl Iterator<Item = Placed<'a>>) {
-        self.write().place(rows);
+        self.table_mut().place(rows);
     }
 
     /// Switches to a defragmented copy of the file. `rows` must list all rows of the copy.
     pub fn move_to<'a>(&self, file: Box<dyn Reader>, rows: impl Iterator<Item = Placed<'a>>) {
         let mut moved = Table::new(file);
         moved.place(rows);
-        let mut table = self.write();
+        let mut table = self.table_mut();
         moved.removed = std::mem::take(&mut table.removed);
         moved.last = moved.last.max(table.last);
         *table = moved;
     }
 
-    /// Forgets rows that the next commit removes. Their pages must stay while the result lives.
+    /// Forgets rows that the next commit removes. Their pages must not be reused for as long as the
+    /// result can be upgraded.
     pub fn remove(&self, ids: &[RowId]) -> Weak<Removed> {
         // The newest era began with the compaction, so its views cannot read the removed rows.
         let eras: Vec<_> =
             lock(&self.0.eras).iter().rev().skip(1).flat_map(Weak::upgrade).collect();
-        let mut table = self.write();
-        let needed = if eras.is_empty() { &[] } else { ids };
-        let removed = needed.iter().filter_map(|id| Some((*id, table.find(*id)?)));
-        let removed = Arc::new(Removed(removed.collect()));
+        let mut table = self.table_mut();
+        let mut kept = BTreeMap::new();
+        if !eras.is_empty() {
+            kept.extend(ids.iter().filter_map(|id| Some((*id, table.find(*id)?))));
+        }
+        let removed = Arc::new(Removed(kept));
         for era in &eras {
             lock(&era.removed).push(Arc::clone(&removed));
         }
@@ -196,7 +202,7 @@ impl Places {
         bytes.ok()
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Table> {
+    fn table_mut(&self) -> RwLockWriteGuard<'_, Table> {
         self.0.table.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -31,7 +31,7 @@ fn row_at(offset: u64) -> StoredRow {
 }
 
 fn is_in_memory(row: &StoredRow) -> bool {
-    let (bytes, was_read) = row.read().unwrap();
+    let RowRead { bytes, is_from_file: was_read } = row.read().unwrap();
     assert_eq!(bytes, "row");
     !was_read
 }
@@ -53,8 +53,8 @@ fn a_row_is_in_memory_while_it_is_pinned() {
 #[test]
 fn readers_share_one_copy_for_as_long_as_any_holds_it() {
     let row = row_at(8);
-    let first = row.read().unwrap().0.slice(1..);
-    assert_eq!(row.read().unwrap().0[1..].as_ptr(), first.as_ptr());
+    let first = row.read().unwrap().bytes.slice(1..);
+    assert_eq!(row.read().unwrap().bytes[1..].as_ptr(), first.as_ptr());
     drop(row.places.copies().add(ID, b"row".into()));
     assert!(Pins::default().try_add(&row, 0), "a second read has not displaced the copy");
     drop(first);
@@ -79,7 +79,7 @@ fn a_removed_row_stays_in_its_file_until_all_earlier_eras_end() {
     let removed = row.places.remove(&[ID]);
     row.places.move_to(Box::new(HalfCached(b"another file")), std::iter::empty());
     drop(older);
-    assert_eq!(row.read().unwrap().0, "row");
+    assert_eq!(row.read().unwrap().bytes, "row");
     drop(oldest);
     assert_eq!(removed.strong_count(), 0);
     assert!(matches!(row.read(), Err(ReadError::Missing)));

@@ -224,8 +224,8 @@ impl Change {
                 let Some(stored) = record.stored_row(&head) else {
                     return Ok(Loaded { kv: self.key_only(), is_from_file: false });
                 };
-                let (row, is_from_file) = stored.read()?;
-                (self.owned_key(), row, is_from_file)
+                let read = stored.read()?;
+                (self.owned_key(), read.bytes, read.is_from_file)
             }
         };
         Ok(Loaded { kv: head.to_kv(key, row.slice(head.value.clone())), is_from_file })

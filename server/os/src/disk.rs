@@ -20,13 +20,13 @@ use detcd::stored::Reader;
 pub struct OsDisk {
     root: PathBuf,
     /// The working directory, if the user may not search some directory above it.
-    unreachable: Option<PathBuf>,
+    unreachable_cwd: Option<PathBuf>,
 }
 
 impl OsDisk {
     /// A disk rooted at this directory, which `create_dir_all` creates on demand.
     pub fn new(root: impl Into<PathBuf>) -> OsDisk {
-        OsDisk { root: root.into(), unreachable: None }
+        OsDisk { root: root.into(), unreachable_cwd: None }
     }
 
     /// The host's entire file system. Files below the working directory are found even if only a
@@ -37,21 +37,21 @@ impl OsDisk {
         };
         OsDisk {
             root: "/".into(),
-            unreachable: std::env::current_dir().ok().filter(is_unreachable),
+            unreachable_cwd: std::env::current_dir().ok().filter(is_unreachable),
         }
     }
 
     /// The host path of a path on this disk.
-    fn at(&self, path: &Path) -> PathBuf {
+    fn host_path(&self, path: &Path) -> PathBuf {
         let path = if path.is_empty() { self.root.clone() } else { self.root.join(path) };
-        match self.unreachable.as_ref().and_then(|dir| path.strip_prefix(dir).ok()) {
+        match self.unreachable_cwd.as_ref().and_then(|dir| path.strip_prefix(dir).ok()) {
             Some(below) => PathBuf::from(".").join(below),
             None => path,
         }
     }
 
     fn open_with(&self, path: &Path, options: &mut OpenOptions) -> io::Result<Box<dyn File>> {
-        let file = options.read(true).write(true).mode(0o600).open(self.at(path))?;
+        let file = options.read(true).write(true).mode(0o600).open(self.host_path(path))?;
         Ok(Box::new(OsFile::new(file)))
     }
 }
@@ -62,7 +62,7 @@ impl Disk for OsDisk {
     }
 
     fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let mut file = OsFile::new(fs::File::open(self.at(path))?);
+        let mut file = OsFile::new(fs::File::open(self.host_path(path))?);
         // Unlike opening it for writing, opening a directory for reading succeeds.
         if file.file.metadata()?.is_dir() {
             return Err(Errno::ISDIR.into());
@@ -76,26 +76,26 @@ impl Disk for OsDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(self.at(path))
+        DirBuilder::new().recursive(true).mode(0o700).create(self.host_path(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(self.at(from), self.at(to))
+        fs::rename(self.host_path(from), self.host_path(to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(self.at(path))
+        fs::remove_file(self.host_path(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        match fs::remove_dir_all(self.at(path)) {
+        match fs::remove_dir_all(self.host_path(path)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             other => other,
         }
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let entries = fs::read_dir(self.at(path))?;
+        let entries = fs::read_dir(self.host_path(path))?;
         let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
         let mut names = names.collect::<io::Result<Vec<String>>>()?;
         names.sort();
@@ -103,7 +103,7 @@ impl Disk for OsDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        fs::File::open(self.at(path))?.sync_all()
+        fs::File::open(self.host_path(path))?.sync_all()
     }
 }
 
@@ -175,7 +175,7 @@ impl File for OsFile {
 
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         for mapping in self.mapped() {
-            mapping.keep(offset, data.len())?;
+            mapping.preserve(offset, data.len())?;
         }
         self.file.write_all_at(data, offset)
     }
@@ -274,7 +274,7 @@ mod tests {
     fn only_an_allocation_takes_space() {
         let disk = disk("space");
         let mut file = disk.create("f").unwrap();
-        let taken_bytes = || fs::metadata(disk.at("f")).unwrap().blocks() * 512;
+        let taken_bytes = || fs::metadata(disk.host_path("f")).unwrap().blocks() * 512;
         file.set_len(1 << 20).unwrap();
         assert_eq!(taken_bytes(), 0);
         file.allocate(2 << 20).unwrap();
@@ -286,7 +286,7 @@ mod tests {
     fn only_readers_share_a_lock_and_files_are_private() {
         let disk = disk("locks");
         disk.create_dir_all("d").unwrap();
-        let file = fs::File::create(disk.at("d/g")).unwrap();
+        let file = fs::File::create(disk.host_path("d/g")).unwrap();
         let _copy = file.try_clone().unwrap();
         let mut copied = OsFile::new(file);
         copied.try_lock().unwrap();
@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(second.try_lock().unwrap_err().kind(), ErrorKind::WouldBlock);
         drop(readers);
         second.try_lock().unwrap();
-        let mode = |path| fs::metadata(disk.at(path)).unwrap().permissions().mode() & 0o777;
+        let mode = |path| fs::metadata(disk.host_path(path)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode("d"), mode("d/f")), (0o700, 0o600));
         disk.remove_dir_all("").unwrap();
     }

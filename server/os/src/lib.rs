@@ -7,8 +7,9 @@ pub mod disk;
 mod mapping;
 pub mod usage;
 
-/// The content of a file. A file of 64 MiB or more is mapped, so that the kernel can drop its pages
-/// and read them again. Such a file must not be changed while its content is in use.
+/// The content of a file. On Linux, a large file is mapped if possible, so that the kernel can drop
+/// its pages and read them again. The file must not be changed while its content is in use: the
+/// bytes could change, and reading past a new end raises `SIGBUS`.
 ///
 /// # Errors
 ///
@@ -19,10 +20,10 @@ pub fn read(path: &std::path::Path) -> std::io::Result<bytes::Bytes> {
         /// A smaller file is simply copied. The size is a chosen trade-off: a copy takes memory
         /// that the kernel cannot reclaim, but stays valid if the file changes.
         const MAPPED_BYTES_MIN: u64 = 64 << 20;
-        let file = path.metadata()?;
-        if file.is_file()
-            && file.len() >= MAPPED_BYTES_MIN
-            && let Some(content) = mapping::whole(&std::fs::File::open(path)?, file.len())
+        let metadata = path.metadata()?;
+        if metadata.is_file()
+            && metadata.len() >= MAPPED_BYTES_MIN
+            && let Some(content) = mapping::whole(&std::fs::File::open(path)?, metadata.len())
         {
             return Ok(content);
         }

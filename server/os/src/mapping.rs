@@ -3,7 +3,7 @@
 //!
 //! Mappings are `MAP_PRIVATE`: the kernel copies a page when it is written in memory, but it is
 //! unspecified whether other pages reflect later writes to the file. So before a write to the file,
-//! the affected pages that are still referenced get private copies (`keep`). Before the file is
+//! the affected pages that are still referenced get private copies (`preserve`). Before the file is
 //! truncated or closed, which releases its lock, all referenced pages move to anonymous memory
 //! (`detach`). Unreferenced pages are released one by one. There is no protection against processes
 //! that write to the file despite its lock, or against I/O errors when a page is read again.
@@ -28,7 +28,7 @@ use rustix::param::page_size;
 
 use detcd::storage::disk::Mapped;
 
-/// A mapped prefix of a file. It is unmapped when its last `Chunk` is dropped.
+/// A mapped prefix of a file. It is unmapped once its `MappedFile` and all chunks are gone.
 #[derive(Debug)]
 pub(super) struct Mapping {
     start: NonNull<c_void>,
@@ -70,46 +70,52 @@ impl Mapping {
     }
 
     /// Makes private copies of the referenced pages in a range. Call it before writing the range.
-    pub(super) fn keep(&self, offset: u64, len: usize) -> io::Result<()> {
+    pub(super) fn preserve(&self, offset: u64, len: usize) -> io::Result<()> {
         let Some(from) = usize::try_from(offset).ok().filter(|&from| from < self.len) else {
             return Ok(());
         };
         let pages = self.pages(&(from..from.saturating_add(len).min(self.len)));
-        for run in self.runs(pages, |chunks| chunks > 0) {
+        for run in self.referenced(pages) {
             self.advise(run, Advice::LinuxPopulateWrite)?;
         }
         Ok(())
     }
 
     /// Moves all referenced pages to anonymous memory, so that nothing is shared with the file.
+    ///
+    /// # Panics
+    ///
+    /// If the kernel has no memory for the copy. The referenced bytes could change otherwise.
     pub(super) fn detach(&self) {
-        let is_empty = self.runs(0..self.chunks.len(), |chunks| chunks > 0).next().is_none();
-        if self.is_detached.swap(true, Ordering::Relaxed) || is_empty {
+        let was_detached = self.is_detached.swap(true, Ordering::Relaxed);
+        let mut referenced = self.referenced(0..self.chunks.len()).peekable();
+        if was_detached || referenced.peek().is_none() {
             return;
         }
-        // SAFETY: the new range is not referenced yet and has the same length as the mapping, which
-        // is readable. Pages are copied to the same offsets. The new range then replaces the
-        // mapping atomically, so readers see the same bytes before and after.
+        // SAFETY: this creates a new address range, which nothing else refers to.
+        let fresh =
+            unsafe { mm::mmap_anonymous(ptr::null_mut(), self.len, PROTECTION, MapFlags::PRIVATE) };
+        let fresh = fresh.expect("there is memory for what is read of a file");
+        for run in referenced {
+            let bytes = self.bytes(run);
+            // SAFETY: the two ranges are distinct and equally long, and `bytes` lies within both.
+            unsafe {
+                let from = self.start.byte_add(bytes.start).cast::<u8>();
+                let to = fresh.byte_add(bytes.start).cast();
+                ptr::copy_nonoverlapping(from.as_ptr(), to, bytes.len());
+            }
+        }
+        // SAFETY: the copy replaces the mapping atomically, and has the referenced pages at the
+        // same offsets, so readers see the same bytes before and after.
         let moved = unsafe {
-            mm::mmap_anonymous(ptr::null_mut(), self.len, PROTECTION, MapFlags::PRIVATE).and_then(
-                |fresh| {
-                    for run in self.runs(0..self.chunks.len(), |chunks| chunks > 0) {
-                        let bytes = self.bytes(run);
-                        let from = self.start.byte_add(bytes.start);
-                        let to = fresh.byte_add(bytes.start);
-                        ptr::copy_nonoverlapping(
-                            from.as_ptr().cast::<u8>(),
-                            to.cast(),
-                            bytes.len(),
-                        );
-                    }
-                    let flags = MremapFlags::MAYMOVE;
-                    let address = self.start.as_ptr();
-                    mm::mremap_fixed(fresh, self.len, self.len, flags, address)
-                },
-            )
+            mm::mremap_fixed(fresh, self.len, self.len, MremapFlags::MAYMOVE, self.start.as_ptr())
         };
-        moved.expect("there is memory for what is read of a file");
+        moved.expect("a mapping can be replaced by one of the same length");
+    }
+
+    /// Runs of consecutive pages that a chunk overlaps.
+    fn referenced(&self, pages: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+        self.runs(pages, |chunks| chunks > 0)
     }
 
     /// The pages that a byte range overlaps.
@@ -218,8 +224,11 @@ impl MappedFile {
 impl Mapped for MappedFile {
     fn share(&self, range: Range<usize>) -> Bytes {
         let mapping = &self.mapping;
-        assert!(range.start <= range.end && range.end <= mapping.len, "bytes of the mapping");
-        assert!(!mapping.is_detached.load(Ordering::Relaxed), "its file is open");
+        assert!(
+            range.start <= range.end && range.end <= mapping.len,
+            "the range is within the mapping"
+        );
+        assert!(!mapping.is_detached.load(Ordering::Relaxed), "the file is neither closed nor cut");
         for page in mapping.pages(&range) {
             mapping.chunks[page].fetch_add(1, Ordering::SeqCst);
         }
@@ -272,7 +281,7 @@ mod tests {
         let late = pages(&taken, 5..6).slice(7..9);
         drop(taken);
         let offset = page_size() as u64 * 2;
-        mapping.keep(offset, page_size() * 4).unwrap();
+        mapping.preserve(offset, page_size() * 4).unwrap();
         file.write_all_at(&vec![0xEE; page_size() * 4], offset).unwrap();
         let unchanged = |early: &Bytes| {
             let (first, second) = early.split_at(page_size());
@@ -296,7 +305,7 @@ mod tests {
     fn pages_are_unreferenced_once_their_last_chunk_is_dropped() {
         let (file, path) = file("release");
         let (mapping, taken) = mapped(&file);
-        let counts = || mapping.runs(0..PAGES, |chunks| chunks > 0).collect::<Vec<_>>();
+        let counts = || mapping.referenced(0..PAGES).collect::<Vec<_>>();
         let first = taken.share(10..20);
         let second = pages(&taken, 0..2);
         let third = taken.share(4 * page_size() - 1..4 * page_size() + 1);
@@ -305,8 +314,8 @@ mod tests {
         assert_eq!(counts(), [0..1, 3..5], "one is held by another chunk");
         drop((first, third));
         assert!(counts().is_empty());
-        mapping.keep(0, usize::MAX).unwrap();
-        mapping.keep(1 << 40, 1).unwrap();
+        mapping.preserve(0, usize::MAX).unwrap();
+        mapping.preserve(1 << 40, 1).unwrap();
         fs::remove_file(path).unwrap();
     }
 

@@ -15,7 +15,7 @@ use std::path::Path;
 
 use prost::Message;
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "mvcc.proto",
     "auth.proto",
     "rpc.proto",
@@ -25,6 +25,7 @@ const FILES: [&str; 9] = [
     "raft_internal.proto",
     "wal.proto",
     "lease.proto",
+    "v2.proto",
 ];
 
 /// Messages with repeated message fields, for which prost does not derive `Hash`. The simulator
@@ -76,10 +77,12 @@ const RARE: [&str; 21] = [
 ];
 
 fn generate(definitions: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
+    let descriptors = protox::compile(FILES, [definitions])?;
     // Files of packages that no longer exist must not remain.
-    let _ = fs::remove_dir_all(out);
+    if out.exists() {
+        fs::remove_dir_all(out)?;
+    }
     fs::create_dir_all(out)?;
-    let descriptors = protox::compile(FILES.iter().chain(&["v2.proto"]), [definitions])?;
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     let mut build = prost_build::Config::new();
     build.bytes(["."]).boxed(".etcdserverpb.RequestOp.request.request_txn");

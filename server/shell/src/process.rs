@@ -22,13 +22,15 @@ use signal_hook::low_level::emulate_default_handler;
 use crate::addresses::resolve_all;
 use crate::clock::Clock;
 use crate::files;
-use crate::net::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER, served_client_urls};
-use crate::net::resolver::{self, Call, Resolver};
+use crate::net::event_sources::{
+    EventSources, FIRST_CONNECTION_TOKEN, FIRST_LISTENER_TOKEN, WAKER, served_client_urls,
+};
+use crate::net::resolver::{self, Dial, Resolver};
 use crate::net::socket::{KEEP_ALIVE, Security, Stream};
 use crate::net::sockets::Sockets;
 use crate::notify;
 use crate::security::admission::Caller;
-use crate::security::self_signed::Side;
+use crate::security::side::Side;
 use crate::telemetry::log::Log;
 use crate::workers::{self, Message};
 
@@ -67,6 +69,7 @@ pub struct Process {
     /// How soon to retry accepting connections left in the backlog.
     accept_in: Option<Duration>,
     is_ready: bool,
+    /// The last signal that asked the process to stop.
     signal: Option<i32>,
 }
 
@@ -138,7 +141,7 @@ impl Process {
             }
             self.wake(&events);
             self.sockets.shake_hands(&mut self.node, self.clock);
-            self.settle();
+            self.run_steps();
             if let Some(signal) = self.signal.filter(|_| !self.is_ready) {
                 // Before the member is ready, a signal terminates the process at once. The code is
                 // the one that a shell reports for it.
@@ -160,7 +163,7 @@ impl Process {
         ExitCode::from(code)
     }
 
-    /// The poll timeout.
+    /// How long the next poll may wait: until the earliest deadline, or not at all if work is left.
     fn poll_timeout(&self) -> Duration {
         if self.sockets.has_more() || self.node.has_work() {
             return Duration::ZERO;
@@ -173,10 +176,10 @@ impl Process {
     fn wake(&mut self, events: &Events) {
         for event in events {
             let Token(token) = event.token();
-            match token.checked_sub(CONNECTIONS) {
+            match token.checked_sub(FIRST_CONNECTION_TOKEN) {
                 Some(number) => self.sockets.wake(number as u32, event),
                 None if event.token() == WAKER => {}
-                None => self.accept_from(token - LISTENERS),
+                None => self.accept_from(token - FIRST_LISTENER_TOKEN),
             }
         }
     }
@@ -202,27 +205,36 @@ impl Process {
                 }
             };
             let security = listener.security;
-            let number = self.node.accept(port, false);
-            if let Some(address) = address {
-                self.node.set_address(number, address);
-            }
-            let caller = || Caller::new(&self.config.flags, port, address);
-            let undecided = (security == Security::Either).then(caller);
-            match self.sockets.add(
-                number,
-                stream,
-                KEEP_ALIVE,
-                None,
-                undecided,
-                self.clock.monotonic(),
-            ) {
-                Ok(()) if security == Security::Tls => self.secure(number, caller()),
-                Ok(()) => {}
-                Err(error) => self.give_up(number, &error),
-            }
+            self.add_inbound(port, security, stream, address);
         }
         // More connections may be waiting, and readiness is edge-triggered: retry in the next turn.
         self.accept_in = Some(Duration::ZERO);
+    }
+
+    /// Registers an accepted connection with the node and the event loop.
+    fn add_inbound(
+        &mut self,
+        port: Port,
+        security: Security,
+        stream: Stream,
+        address: Option<SocketAddr>,
+    ) {
+        // The connection counts as plain until `secure` tells the node otherwise.
+        let number = self.node.accept(port, false);
+        if let Some(address) = address {
+            self.node.set_address(number, address);
+        }
+        let now = self.clock.monotonic();
+        if let Err(error) = self.sockets.add(number, stream, KEEP_ALIVE, None, now) {
+            self.give_up(number, &error);
+            return;
+        }
+        let caller = || Caller::new(&self.config.flags, port, address);
+        match security {
+            Security::Plain => {}
+            Security::Tls => self.secure(number, caller()),
+            Security::Either => self.sockets.detect_tls(number, caller()),
+        }
     }
 
     /// Begins TLS on an inbound connection.
@@ -254,7 +266,7 @@ impl Process {
     }
 
     /// Processes pending work, for at most `TURN_STEPS` steps.
-    fn settle(&mut self) {
+    fn run_steps(&mut self) {
         let began = self.clock.monotonic();
         for _ in 0..TURN_STEPS {
             while let Ok(message) = self.event_sources.messages.try_recv() {
@@ -287,17 +299,17 @@ impl Process {
         match action {
             NodeAction::Connect { connection, host, port, is_secure, is_unix } => {
                 let address = format!("{host}:{port}");
-                let call = Call { connection, host, port, is_secure };
-                match address.parse() {
-                    _ if is_unix => {
-                        self.call(&call, UnixStream::connect(address).map(Stream::Unix))
-                    }
-                    Ok(address) => self.call(&call, self.dial(address)),
-                    Err(_) => self.resolver.resolve(call, &self.event_sources.mailbox),
+                let dial = Dial { connection, host, port, is_secure };
+                if is_unix {
+                    self.add_outbound(&dial, UnixStream::connect(address).map(Stream::Unix));
+                } else if let Ok(address) = address.parse() {
+                    self.add_outbound(&dial, self.connect(address));
+                } else {
+                    self.resolver.resolve(dial, &self.event_sources.mailbox);
                 }
             }
             NodeAction::Close(number) => {
-                self.sockets.dials.ended(number);
+                self.sockets.addresses.ended(number);
                 self.sockets.close(number);
             }
             NodeAction::Log(job) => workers.log(job),
@@ -313,33 +325,27 @@ impl Process {
         }
     }
 
-    fn dial(&self, peer: SocketAddr) -> io::Result<Stream> {
+    fn connect(&self, peer: SocketAddr) -> io::Result<Stream> {
         Stream::connect(peer, self.config.local_address())
     }
 
     /// Registers the socket of a dial, or reports the failure to the node.
-    fn call(&mut self, call: &Call, stream: io::Result<Stream>) {
-        let connected = stream.and_then(|stream| {
-            if self.sockets.count() >= self.connections_max {
-                return Err(io::Error::other("too many open files"));
-            }
-            let tls = if call.is_secure {
-                Some(self.event_sources.tls(Side::Peer).connect(&call.host)?)
-            } else {
-                None
-            };
-            self.sockets.add(
-                call.connection,
-                stream,
-                PEER_KEEP_ALIVE,
-                tls,
-                None,
-                self.clock.monotonic(),
-            )
-        });
-        if let Err(error) = connected {
-            self.node.closed(call.connection, &error.to_string(), self.clock.now());
+    fn add_outbound(&mut self, dial: &Dial, stream: io::Result<Stream>) {
+        if let Err(error) = stream.and_then(|stream| self.try_add_outbound(dial, stream)) {
+            self.node.closed(dial.connection, &error.to_string(), self.clock.now());
         }
+    }
+
+    fn try_add_outbound(&mut self, dial: &Dial, stream: Stream) -> io::Result<()> {
+        if self.sockets.count() >= self.connections_max {
+            return Err(io::Error::other("too many open files"));
+        }
+        let tls = if dial.is_secure {
+            Some(self.event_sources.tls(Side::Peer).connect(&dial.host)?)
+        } else {
+            None
+        };
+        self.sockets.add(dial.connection, stream, PEER_KEEP_ALIVE, tls, self.clock.monotonic())
     }
 
     /// Starts serving clients.
@@ -392,10 +398,15 @@ impl Process {
             Message::Work(done) => self.node.core.submit(Input::WorkDone(Box::new(done))),
             Message::Profile(connection, profile) => self.node.profiled(connection, &profile),
             Message::Resolved(name, found) => {
-                for call in self.resolver.take_waiting(&name) {
-                    let choose = |all: Vec<_>| self.sockets.dials.choose(call.connection, &all);
-                    let address = found.clone().map(choose).map_err(io::Error::other);
-                    self.call(&call, address.and_then(|address| self.dial(address)));
+                for dial in self.resolver.take_waiting(&name) {
+                    let stream = match &found {
+                        Ok(all) => {
+                            let address = self.sockets.addresses.choose(dial.connection, all);
+                            self.connect(address)
+                        }
+                        Err(error) => Err(io::Error::other(error.clone())),
+                    };
+                    self.add_outbound(&dial, stream);
                 }
             }
             Message::Address(resolution) => {

@@ -11,7 +11,7 @@ use detcd::storage::disk::go_error_text;
 use detcd_tls::lacks_ciphers;
 
 use crate::net::socket::default_host;
-use crate::security::self_signed::Side;
+use crate::security::side::Side;
 
 /// The usage text, also shown for invalid arguments.
 pub const USAGE: &str = "\
@@ -50,7 +50,8 @@ pub fn help() -> String {
     text + "    Which etcd this server behaves like: 3.5, 3.6 or 3.7.\n"
 }
 
-/// For an unknown flag, a hint that names the etcd version that has it, if any.
+/// For an unknown flag, a hint that names the etcd version that has it, if any. `error` is the
+/// message of a `ConfigError`. Its wording is that of Go's `flag` package, which detcd must keep.
 pub fn hint(error: &str) -> String {
     if let Some(name) = error.strip_prefix("flag provided but not defined: -")
         && let Some(compat) =
@@ -113,7 +114,7 @@ pub fn from_file(
 ///
 /// The fatal log line, if the configuration needs the v2 proxy, or TLS with only unsupported
 /// ciphers.
-pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
+pub fn refuse_unsupported(config: &Config) -> Result<(), LogLine> {
     let refuse = |part, given: &str| {
         let line = LogLine::fatal("this etcd feature is not supported");
         Err(line.with("part", part).with("given", given))

@@ -5,6 +5,7 @@
 //! are missing, so there is no connection to keep alive.
 #![allow(clippy::disallowed_methods, reason = "it waits for others, before there is a member")]
 
+mod blocking_tls;
 mod records;
 pub(super) mod srv;
 mod v2;
@@ -20,12 +21,13 @@ use bytes::BytesMut;
 use detcd::config::url::{self, Url};
 use detcd::config::{ClusterState, Config};
 use detcd::member::identity::bootstrap_member_id;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd_wire::h1;
 use serde_json::{Value, json};
 
+use self::blocking_tls::BlockingStream;
 use crate::addresses::resolve;
-use crate::security::tls::{BlockingStream, Tls};
+use crate::security::tls::Tls;
 
 /// The polling interval while waiting for other members.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,30 +51,34 @@ pub fn is_needed(config: &Config, has_log: bool) -> bool {
 }
 
 /// Registers this member and waits for all initial members. Returns them in the format of
-/// `--initial-cluster`.
+/// `--initial-cluster`. While the registry is unreachable or refuses requests, it keeps trying.
 ///
 /// # Errors
 ///
-/// If the service cannot be used, or the cluster is complete without this member.
+/// If the flags are unusable, the registry has no valid size or sends malformed rows, or the
+/// cluster is complete without this member.
 pub fn founders(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, DiscoveryError> {
     let mut registry = Registry::new(config, log);
-    let joined = registry.join().map_err(|error| format!("discovery: {error}"));
-    let line = match &joined {
-        Ok(all) => registry.line(Level::Info, "discovery joined cluster successfully", all),
-        Err(error) => registry
-            .line(Level::Error, "discovery failed to join cluster", "")
-            .with("error", error.as_str()),
-    };
-    log(line);
-    joined.map_err(|error| {
-        let error = format!("failed to join discovery cluster ({error})");
-        log(LogLine::error("bootstrap failed").with("error", error.as_str()));
-        let text = "failed to bootstrap; discovery token was already used";
-        log(registry.with_registry(LogLine::warn(text)).with("error", error.as_str()));
-        let text = "do not reuse discovery token; generate a new one to bootstrap a cluster";
-        log(LogLine::warn(text));
-        DiscoveryError(error)
-    })
+    match registry.join() {
+        Ok(all) => {
+            let line = LogLine::info("discovery joined cluster successfully");
+            log(registry.with_registry(line).with("cluster", all.as_str()));
+            Ok(all)
+        }
+        Err(cause) => {
+            let cause = format!("discovery: {cause}");
+            let line = registry.with_registry(LogLine::error("discovery failed to join cluster"));
+            log(line.with("cluster", "").with("error", cause.as_str()));
+            let error = format!("failed to join discovery cluster ({cause})");
+            log(LogLine::error("bootstrap failed").with("error", error.as_str()));
+            // etcd blames the token, whatever the cause is.
+            let text = "failed to bootstrap; discovery token was already used";
+            log(registry.with_registry(LogLine::warn(text)).with("error", error.as_str()));
+            let text = "do not reuse discovery token; generate a new one to bootstrap a cluster";
+            log(LogLine::warn(text));
+            Err(DiscoveryError(error))
+        }
+    }
 }
 
 /// A client for one cluster's key prefix in the registry.
@@ -88,7 +94,7 @@ struct Registry<'a> {
     cluster: &'a str,
     prefix: String,
     /// The auth token, if the registry requires one.
-    token: Option<String>,
+    auth_token: Option<String>,
 }
 
 /// A registry key and its value.
@@ -107,17 +113,13 @@ impl<'a> Registry<'a> {
         };
         let prefix = format!("/_etcd/registry/{cluster}");
         let tls = Tls::of_registry(config);
-        Registry { config, log, tls, is_v2, endpoints, cluster, prefix, token: None }
+        Registry { config, log, tls, is_v2, endpoints, cluster, prefix, auth_token: None }
     }
 
     /// Adds the discovery token and endpoints to a log line.
     fn with_registry(&self, line: LogLine) -> LogLine {
         line.with("discovery-token", self.cluster)
             .with("discovery-endpoints", self.endpoints.join(","))
-    }
-
-    fn line(&self, level: Level, text: &str, cluster: &str) -> LogLine {
-        self.with_registry(LogLine::new(level, text)).with("cluster", cluster)
     }
 
     /// The first members to register, up to the configured size, form the cluster.
@@ -129,7 +131,7 @@ impl<'a> Registry<'a> {
         }
         let id = bootstrap_member_id(&urls, self.cluster);
         let members = if self.is_v2 { "/".to_owned() } else { format!("{}/members/", self.prefix) };
-        let own = format!("{members}{id}");
+        let own_key = format!("{members}{id}");
         let pairs: Vec<String> =
             urls.iter().map(|url| format!("{}={url}", self.config.name)).collect();
         let size = self.size()?;
@@ -137,14 +139,14 @@ impl<'a> Registry<'a> {
         loop {
             let mut founders = if self.is_v2 { self.read_v2("") } else { self.range(&members)? };
             founders.truncate(size);
-            let is_founder = founders.iter().any(|entry| entry.key == own);
+            let is_founder = founders.iter().any(|entry| entry.key == own_key);
             match (is_founder, founders.len() == size) {
                 (true, true) => {
                     let founders = founders.into_iter().map(|entry| entry.value);
                     return Ok(founders.collect::<Vec<_>>().join(","));
                 }
                 (false, true) => return Err("cluster is full".to_owned()),
-                (false, false) => self.register(&own, &pairs.join(",")),
+                (false, false) => self.register(&own_key, &pairs.join(",")),
                 (true, false) => {
                     if founders.len() > seen {
                         seen = founders.len();
@@ -176,7 +178,7 @@ impl<'a> Registry<'a> {
             self.create_v2(key, urls);
         } else {
             let put = json!({ "key": BASE64.encode(key), "value": BASE64.encode(urls) });
-            self.ask("/v3/kv/put", &put);
+            self.call_until_answered("/v3/kv/put", &put);
         }
         let line = LogLine::info("register member itself successfully");
         (self.log)(self.with_registry(line).with("memberKey", key).with("memberInfo", urls));
@@ -191,7 +193,7 @@ impl<'a> Registry<'a> {
             range["sort_order"] = "ASCEND".into();
             range["sort_target"] = "CREATE".into();
         }
-        let answer = self.ask("/v3/kv/range", &range);
+        let answer = self.call_until_answered("/v3/kv/range", &range);
         // The gateway leaves out empty lists and values.
         let text = |field: &Value| match BASE64.decode(field.as_str().unwrap_or_default()) {
             Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
@@ -204,7 +206,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Sends a request to the registry's JSON gateway, and retries until it succeeds.
-    fn ask(&mut self, path: &str, request: &Value) -> Value {
+    fn call_until_answered(&mut self, path: &str, request: &Value) -> Value {
         self.retry(|registry, endpoint| {
             registry.log_in(endpoint)?;
             registry.call(endpoint, path, request)
@@ -220,7 +222,7 @@ impl<'a> Registry<'a> {
                     Ok(answer) => return answer,
                     Err(error) => {
                         // The token may have expired. It is cached because logins are expensive.
-                        self.token = None;
+                        self.auth_token = None;
                         let line = LogLine::warn("no answer from the discovery service");
                         let line = line.with("endpoint", endpoint.as_str());
                         (self.log)(line.with("error", error));
@@ -242,12 +244,12 @@ impl<'a> Registry<'a> {
             Some(both) if flags.text("discovery-password").is_empty() => both,
             _ => (flags.text("discovery-user"), flags.text("discovery-password")),
         };
-        if user.is_empty() || self.token.is_some() {
+        if user.is_empty() || self.auth_token.is_some() {
             return Ok(());
         }
         let login = json!({ "name": user, "password": password });
         let answer = self.call(endpoint, "/v3/auth/authenticate", &login)?;
-        self.token = answer["token"].as_str().map(str::to_owned);
+        self.auth_token = answer["token"].as_str().map(str::to_owned);
         Ok(())
     }
 
@@ -259,7 +261,7 @@ impl<'a> Registry<'a> {
         let url = url.map_err(io::Error::other)?;
         let mut bytes = Vec::new();
         let mut fields = vec![("Content-Type", "application/json"), ("Connection", "close")];
-        fields.extend(self.token.as_deref().map(|token| ("Authorization", token)));
+        fields.extend(self.auth_token.as_deref().map(|token| ("Authorization", token)));
         h1::request(&mut bytes, "POST", path, &url.host, &fields, request.to_string().as_bytes());
         let answer = self.exchange(&url, &bytes)?;
         let reply: Value = serde_json::from_slice(&answer.body)?;
@@ -274,7 +276,7 @@ impl<'a> Registry<'a> {
     fn exchange(&self, url: &Url, request: &[u8]) -> io::Result<h1::Message> {
         let mut stream = self.connect(url)?;
         stream.write_all(request)?;
-        answer(&mut *stream)
+        read_response(&mut *stream)
     }
 
     fn connect(&self, url: &Url) -> io::Result<Box<dyn Connection>> {
@@ -305,7 +307,7 @@ trait Connection: Read + Write {}
 impl<T: Read + Write> Connection for T {}
 
 /// Reads one response.
-fn answer(stream: &mut dyn Connection) -> io::Result<h1::Message> {
+fn read_response(stream: &mut dyn Connection) -> io::Result<h1::Message> {
     let mut reader = h1::Reader::of_responses();
     let mut input = BytesMut::new();
     let mut chunk = [0; 4096];

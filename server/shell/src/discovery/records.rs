@@ -18,7 +18,12 @@ unsafe extern "C" {
     fn __h_errno_location() -> *mut c_int;
 }
 
-/// The hosts and ports in a name's SRV records, in order of priority. May block for a long time.
+/// The hosts and ports in a name's SRV records, in order of priority. Weights are ignored. May
+/// block for a long time.
+///
+/// # Errors
+///
+/// If the name has no such record, or the name server fails or sends a malformed answer.
 pub fn look_up(name: &str) -> io::Result<Vec<(String, u16)>> {
     let name = CString::new(name)?;
     // No DNS message is longer, because TCP frames it with a 16-bit length.
@@ -37,8 +42,8 @@ pub fn look_up(name: &str) -> io::Result<Vec<(String, u16)>> {
     };
     answer.truncate(len);
     let mut records = Vec::new();
-    for answer in Packet::parse(&answer).map_err(io::Error::other)?.answers {
-        if let RData::SRV(record) = answer.rdata {
+    for resource in Packet::parse(&answer).map_err(io::Error::other)?.answers {
+        if let RData::SRV(record) = resource.rdata {
             records.push((record.priority, record.target.to_string(), record.port));
         }
     }

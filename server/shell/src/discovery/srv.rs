@@ -84,6 +84,7 @@ fn own_addresses(config: &Config) -> Result<Vec<(String, SocketAddr)>, String> {
 }
 
 /// Names the hosts of a service: this member keeps its name, and the others are numbered from 0.
+/// As in etcd, each service counts for itself, so a name may occur once for each scheme.
 fn name_hosts(
     config: &Config,
     own: &[(String, SocketAddr)],

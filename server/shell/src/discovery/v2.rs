@@ -10,8 +10,9 @@ use serde_json::Value;
 use super::{Entry, Registry};
 
 impl Registry<'_> {
-    /// The value of a key, or the keys of a directory in order of creation. `path` is relative to
-    /// the discovery URL, and so are the names returned.
+    /// The value of a key, or the keys of a directory by their last change. Members only create
+    /// their keys, so that is the order of registration. `path` is relative to the discovery URL.
+    /// Each key that is returned is a slash and the last part of its path.
     pub(super) fn read_v2(&mut self, path: &str) -> Vec<Entry> {
         let answer = self.retry(|registry, url| registry.call_v2(url, "GET", path, ""));
         let node = &answer["node"];

@@ -12,7 +12,8 @@ use detcd_wire::node::Port;
 use mio::{Poll, Token, Waker};
 
 use crate::net::socket::{Listener, Security};
-use crate::security::self_signed::{self, Side};
+use crate::security::self_signed;
+use crate::security::side::Side;
 use crate::security::tls::Tls;
 use crate::telemetry::log::Log;
 use crate::workers::{Mailbox, Message, Workers};
@@ -21,9 +22,9 @@ use crate::workers::{Mailbox, Message, Workers};
 pub const WAKER: Token = Token(0);
 
 /// The first poll token for listeners. Listeners and connections have separate ranges.
-pub const LISTENERS: usize = 1;
+pub const FIRST_LISTENER_TOKEN: usize = 1;
 /// The first poll token for connections.
-pub const CONNECTIONS: usize = 1 << 20;
+pub const FIRST_CONNECTION_TOKEN: usize = 1 << 20;
 
 /// The listeners, the worker threads and their mailbox.
 pub struct EventSources {
@@ -95,7 +96,8 @@ impl EventSources {
         let mut listeners = Vec::new();
         let mut listen = |port, urls: &[String]| -> io::Result<()> {
             for mut listener in bind(config, port, urls, &tls[Side::of(port) as usize])? {
-                listener.register(poll.registry(), Token(LISTENERS + listeners.len()))?;
+                listener
+                    .register(poll.registry(), Token(FIRST_LISTENER_TOKEN + listeners.len()))?;
                 listeners.push((port, listener));
             }
             Ok(())

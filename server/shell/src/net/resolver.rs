@@ -49,7 +49,7 @@ pub fn resolve_for_member(host: String, mailbox: &Mailbox) {
 
 /// A requested outbound connection.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct Dial {
     /// The number of the connection.
     pub connection: u32,
     /// The host to dial.
@@ -64,7 +64,7 @@ pub struct Call {
 pub struct Resolver {
     look_up: LookUp,
     /// The dials of each lookup in flight, by host and port.
-    waiting: BTreeMap<(String, String), Vec<Call>>,
+    waiting: BTreeMap<(String, String), Vec<Dial>>,
 }
 
 impl Resolver {
@@ -74,10 +74,10 @@ impl Resolver {
     }
 
     /// Starts or joins a lookup. The result arrives as `Message::Resolved`.
-    pub fn resolve(&mut self, call: Call, mailbox: &Mailbox) {
-        let name = (call.host.clone(), call.port.clone());
+    pub fn resolve(&mut self, dial: Dial, mailbox: &Mailbox) {
+        let name = (dial.host.clone(), dial.port.clone());
         let waiting = self.waiting.entry(name.clone()).or_default();
-        waiting.push(call);
+        waiting.push(dial);
         if waiting.len() > 1 {
             return;
         }
@@ -94,46 +94,8 @@ impl Resolver {
     }
 
     /// Takes the dials that waited for this host and port.
-    pub fn take_waiting(&mut self, name: &(String, String)) -> Vec<Call> {
+    pub fn take_waiting(&mut self, name: &(String, String)) -> Vec<Dial> {
         self.waiting.remove(name).expect("each lookup has one result")
-    }
-}
-
-/// Chooses among the addresses of a host: one is used until a dial to it fails.
-#[derive(Debug, Default)]
-pub struct Dials {
-    /// The dialed address of each connection that has had no successful write yet.
-    pending: BTreeMap<u32, SocketAddr>,
-    /// Addresses whose dial failed, the most recent last.
-    failed: Vec<SocketAddr>,
-}
-
-impl Dials {
-    /// Bounds `failed`, since addresses change over time.
-    const FAILED_MAX: usize = 256;
-
-    /// The first address that has not failed, or else the one that failed longest ago.
-    pub fn choose(&mut self, connection: u32, all: &[SocketAddr]) -> SocketAddr {
-        // `None`, the rank of an address that has not failed, is less than any position.
-        let rank = |address: &&SocketAddr| self.failed.iter().position(|failed| failed == *address);
-        let address = *all.iter().min_by_key(rank).expect("a lookup without an address fails");
-        self.pending.insert(connection, address);
-        address
-    }
-
-    /// Marks a dial as successful after a write.
-    pub fn succeeded(&mut self, connection: u32) {
-        self.pending.remove(&connection);
-    }
-
-    /// Handles a closed connection. If it was still pending, its address counts as failed.
-    pub fn ended(&mut self, connection: u32) {
-        let Some(address) = self.pending.remove(&connection) else { return };
-        self.failed.retain(|failed| *failed != address);
-        self.failed.push(address);
-        if self.failed.len() > Self::FAILED_MAX {
-            self.failed.remove(0);
-        }
     }
 }
 
@@ -146,20 +108,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_address_is_dialed_only_after_a_failure() {
-        let all = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
-        let mut dials = Dials::default();
-        let steps = [(0, false), (1, true), (1, false), (2, false), (0, true), (0, true)];
-        for (connection, (index, succeeds)) in (1..).zip(steps) {
-            assert_eq!(dials.choose(connection, &all), all[index], "dial {connection}");
-            if succeeds {
-                dials.succeeded(connection);
-            }
-            dials.ended(connection);
-        }
-    }
-
-    #[test]
     fn a_slow_name_is_looked_up_once_and_holds_up_no_other() {
         static SLOW: Mutex<()> = Mutex::new(());
         let held = SLOW.lock().unwrap();
@@ -170,8 +118,8 @@ mod tests {
         let poll = Poll::new().unwrap();
         let (mailbox, messages) = Mailbox::new(Waker::new(poll.registry(), Token(0)).unwrap());
         for (connection, host) in (1..).zip(["slow", "slow", "fast"]) {
-            let call = Call { connection, host: host.into(), port: "1".into(), is_secure: false };
-            resolver.resolve(call, &mailbox);
+            let dial = Dial { connection, host: host.into(), port: "1".into(), is_secure: false };
+            resolver.resolve(dial, &mailbox);
         }
         let mut next = || match messages.recv_timeout(Duration::from_secs(30)) {
             Ok(Message::Resolved(name, _)) => Some(resolver.take_waiting(&name).len()),

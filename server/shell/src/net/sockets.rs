@@ -13,8 +13,8 @@ use mio::event::Event;
 use mio::{Registry, Token};
 
 use crate::clock::Clock;
-use crate::net::event_sources::CONNECTIONS;
-use crate::net::resolver::Dials;
+use crate::net::chooser::AddressChooser;
+use crate::net::event_sources::FIRST_CONNECTION_TOKEN;
 use crate::net::socket::{READ_BYTES, Security, Socket, Stream, TURN_BYTES};
 use crate::security::admission::Caller;
 use crate::telemetry::metrics::process_metrics;
@@ -52,7 +52,7 @@ enum Awaited {
 /// All connections.
 ///
 /// `profiles`, `lookups`, `upgrades` and `rejections` hold work that needs threads, TLS files or
-/// the log, which this type does not own. `Process::settle` drains all four in every step.
+/// the log, which this type does not own. `Process::run_steps` drains all four in every step.
 #[derive(Debug)]
 pub struct Sockets {
     registry: Registry,
@@ -74,7 +74,7 @@ pub struct Sockets {
     deadlines: BTreeSet<(Monotonic, u32, Awaited)>,
     buffer: Vec<u8>,
     /// Which addresses of peers are reachable.
-    pub dials: Dials,
+    pub addresses: AddressChooser,
     /// Pending profile requests: connection and duration.
     pub profiles: Vec<(u32, Duration)>,
     /// Pending DNS checks. Their results go to `looked_up`.
@@ -88,7 +88,8 @@ pub struct Sockets {
 /// Passes received bytes to the node, once the connection is admitted.
 fn deliver_input(node: &mut Node, number: u32, socket: &mut Socket, now: Now) {
     if socket.is_lingering {
-        return socket.input.clear();
+        socket.input.clear();
+        return;
     }
     if socket.caller.is_some() {
         return;
@@ -121,7 +122,7 @@ impl Sockets {
             next_writer: 0,
             deadlines: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
-            dials: Dials::default(),
+            addresses: AddressChooser::default(),
             profiles: Vec::new(),
             lookups: Vec::new(),
             upgrades: Vec::new(),
@@ -129,8 +130,7 @@ impl Sockets {
         }
     }
 
-    /// Registers a connection with its TCP keepalive time. `undecided` is set if its first byte
-    /// decides whether it uses TLS.
+    /// Registers a connection with its TCP keepalive time, and the TLS session of a dial.
     ///
     /// # Errors
     ///
@@ -141,18 +141,23 @@ impl Sockets {
         stream: Stream,
         keep_alive: Duration,
         tls: Option<Session>,
-        undecided: Option<Caller>,
         now: Monotonic,
     ) -> io::Result<()> {
-        let token = Token(CONNECTIONS + number as usize);
-        let mut socket = Socket::new(stream, tls, keep_alive, &self.registry, token)?;
-        socket.undecided = undecided.map(Box::new);
+        let token = Token(FIRST_CONNECTION_TOKEN + number as usize);
+        let socket = Socket::new(stream, tls, keep_alive, &self.registry, token)?;
         if socket.is_handshaking() {
             self.deadlines.insert((now.after(HANDSHAKE_TIMEOUT), number, Awaited::Handshake));
         }
         self.sockets.insert(number, socket);
         self.writable.insert(number);
         Ok(())
+    }
+
+    /// Lets the first byte of an inbound connection decide whether it uses TLS.
+    pub fn detect_tls(&mut self, number: u32, caller: Caller) {
+        if let Some(socket) = self.sockets.get_mut(&number) {
+            socket.undecided = Some(Box::new(caller));
+        }
     }
 
     /// Begins TLS on an inbound connection, which is admitted after its handshake.
@@ -200,7 +205,7 @@ impl Sockets {
         {
             let is_pending = |socket: &Socket| awaited == Awaited::Close || socket.is_handshaking();
             if self.sockets.get(&number).is_some_and(is_pending) {
-                self.lost(node, number, "i/o timeout", now);
+                self.close_and_report(node, number, "i/o timeout", now);
             }
         }
     }
@@ -232,13 +237,14 @@ impl Sockets {
     /// Continues as many handshakes as a turn has time for, and at least one.
     pub fn shake_hands(&mut self, node: &mut Node, clock: Clock) {
         // The clock is read only if there is a handshake, because most turns have none.
-        let mut began = None;
+        let mut first_began = None;
         while let Some(number) = self.handshakes.pop_first() {
             let now = clock.now();
             self.read_from(number, node, now);
             // A request may have waited for the handshake, and no further event announces its end.
             self.writable.insert(number);
-            if clock.monotonic().since(*began.get_or_insert(now.monotonic)) >= TURN_HANDSHAKES {
+            let began = *first_began.get_or_insert(now.monotonic);
+            if clock.monotonic().since(began) >= TURN_HANDSHAKES {
                 return;
             }
         }
@@ -249,7 +255,7 @@ impl Sockets {
         if !node.wants_read(number) && !socket.is_lingering {
             // Reading resumes only after a write, which may never happen.
             if socket.is_broken {
-                self.lost(node, number, "connection reset by peer", now);
+                self.close_and_report(node, number, "connection reset by peer", now);
             }
             return;
         }
@@ -276,12 +282,12 @@ impl Sockets {
             Ok(lookup) => {
                 self.lookups.extend(lookup.map(|lookup| (number, lookup)));
                 if socket.is_finished {
-                    self.lost(node, number, EOF, now);
+                    self.close_and_report(node, number, EOF, now);
                 } else if socket.may_read() {
                     self.readable.insert(number);
                 }
             }
-            Err(error) => self.lost(node, number, &error.to_string(), now),
+            Err(error) => self.close_and_report(node, number, &error.to_string(), now),
         }
     }
 
@@ -293,11 +299,12 @@ impl Sockets {
                 socket.caller = None;
                 self.readable.insert(number);
             }
-            Err(why) => self.lost(node, number, &why, now),
+            Err(why) => self.close_and_report(node, number, &why, now),
         }
     }
 
-    fn lost(&mut self, node: &mut Node, number: u32, why: &str, now: Now) {
+    /// Closes a connection, and tells the node why. One that was not admitted yet is also logged.
+    fn close_and_report(&mut self, node: &mut Node, number: u32, why: &str, now: Now) {
         node.closed(number, why, now);
         let caller = self.sockets.remove(&number).and_then(|socket| socket.caller);
         self.rejections.extend(caller.map(|caller| caller.rejection(why)));
@@ -329,12 +336,13 @@ impl Sockets {
         }
 
         // Then the backlog, round-robin, with a time budget of its own.
+        if backlog.is_empty() {
+            return;
+        }
+        let began = clock.monotonic();
         let mut total = 0;
-        let mut began = None;
         for number in backlog {
-            if total >= TURN_BACKLOG_BYTES
-                || is_out_of_time(*began.get_or_insert(clock.monotonic()))
-            {
+            if total >= TURN_BACKLOG_BYTES || is_out_of_time(began) {
                 self.next_writer = number;
                 break;
             }
@@ -377,7 +385,7 @@ impl Sockets {
                 Ok(0) => break None,
                 Ok(written) => {
                     node.wrote(number, now);
-                    self.dials.succeeded(number);
+                    self.addresses.succeeded(number);
                     total += written;
                     if total > share {
                         self.backlogged.insert(number);
@@ -388,7 +396,7 @@ impl Sockets {
             }
         };
         match close_reason {
-            Some(why) => self.lost(node, number, &why, now),
+            Some(why) => self.close_and_report(node, number, &why, now),
             None if socket.is_lingering => {
                 let until = now.monotonic.after(LINGER_TIME);
                 self.deadlines.insert((until, number, Awaited::Close));

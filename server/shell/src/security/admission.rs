@@ -12,7 +12,7 @@ use detcd_wire::node::{EOF, Port};
 use dns_lookup::{lookup_addr, lookup_host};
 
 use crate::clock::Clock;
-use crate::security::self_signed::Side;
+use crate::security::side::Side;
 
 /// A DNS check that succeeded.
 struct Admitted {
@@ -72,6 +72,19 @@ impl Caller {
     }
 }
 
+/// One direction of a DNS check. A query that fails has no results.
+type Direction = fn(&Lookup) -> Result<(), CredentialError>;
+
+/// Checks that a name of the certificate leads to the caller's address.
+fn check_forward(lookup: &Lookup) -> Result<(), CredentialError> {
+    lookup.decide(|_| None, |name| lookup_host(name).into_iter().flatten().collect())
+}
+
+/// Checks that the caller's address leads to a name of the certificate.
+fn check_reverse(lookup: &Lookup) -> Result<(), CredentialError> {
+    lookup.decide(|address| lookup_addr(&address).ok(), |_| Vec::new())
+}
+
 /// Runs the DNS check for a connection. May block for a long time.
 ///
 /// # Errors
@@ -87,21 +100,18 @@ pub fn look_up(lookup: &Lookup) -> Result<(), CredentialError> {
     let began = Clock::start();
     let (sender, verdicts) = crossbeam_channel::unbounded();
     // Either direction is enough, and a name server may answer only one of them.
-    for (is_reverse, sender) in [(false, sender.clone()), (true, sender)] {
+    let directions: [Direction; 2] = [check_forward, check_reverse];
+    for check in directions {
         let lookup = lookup.clone();
-        let ask = move || {
-            // A lookup that fails has no results.
-            let verdict = if is_reverse {
-                lookup.decide(|address| lookup_addr(&address).ok(), |_| Vec::new())
-            } else {
-                lookup.decide(|_| None, |name| lookup_host(name).into_iter().flatten().collect())
-            };
-            // Nobody listens once the other direction has succeeded.
-            let _ = sender.send(verdict);
-        };
+        let sender = sender.clone();
         // If its thread cannot start, this direction counts as failed.
-        let _ = std::thread::Builder::new().name("caller".to_owned()).spawn(ask);
+        let _ = std::thread::Builder::new().name("caller".to_owned()).spawn(move || {
+            // Nobody listens once the other direction has succeeded.
+            let _ = sender.send(check(&lookup));
+        });
     }
+    // The verdicts end when the last sender is gone.
+    drop(sender);
     // A check without any DNS results always fails, with the error message to report.
     let refusal = || lookup.decide(|_| None, |_| Vec::new());
     verdicts.iter().find(Result::is_ok).unwrap_or_else(refusal)?;

@@ -2,5 +2,6 @@
 
 pub(super) mod admission;
 pub(super) mod self_signed;
+pub(super) mod side;
 pub(super) mod signatures;
 pub(super) mod tls;

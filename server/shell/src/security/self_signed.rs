@@ -7,94 +7,21 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use detcd::config::Config;
-use detcd::config::url::{Url, is_secure};
+use detcd::config::url::Url;
 use detcd::report::LogLine;
-use detcd_wire::node::Port;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use time::{Duration, OffsetDateTime};
 
 use crate::clock;
+use crate::security::side::{KeyPaths, Side};
 use crate::telemetry::log::Log;
 
 /// etcd counts the validity in years of 365 days.
 const YEAR_SECONDS: u64 = 365 * 86_400;
 
-/// Which set of TLS flags applies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
-    /// The client ports.
-    Client,
-    /// The peer ports.
-    Peer,
-}
-
-impl Side {
-    /// The side that a port belongs to.
-    pub fn of(port: Port) -> Side {
-        if port == Port::Peers { Side::Peer } else { Side::Client }
-    }
-
-    /// The name used in directories and logs.
-    pub fn name(self) -> &'static str {
-        match self {
-            Side::Client => "client",
-            Side::Peer => "peer",
-        }
-    }
-
-    /// The prefix of the flags for the server certificate.
-    pub fn prefix(self) -> &'static str {
-        match self {
-            Side::Client => "",
-            Side::Peer => "peer-",
-        }
-    }
-
-    /// The prefix of the flags for client certificates.
-    pub fn callers(self) -> &'static str {
-        match self {
-            Side::Client => "client-",
-            Side::Peer => "peer-client-",
-        }
-    }
-
-    /// Whether any port of this side has TLS.
-    pub fn uses_tls(self, config: &Config) -> bool {
-        let metrics =
-            config.flags.list("listen-metrics-urls").iter().filter(|_| self == Side::Client);
-        let mut urls = self.urls(config).into_iter().chain(metrics);
-        urls.any(|url| is_secure(url))
-    }
-
-    fn urls(self, config: &Config) -> Vec<&String> {
-        match self {
-            Side::Client => {
-                let http_urls = config.flags.list("listen-client-http-urls");
-                config.listen_client_urls.iter().chain(http_urls).collect()
-            }
-            Side::Peer => config.listen_peer_urls.iter().collect(),
-        }
-    }
-}
-
-/// The paths of a certificate and of its key; empty if there is none.
-#[derive(Clone)]
-pub struct KeyPaths {
-    pub certificate: String,
-    pub key: String,
-}
-
-impl KeyPaths {
-    /// Reads the flags `cert-file` and `key-file` with this prefix.
-    pub fn of(config: &Config, prefix: &str) -> KeyPaths {
-        let path = |name: &str| config.flags.text(&format!("{prefix}{name}")).to_owned();
-        KeyPaths { certificate: path("cert-file"), key: path("key-file") }
-    }
-}
-
 /// The paths of the generated certificate and key, if auto TLS applies. Explicitly configured files
 /// take precedence.
-pub fn files(config: &Config, side: Side) -> Option<KeyPaths> {
+pub fn paths(config: &Config, side: Side) -> Option<KeyPaths> {
     let named = KeyPaths::of(config, side.prefix());
     let is_named = !named.certificate.is_empty() || !named.key.is_empty();
     if is_named || !config.flags.is_on(&format!("{}auto-tls", side.prefix())) {
@@ -112,41 +39,32 @@ pub fn files(config: &Config, side: Side) -> Option<KeyPaths> {
 /// written.
 pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
     for side in [Side::Client, Side::Peer] {
-        let made = files(config, side);
         let prefix = side.prefix();
-        let callers = side.callers();
-        let verifies_callers = config.flags.is_on(&format!("{callers}cert-auth"))
-            || !config.flags.text(&format!("{prefix}trusted-ca-file")).is_empty();
-        if made.is_some() && verifies_callers && side.uses_tls(config) {
-            // The flags promise a verification that cannot be made.
-            return Err(io::Error::other(format!(
-                "--{prefix}auto-tls generates certificates that cannot be verified: omit \
-                 --{callers}cert-auth and --{prefix}trusted-ca-file, or provide certificates"
-            )));
-        }
-        match made {
-            Some(KeyPaths { certificate, key })
-                if !Path::new(&certificate).exists() || !Path::new(&key).exists() =>
-            {
-                make(config, side, &certificate, &key, log)?;
-            }
-            None if config.flags.is_on(&format!("{prefix}auto-tls")) => {
+        let Some(paths) = paths(config, side) else {
+            if config.flags.is_on(&format!("{prefix}auto-tls")) {
                 let text = format!("ignoring {} auto TLS since certs given", side.name());
                 log.write(&LogLine::warn(text));
             }
-            _ => {}
+            continue;
+        };
+        if side.requires_client_cert(config) && side.uses_tls(config) {
+            // The flags promise a verification that cannot be made.
+            return Err(io::Error::other(format!(
+                "--{prefix}auto-tls generates certificates that cannot be verified: omit \
+                 --{}cert-auth and --{prefix}trusted-ca-file, or provide certificates",
+                side.client_prefix()
+            )));
+        }
+        if !Path::new(&paths.certificate).exists() || !Path::new(&paths.key).exists() {
+            make(config, side, &paths, log)?;
         }
     }
     Ok(())
 }
 
-fn make(
-    config: &Config,
-    side: Side,
-    certificate: &str,
-    key: &str,
-    log: &mut Log,
-) -> io::Result<()> {
+/// Generates a key and a certificate for the hosts that a side listens on, and writes both.
+fn make(config: &Config, side: Side, paths: &KeyPaths, log: &mut Log) -> io::Result<()> {
+    let KeyPaths { certificate, key } = paths;
     // The path of a Unix socket names no host.
     let hosts = side.urls(config).into_iter().filter_map(|url| {
         let url = Url::parse(url).ok()?;
@@ -158,6 +76,7 @@ fn make(
     params.not_before = OffsetDateTime::from_unix_timestamp_nanos(now).map_err(io::Error::other)?;
     let years = config.flags.uint("self-signed-cert-validity");
     if years == 0 {
+        // The spelling is etcd's.
         let text = "selfSignedCertValidity is invalid,it should be greater than 0";
         return Err(io::Error::other(text));
     }

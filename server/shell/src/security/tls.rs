@@ -2,11 +2,9 @@
 //! are reread for each connection, so rotating them needs no restart; trusted CAs are read once.
 
 use std::cell::{OnceCell, RefCell};
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io;
 use std::sync::{Arc, LazyLock};
 
-use bytes::{Buf, BytesMut};
 use detcd::config::Config;
 use detcd::storage::disk::go_error_text;
 use detcd_tls::{
@@ -15,7 +13,8 @@ use detcd_tls::{
 use detcd_wire::node::Port;
 
 use crate::clock;
-use crate::security::self_signed::{self, KeyPaths, Side};
+use crate::security::self_signed;
+use crate::security::side::{KeyPaths, Side};
 
 /// The system's root certificates. There are many, so they are loaded only if they are needed.
 static SYSTEM_ROOTS: LazyLock<Arc<Roots>> =
@@ -73,7 +72,7 @@ pub struct Tls {
     /// The certificate and key for outbound connections.
     own: IdentityFiles,
     /// The path of the trusted certificates; empty for the system's.
-    trusted: String,
+    ca_path: String,
     roots: OnceCell<Arc<Roots>>,
     /// Servers are not verified, typically because members generate their own certificates.
     skips_verification: bool,
@@ -82,7 +81,7 @@ pub struct Tls {
     /// The names allowed in remote certificates.
     names: Names,
     /// The path of the certificate revocation list; empty for none.
-    revoked: String,
+    crl_path: String,
     last_revoked: Parsed<Revoked, 1>,
     policy: CipherPolicy,
 }
@@ -91,30 +90,22 @@ impl Tls {
     /// Reads the server's flags.
     pub fn of(config: &Config, side: Side) -> Tls {
         let flags = &config.flags;
-        let prefix = side.prefix();
-        let callers = side.callers();
-        let text = |name: &str| flags.text(name).to_owned();
-        let generated = self_signed::files(config, side);
+        let generated = self_signed::paths(config, side);
         let skips_verification = generated.is_some();
-        let served = generated.unwrap_or_else(|| KeyPaths::of(config, prefix));
-        let own = KeyPaths::of(config, callers);
-        let trusted = text(&format!("{prefix}trusted-ca-file"));
-        let asks = flags.is_on(&format!("{callers}cert-auth"));
+        let served = generated.unwrap_or_else(|| KeyPaths::of(config, side.prefix()));
+        let own = KeyPaths::of(config, side.client_prefix());
         let own = if own.certificate.is_empty() { served.clone() } else { own };
-        // A trusted CA file alone makes client certificates mandatory.
-        let requires_client_cert = asks || !trusted.is_empty();
-        let restrictions_prefix = if side == Side::Client { "client-" } else { prefix };
-        let names = Names::of(flags, restrictions_prefix);
-        let revoked = text(&format!("{restrictions_prefix}crl-file"));
+        // The flags that restrict remote certificates begin with the side's name.
+        let restrictions_prefix = format!("{}-", side.name());
         Tls {
             served: IdentityFiles::new(served),
             own: IdentityFiles::new(own),
-            trusted,
+            ca_path: side.ca_path(config).to_owned(),
             roots: OnceCell::new(),
             skips_verification,
-            requires_client_cert,
-            names,
-            revoked,
+            requires_client_cert: side.requires_client_cert(config),
+            names: Names::of(flags, &restrictions_prefix),
+            crl_path: flags.text(&format!("{restrictions_prefix}crl-file")).to_owned(),
             last_revoked: Parsed::new(),
             policy: CipherPolicy::of(flags),
         }
@@ -128,7 +119,7 @@ impl Tls {
                 certificate: text("discovery-cert"),
                 key: text("discovery-key"),
             }),
-            trusted: text("discovery-cacert"),
+            ca_path: text("discovery-cacert"),
             skips_verification: config.flags.is_on("discovery-insecure-skip-tls-verify"),
             names: Names::default(),
             ..Tls::of(config, Side::Client)
@@ -142,7 +133,7 @@ impl Tls {
     /// If a configured certificate, key or CA file is unreadable or invalid.
     pub fn check_for_calls(&self) -> io::Result<()> {
         self.own.load_if_named()?;
-        if !self.trusted.is_empty() {
+        if !self.ca_path.is_empty() {
             self.roots()?;
         }
         Ok(())
@@ -171,10 +162,10 @@ impl Tls {
     ///
     /// If the revocation list is configured, but unreadable or malformed.
     pub fn revoked(&self) -> io::Result<Revoked> {
-        if self.revoked.is_empty() || !self.requires_client_cert {
+        if self.crl_path.is_empty() || !self.requires_client_cert {
             return Ok(Revoked::default());
         }
-        let list = read(&self.revoked).map_err(|error| {
+        let list = read(&self.crl_path).map_err(|error| {
             io::Error::other(format!("{error}; write the revocation list, or omit its flag"))
         })?;
         self.last_revoked.get([list], |[list]| Revoked::parse(list))
@@ -207,13 +198,13 @@ impl Tls {
     }
 
     fn roots(&self) -> io::Result<Arc<Roots>> {
-        if self.trusted.is_empty() {
+        if self.ca_path.is_empty() {
             return Ok(Arc::clone(&SYSTEM_ROOTS));
         }
         if let Some(roots) = self.roots.get() {
             return Ok(Arc::clone(roots));
         }
-        let roots = Roots::parse(&read(&self.trusted)?).map_err(io::Error::other)?;
+        let roots = Roots::parse(&read(&self.ca_path)?).map_err(io::Error::other)?;
         Ok(Arc::clone(self.roots.get_or_init(|| Arc::new(roots))))
     }
 }
@@ -222,56 +213,4 @@ fn read(path: &str) -> io::Result<File> {
     let content = std::fs::read(path)
         .map_err(|error| io::Error::other(format!("open {path}: {}", go_error_text(&error))))?;
     Ok(File { path: path.to_owned(), content })
-}
-
-/// A TLS session on a blocking socket.
-pub struct BlockingStream {
-    session: Session,
-    socket: TcpStream,
-    input: BytesMut,
-}
-
-impl BlockingStream {
-    /// Completes the handshake.
-    ///
-    /// # Errors
-    ///
-    /// If the connection breaks or closes first, or either end rejects the other.
-    pub fn open(session: Session, socket: TcpStream) -> io::Result<BlockingStream> {
-        let mut stream = BlockingStream { session, socket, input: BytesMut::new() };
-        while stream.session.is_handshaking() {
-            stream.flush()?;
-            if !stream.receive()? {
-                return Err(ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(stream)
-    }
-
-    /// Reads and decrypts once. Returns false at EOF.
-    fn receive(&mut self) -> io::Result<bool> {
-        let mut buffer = [0; 4096];
-        let size = self.socket.read(&mut buffer)?;
-        self.session.decrypt(&buffer[..size], &mut self.input)?;
-        Ok(size > 0)
-    }
-}
-
-impl Read for BlockingStream {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.input.is_empty() && self.receive()? {}
-        (&mut self.input).reader().read(buffer)
-    }
-}
-
-impl Write for BlockingStream {
-    fn write(&mut self, plaintext: &[u8]) -> io::Result<usize> {
-        let mut ciphertext = Vec::new();
-        let taken = self.session.encrypt(plaintext, &mut ciphertext)?;
-        self.socket.write_all(&ciphertext).map(|()| taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.write(&[]).map(drop)
-    }
 }

@@ -18,8 +18,8 @@ use detcd::report::LogLine;
 use detcd::storage::disk::go_error_text;
 use detcd_tls::{File, KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
 
-const MISSING: &str = "auth: missing key data";
-const MISMATCH: &str = "auth: public and private keys don't match";
+const MISSING_KEY: &str = "auth: missing key data";
+const KEY_MISMATCH: &str = "auth: public and private keys don't match";
 
 /// Why `--auth-token` configures no usable signer.
 #[derive(Debug, thiserror::Error)]
@@ -34,19 +34,19 @@ pub enum SignerError {
 /// A signing method with its keys.
 struct Keys {
     method: String,
-    kind: SignatureScheme,
+    scheme: SignatureScheme,
 }
 
 enum SignatureScheme {
     /// A symmetric key for both signing and verifying.
     Shared(hmac::Key),
     Pair {
-        private: Option<Private>,
+        private: Option<PrivateKey>,
         public: ParsedPublicKey,
     },
 }
 
-enum Private {
+enum PrivateKey {
     Rsa(Box<RsaKeyPair>, &'static dyn RsaEncoding),
     Ecdsa(Box<EcdsaKeyPair>),
     Ed25519(Box<Ed25519KeyPair>),
@@ -67,7 +67,7 @@ impl Signatures for Keys {
     }
 
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let private = match &self.kind {
+        let private = match &self.scheme {
             SignatureScheme::Shared(key) => {
                 return Some(hmac::sign(key, message).as_ref().to_vec());
             }
@@ -75,20 +75,20 @@ impl Signatures for Keys {
         };
         let entropy = SystemRandom::new();
         match private {
-            Private::Rsa(key, padding) => {
+            PrivateKey::Rsa(key, padding) => {
                 let mut signature = vec![0; key.public_modulus_len()];
                 key.sign(*padding, &entropy, message, &mut signature).ok()?;
                 Some(signature)
             }
-            Private::Ecdsa(key) => {
+            PrivateKey::Ecdsa(key) => {
                 key.sign(&entropy, message).ok().map(|signature| signature.as_ref().to_vec())
             }
-            Private::Ed25519(key) => Some(key.sign(message).as_ref().to_vec()),
+            PrivateKey::Ed25519(key) => Some(key.sign(message).as_ref().to_vec()),
         }
     }
 
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        match &self.kind {
+        match &self.scheme {
             SignatureScheme::Shared(key) => hmac::verify(key, message, signature).is_ok(),
             SignatureScheme::Pair { public, .. } => public.verify_sig(message, signature).is_ok(),
         }
@@ -125,14 +125,14 @@ impl Keys {
     /// Parses key files. An empty one means no key.
     fn new(method: &str, private: &File, public: &File) -> Result<Keys, String> {
         let shared = |algorithm| match &*private.content {
-            [] => Err(MISSING.to_owned()),
+            [] => Err(MISSING_KEY.to_owned()),
             secret => Ok(SignatureScheme::Shared(hmac::Key::new(algorithm, secret))),
         };
         let rsa = |padding, verification| pair(Family::Rsa(padding), verification, private, public);
         let ecdsa = |signing, verification, curve| {
             pair(Family::Ecdsa(signing, curve), verification, private, public)
         };
-        let kind = match method {
+        let scheme = match method {
             "HS256" => shared(hmac::HMAC_SHA256),
             "HS384" => shared(hmac::HMAC_SHA384),
             "HS512" => shared(hmac::HMAC_SHA512),
@@ -148,7 +148,7 @@ impl Keys {
             "EdDSA" => pair(Family::Ed25519, &ED25519, private, public),
             _ => Err(format!("unknown signing method: {method}")),
         }?;
-        Ok(Keys { method: method.to_owned(), kind })
+        Ok(Keys { method: method.to_owned(), scheme })
     }
 }
 
@@ -161,24 +161,24 @@ fn pair(
 ) -> Result<SignatureScheme, String> {
     let signing = if private.content.is_empty() { None } else { Some(family.private(private)?) };
     let given = if public.content.is_empty() { None } else { Some(family.public(public)?) };
-    let own = signing.as_ref().map(Private::public);
+    let own = signing.as_ref().map(PrivateKey::public);
     if own.is_some() && given.is_some() && own != given {
-        return Err(format!("{MISMATCH}: {} and {}; omit pub-key", public.path, private.path));
+        return Err(format!("{KEY_MISMATCH}: {} and {}; omit pub-key", public.path, private.path));
     }
-    let parsed = ParsedPublicKey::new(verification, own.or(given).ok_or(MISSING)?);
+    let parsed = ParsedPublicKey::new(verification, own.or(given).ok_or(MISSING_KEY)?);
     Ok(SignatureScheme::Pair {
         private: signing,
         public: parsed.map_err(|_| family.refusal(public, "public"))?,
     })
 }
 
-impl Private {
+impl PrivateKey {
     /// The public key, encoded as in certificates.
     fn public(&self) -> Vec<u8> {
         match self {
-            Private::Rsa(key, _) => key.public_key().as_ref().to_vec(),
-            Private::Ecdsa(key) => key.public_key().as_ref().to_vec(),
-            Private::Ed25519(key) => key.public_key().as_ref().to_vec(),
+            PrivateKey::Rsa(key, _) => key.public_key().as_ref().to_vec(),
+            PrivateKey::Ecdsa(key) => key.public_key().as_ref().to_vec(),
+            PrivateKey::Ed25519(key) => key.public_key().as_ref().to_vec(),
         }
     }
 }
@@ -198,17 +198,19 @@ impl Family {
         )
     }
 
-    fn private(self, file: &File) -> Result<Private, String> {
+    fn private(self, file: &File) -> Result<PrivateKey, String> {
         let key = file.private_key().map_err(|error| error.to_string())?;
         let der = key.secret_der();
         let read = match self {
             Family::Rsa(padding) => RsaKeyPair::from_pkcs8(der)
                 .or_else(|_| RsaKeyPair::from_der(der))
-                .map(|key| Private::Rsa(Box::new(key), padding)),
-            Family::Ecdsa(signing, _) => {
-                EcdsaKeyPair::from_private_key_der(signing, der).map(Box::new).map(Private::Ecdsa)
+                .map(|key| PrivateKey::Rsa(Box::new(key), padding)),
+            Family::Ecdsa(signing, _) => EcdsaKeyPair::from_private_key_der(signing, der)
+                .map(Box::new)
+                .map(PrivateKey::Ecdsa),
+            Family::Ed25519 => {
+                Ed25519KeyPair::from_pkcs8(der).map(Box::new).map(PrivateKey::Ed25519)
             }
-            Family::Ed25519 => Ed25519KeyPair::from_pkcs8(der).map(Box::new).map(Private::Ed25519),
         };
         read.map_err(|_| self.refusal(file, "private"))
     }

@@ -12,7 +12,7 @@ pub fn resolve(host: &str, port: &str) -> io::Result<SocketAddr> {
     resolve_all(host, port).map(|all| all[0])
 }
 
-/// All addresses of a host, IPv4 first; at least one.
+/// All addresses of a host, IPv4 first; at least one. An empty host is the IPv4 wildcard address.
 ///
 /// # Errors
 ///

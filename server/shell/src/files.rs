@@ -1,4 +1,4 @@
-//! Maps the host's file system to storage's `Disk`.
+//! The process's access to files: the host's `Disk`, absolute paths, and the limit on open files.
 
 use std::path::absolute;
 use std::sync::Arc;

@@ -23,6 +23,7 @@ mod workers;
 
 use std::process::ExitCode;
 
+use detcd::config::Config;
 use detcd::config::flags::{Command, parse_arguments, warnings};
 use detcd::report::LogLine;
 
@@ -59,13 +60,6 @@ fn ignore_signals() {
     }
 }
 
-/// Reports a flag error before the configured log exists, and returns the exit code.
-fn refuse(mut lines: Vec<LogLine>, error: String) -> ExitCode {
-    lines.push(LogLine::warn("failed to verify flags").with("error", error));
-    Log::new(LogFormat::Json).write_all(&lines);
-    ExitCode::FAILURE
-}
-
 /// Runs `detcd` with these arguments and environment variables.
 pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
     exit_on_panic();
@@ -74,9 +68,10 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         eprintln!("{line}");
         return ExitCode::FAILURE;
     }
+    // These lines wait for the configured log. If there is none, they go to a default one.
     let mut log_lines = Vec::new();
-    let config = match parse_arguments(arguments, environment, socket::default_host, &mut log_lines)
-    {
+    let command = parse_arguments(arguments, environment, socket::default_host, &mut log_lines);
+    let config = match command {
         Ok(Command::Serve(config)) => Ok(*config),
         Ok(Command::File(path, compat)) => arguments::from_file(&path, compat, &mut log_lines),
         Ok(Command::Help) => {
@@ -89,7 +84,7 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         }
         Err(error) => Err(error),
     };
-    let mut config = match config {
+    let config = match config {
         Ok(config) => config,
         Err(error) => {
             let lines = error.lines();
@@ -103,11 +98,21 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
     };
     let mut log = match Log::of(&config.flags) {
         Ok(log) => log,
-        Err(error) => return refuse(log_lines, error.to_string()),
+        Err(error) => {
+            log_lines
+                .push(LogLine::warn("failed to verify flags").with("error", error.to_string()));
+            Log::new(LogFormat::Json).write_all(&log_lines);
+            return ExitCode::FAILURE;
+        }
     };
     log.write_all(&log_lines);
+    run(config, log)
+}
+
+/// Checks the rest of a parsed configuration, and runs the member until it stops.
+fn run(mut config: Config, mut log: Log) -> ExitCode {
     log.write_all(&warnings(&config));
-    if let Err(refusal) = arguments::refuse_missing(&config) {
+    if let Err(refusal) = arguments::refuse_unsupported(&config) {
         log.write(&refusal);
         return ExitCode::FAILURE;
     }

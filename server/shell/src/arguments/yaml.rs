@@ -98,27 +98,13 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
     fn value(&mut self, event: Event<'a>, span: Span) -> Result<Value, String> {
         let at = |error: String| format!("line {}: {error}", span.start.line());
         let value = match &event {
-            Event::Scalar { value, style, .. } => {
-                let tag = event.tag().map(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:"));
-                match tag {
-                    Some(name) => tagged(&name.unwrap_or_default(), value).map_err(at)?,
-                    None if matches!(style, ScalarStyle::Plain { .. }) => {
-                        plain(value).map_err(at)?
-                    }
-                    None => {
-                        // The parser adds a final line break even if the file has none.
-                        let is_block = matches!(
-                            style,
-                            ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }
-                        );
-                        let is_open = is_block && self.open_end == Some(span.end.index());
-                        match value.strip_suffix('\n') {
-                            Some(line) if is_open => line.into(),
-                            _ => (&**value).into(),
-                        }
-                    }
+            Event::Scalar { value, style, .. } => match event.tag() {
+                Some(tag) => {
+                    let name = tag.suffix_in_namespace("tag:yaml.org,2002:");
+                    tagged(&name.unwrap_or_default(), value).map_err(at)?
                 }
-            }
+                None => self.untagged(value, style, span).map_err(at)?,
+            },
             Event::SequenceStart { .. } => {
                 std::iter::from_fn(|| self.node().transpose()).collect::<Result<_, _>>()?
             }
@@ -129,6 +115,20 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
             self.anchors.insert(anchor, value.clone());
         }
         Ok(value)
+    }
+
+    /// A scalar without a tag. Only a plain one can be anything but a string.
+    fn untagged(&self, text: &str, style: &ScalarStyle, span: Span) -> Result<Value, String> {
+        match style {
+            ScalarStyle::Plain { .. } => plain(text),
+            // The parser ends a block with a line break even if the file has none.
+            ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }
+                if self.open_end == Some(span.end.index()) =>
+            {
+                Ok(text.strip_suffix('\n').unwrap_or(text).into())
+            }
+            _ => Ok(text.into()),
+        }
     }
 
     fn alias(&mut self, anchor: Option<usize>) -> Result<Value, String> {
@@ -189,20 +189,16 @@ fn tagged(name: &str, text: &str) -> Result<Value, String> {
 
 /// A scalar without quotes or tag.
 fn plain(text: &str) -> Result<Value, String> {
-    let is_any = |words: &[&str]| {
-        let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
-        words.iter().any(|word| {
-            [word.to_string(), capitalized(word), word.to_uppercase()].contains(&text.into())
-        })
-    };
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if [".inf", ".Inf", ".INF"].contains(&unsigned) || [".nan", ".NaN", ".NAN"].contains(&text) {
         return Err(format!("{text} is not a number that JSON has"));
     }
     Ok(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
-        _ if is_any(&["y", "yes", "true", "on"]) => true.into(),
-        _ if is_any(&["n", "no", "false", "off"]) => false.into(),
+        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => true.into(),
+        "true" | "True" | "TRUE" => true.into(),
+        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => false.into(),
+        "false" | "False" | "FALSE" => false.into(),
         _ => number(text).unwrap_or_else(|| text.into()),
     })
 }

@@ -71,14 +71,16 @@ impl Listener {
     pub fn bind(url: &str, shares_port: bool) -> io::Result<Listener> {
         let parsed = Url::parse(url).map_err(io::Error::other)?;
         let security = Security::of(url);
-        let Some((host, port)) = parsed.host_port().filter(|_| !parsed.is_unix()) else {
+        if parsed.is_unix() {
             let path = url.split_once(':').map_or(url, |(_, path)| path);
             let path = path.strip_prefix("//").unwrap_or(path);
             // Remove a stale socket file left by a previous process. If it stays, `bind` fails.
             let _ = std::fs::remove_file(path);
             let socket = UnixListener::bind(path).map(Listening::Unix)?;
             return Ok(Listener { socket, security });
-        };
+        }
+        let (host, port) =
+            parsed.host_port().ok_or_else(|| io::Error::other("missing port in address"))?;
         let address = resolve(host, if port.is_empty() { "0" } else { port })?;
         let listen = |address| listen(address, shares_port);
         // As in Go, either family's wildcard address binds dual-stack where possible.
@@ -461,8 +463,9 @@ impl Socket {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
-    /// Shuts down the write side once all is written. The socket stays open: closing it while the
-    /// remote end still sends would cause a reset and lose undelivered data.
+    /// Shuts down the write side if all is written; otherwise the caller must try again. The socket
+    /// stays open: closing it while the remote end still sends would cause a reset and lose
+    /// undelivered data.
     ///
     /// # Errors
     ///
@@ -472,9 +475,11 @@ impl Socket {
             tls.close();
             self.write(&mut Vec::new())?;
         }
-        self.is_lingering = !self.has_unsent();
+        if self.has_unsent() {
+            return Ok(());
+        }
+        self.is_lingering = true;
         match &self.stream {
-            _ if !self.is_lingering => Ok(()),
             Stream::Tcp(stream) => stream.shutdown(Shutdown::Write),
             Stream::Unix(stream) => stream.shutdown(Shutdown::Write),
         }
@@ -483,5 +488,16 @@ impl Socket {
     /// Whether data accepted by `write` is still buffered.
     pub fn has_unsent(&self) -> bool {
         !self.unsent.is_empty() || !self.plain.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tcp_url_without_a_port_is_not_taken_for_a_path() {
+        let error = Listener::bind("http://no-such-directory/socket", false).unwrap_err();
+        assert_eq!(error.to_string(), "missing port in address");
     }
 }

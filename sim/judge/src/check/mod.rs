@@ -112,6 +112,13 @@ fn check_log_before(
     selection: &Selection,
     reports: &mut BTreeMap<Checker, CheckReport>,
 ) {
+    // The reports so far were made without the log. Their reason, that no log was recorded, is
+    // wrong, so one line replaces their lists. An undecided report keeps its causes in `unknown`.
+    for (_, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker)) {
+        report.not_checked = vec![
+            "the raft log after the point at which --force-new-cluster truncated it".to_owned(),
+        ];
+    }
     for store in &stores::split(&run.before(since), None) {
         let pass = OnceCell::new();
         let subject = Subject::of(store, &pass, selection);
@@ -119,11 +126,7 @@ fn check_log_before(
             let mut early =
                 subject.report(*checker).expect("only checkers of one store read the log");
             early.findings.retain(|finding| !report.findings.contains(finding));
-            // This replaces the claim that no log was recorded, which is the wrong reason.
-            report.not_checked = vec![
-                "the raft log after the point at which --force-new-cluster truncated it".to_owned(),
-            ];
-            report.append(early);
+            *report = merge(std::mem::take(report), early);
         }
     }
     let exemption = Exemption::ForcedNewCluster;

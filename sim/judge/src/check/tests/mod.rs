@@ -1,4 +1,5 @@
 //! Tests of the checkers as a whole, and the builder of histories that all their tests use.
 
+mod forced;
 mod mutants;
 pub(crate) mod script;

@@ -78,9 +78,10 @@ pub(crate) fn unabridged(
         _ => None,
     };
     let stores = stores::split(&run, forced.as_ref());
-    let passes = Vec::from_iter(stores.iter().map(|_| OnceCell::new()));
+    // A subject caches values that borrow from its outcome, so the outcome must live outside it.
+    let outcomes = Vec::from_iter(stores.iter().map(|_| OnceCell::new()));
     let subjects = Vec::from_iter(
-        stores.iter().zip(&passes).map(|(store, pass)| Subject::of(store, pass, selection)),
+        stores.iter().zip(&outcomes).map(|(store, outcome)| Subject::of(store, outcome, selection)),
     );
 
     // Run each checker on every store and merge its reports, unless it looks at all stores at once.
@@ -120,8 +121,8 @@ fn check_log_before(
         ];
     }
     for store in &stores::split(&run.before(since), None) {
-        let pass = OnceCell::new();
-        let subject = Subject::of(store, &pass, selection);
+        let outcome = OnceCell::new();
+        let subject = Subject::of(store, &outcome, selection);
         for (checker, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker)) {
             let mut early =
                 subject.report(*checker).expect("only checkers of one store read the log");
@@ -134,7 +135,9 @@ fn check_log_before(
     for rule in exemption.rules() {
         waived.exempt(rule, exemption.since(since));
     }
-    reports.entry(Checker::Raft).and_modify(|report| report.append(waived.finish()));
+    if let Some(report) = reports.get_mut(&Checker::Raft) {
+        report.append(waived.finish());
+    }
 }
 
 /// The report of a checker that looks at all stores together. `None` for any other checker, or if
@@ -194,7 +197,7 @@ struct Subject<'a> {
     partial_health: Option<Health<'a>>,
     /// The result of the linearizability check. It is computed once, because it costs more than all
     /// other checks together.
-    pass: &'a OnceCell<linearizability::Outcome>,
+    outcome: &'a OnceCell<linearizability::Outcome>,
     progress: OnceCell<Option<Progress<'a>>>,
     floors: OnceCell<Floors<'a>>,
 }
@@ -202,7 +205,7 @@ struct Subject<'a> {
 impl<'a> Subject<'a> {
     fn of(
         store: &'a Store<'a>,
-        pass: &'a OnceCell<linearizability::Outcome>,
+        outcome: &'a OnceCell<linearizability::Outcome>,
         selection: &'a Selection,
     ) -> Subject<'a> {
         let health = |view: &'a View<'a>| {
@@ -213,7 +216,7 @@ impl<'a> Subject<'a> {
             selection,
             health: health(&store.calls),
             partial_health: store.is_partial.then(|| health(store.effects())),
-            pass,
+            outcome,
             progress: OnceCell::new(),
             floors: OnceCell::new(),
         }
@@ -222,7 +225,7 @@ impl<'a> Subject<'a> {
     /// The result of the linearizability check, which runs on first use.
     fn linearized(&self) -> &'a linearizability::Outcome {
         let View { history, internals } = self.store.effects();
-        self.pass
+        self.outcome
             .get_or_init(|| linearizability::check(history, internals.as_deref(), SEARCH_STEPS))
     }
 

@@ -100,7 +100,7 @@ impl Report {
         self.report.remarks.push(what);
     }
 
-    /// Records a finding.
+    /// Records a finding. Panics if the rule does not belong to the checker.
     pub fn find(&mut self, rule: Rule, evidence: Evidence, explanation: String) {
         assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
         let finding = Finding {
@@ -149,7 +149,8 @@ impl Report {
         self.find(rule, Evidence::internal(vec![member], at), text);
     }
 
-    /// Names the assertion of an application that the last finding is about.
+    /// Names the assertion of an application that the last finding is about. Panics if there is
+    /// no finding yet.
     pub fn name_assertion(&mut self, message: &str) {
         let last = self.report.findings.last_mut().expect("the finding comes first");
         last.detail = Some(message.to_owned());
@@ -167,14 +168,15 @@ impl Report {
     }
 
     /// Counts an obligation that is waived.
-    pub fn exempt(&mut self, rule: Rule, exemption: Waiver) {
-        self.is_required(rule, Some(exemption));
+    pub fn exempt(&mut self, rule: Rule, waiver: Waiver) {
+        self.is_required(rule, Some(waiver));
     }
 
-    /// Counts one obligation. Returns true if it has no exemption, so the caller must check it.
-    pub fn is_required(&mut self, rule: Rule, exemption: Option<Waiver>) -> bool {
-        *self.obligations.entry((rule, exemption)).or_default() += 1;
-        exemption.is_none()
+    /// Counts one obligation as checked or as waived, so call it exactly once for each. Returns
+    /// true if the obligation has no waiver, and the caller must then check it.
+    pub fn is_required(&mut self, rule: Rule, waiver: Option<Waiver>) -> bool {
+        *self.obligations.entry((rule, waiver)).or_default() += 1;
+        waiver.is_none()
     }
 
     /// Adds `count` checked obligations to each of the rules, and notes what they are: `12 leases`.
@@ -224,18 +226,19 @@ impl Report {
     /// Adds the counts of obligations to the report and returns it. Panics if a counted rule does
     /// not belong to the checker, or an exemption does not belong to its rule.
     pub fn finish(mut self) -> CheckReport {
-        for (&(rule, exemption), &count) in &self.obligations {
+        for (&(rule, waiver), &count) in &self.obligations {
             assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
             let counts: &mut Obligations =
                 self.report.obligations.entry(rule.name().to_owned()).or_default();
-            match exemption {
+            match waiver {
                 None => counts.checked = count,
                 Some(Waiver { exemption, since }) => {
                     assert!(
                         rule.exemptions().any(|own| own == exemption),
                         "{exemption:?} is not for {rule}"
                     );
-                    let (rule, exemption) = (rule.name().to_owned(), exemption.name().to_owned());
+                    let rule = rule.name().to_owned();
+                    let exemption = exemption.name().to_owned();
                     *counts.exempted.entry(exemption.clone()).or_default() += count;
                     self.report.waived.push(Waived { rule, exemption, since, count });
                 }

@@ -12,10 +12,10 @@ use super::{Health, Scope, Window};
 /// scenario's `usual` links and disks, or detsim's own clients, were too slow.
 pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     // Each request weighs at least this much, so that one limit covers both bytes and requests.
-    let least = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
+    let weight_min = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
     let work =
         health.history.operations.iter().filter(|it| health.bounds.response(&it.call).is_some());
-    let weighted = work.map(|it| (it, payloads(&it.call).iter().sum::<usize>().max(least)));
+    let weighted = work.map(|it| (it, payloads(&it.call).iter().sum::<usize>().max(weight_min)));
     let mut all = in_flight(weighted, OVERLOAD_BYTES, Scope::Cluster);
     let hardware = health.history.hardware;
     let slow = match hardware.fits(health.bounds.election()) {
@@ -53,16 +53,16 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
         let took = transfer_time(response.message.events.iter().map(|it| size(&it.kv)).sum());
         (response.at.before(took), took)
     });
-    let mut busy = Vec::from_iter(requests.chain(events).map(|(at, took)| (at, at.after(took))));
-    busy.sort_unstable();
-    // A transfer that begins during a busy period queues behind it, and extends that period.
-    busy.dedup_by(|(from, until), (_, busy_until)| {
-        let is_queued = from <= busy_until;
-        if is_queued {
-            *busy_until = busy_until.after(until.since(*from));
+    let mut transfers = Vec::from_iter(requests.chain(events));
+    transfers.sort_unstable();
+    let mut busy: Vec<(Time, Time)> = Vec::new();
+    for (at, took) in transfers {
+        match busy.last_mut() {
+            // A transfer that begins during a busy period queues behind it, and extends it.
+            Some((_, until)) if at <= *until => *until = until.after(took),
+            _ => busy.push((at, at.after(took))),
         }
-        is_queued
-    });
+    }
     // A shorter backlog cannot delay heartbeats enough to cause an election.
     busy.retain(|(from, until)| until.since(*from) >= health.bounds.election() / 2);
     busy

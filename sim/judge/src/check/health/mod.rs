@@ -63,7 +63,8 @@ pub struct Health<'a> {
 
 impl<'a> Health<'a> {
     /// Computes the health from the history, and from the members' internal state if it was
-    /// recorded. The `withheld` exemptions never apply.
+    /// recorded. The `withheld` exemptions get no windows. A method may still name one as a cause,
+    /// so a checker asks [`Health::grants`] before it waives an obligation.
     pub fn of(
         history: &'a History,
         internals: Option<&'a Internals>,
@@ -130,7 +131,7 @@ impl<'a> Health<'a> {
 
     /// Why a request need not have been answered by `until`, although more than the `allowed` time
     /// has passed. The time counts only once the member has had one working leader for long enough
-    /// to catch up.
+    /// to catch up. If the voters are not known, the result is always a waiver.
     pub(super) fn postponement(
         &self,
         operation: &Operation,
@@ -163,7 +164,7 @@ impl<'a> Health<'a> {
         }
         // Without another cause, the leader changed between two spans that follow each other
         // directly.
-        cause.or(Some(self.election(until)))
+        cause.or(Some(self.no_leader(until)))
     }
 
     /// The windows that overlap `from..=to`.
@@ -206,8 +207,9 @@ impl<'a> Health<'a> {
         dead.map(Window::waiver)
     }
 
-    /// The time in `from..=to` at which a member started or installed a snapshot, if it did.
-    pub(super) fn loaded(&self, member: MemberIndex, from: Time, to: Time) -> Option<Time> {
+    /// A time in `from..=to` at which a member started or installed a snapshot. `None` if it did
+    /// neither, or if internals were not recorded.
+    pub(super) fn load_time(&self, member: MemberIndex, from: Time, to: Time) -> Option<Time> {
         let internals = self.internals?;
         let mut loads = internals.loads().chain(internals.installs.iter().copied());
         loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|(_, at)| at)
@@ -237,7 +239,7 @@ impl<'a> Health<'a> {
     }
 
     /// A waiver `NoLeader` whose cause is the last election up to the time `by`.
-    pub(super) fn election(&self, by: Time) -> Waiver {
+    pub(super) fn no_leader(&self, by: Time) -> Waiver {
         let last = self.leaderships.iter().rfind(|led| led.from <= by);
         Exemption::NoLeader.since(last.map_or(Time::ZERO, |led| led.from))
     }
@@ -261,19 +263,24 @@ impl<'a> Health<'a> {
     }
 
     /// Why the member has not had one working leader for all of `from..=to`; `None` if it has.
+    /// Without internals no leader is known, so the result is always a waiver.
     pub(super) fn impairment(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         let mut spans = self.spans_from(member, from).iter().take_while(|span| span.since <= to);
         // A span that ends in the interval means a fault, or else that the leader has changed.
         match spans.clone().next() {
             Some(span) if span.term.is_ok() && span.since <= from && to < span.until => None,
-            _ => spans.find_map(|span| span.term.err()).or(Some(self.election(to))),
+            _ => spans.find_map(|span| span.term.err()).or(Some(self.no_leader(to))),
         }
     }
 
     /// One item for each voter of `leader` just before `at`: since when the voter has followed that
     /// leader without a fault, or why it does not follow. The leader's own item comes first. Empty
     /// unless `leader` leads at that time and is a voter.
-    pub(super) fn voters(&self, leader: MemberIndex, at: Time) -> Vec<Result<Time, Waiver>> {
+    pub(super) fn following_voters(
+        &self,
+        leader: MemberIndex,
+        at: Time,
+    ) -> Vec<Result<Time, Waiver>> {
         let Some(internals) = self.internals else { return Vec::new() };
         let led = internals.raft.iter().rfind(|state| state.member == leader && state.at < at);
         let Some(led) = led.filter(|state| state.role == RaftRole::Leader) else {
@@ -315,7 +322,7 @@ impl<'a> Health<'a> {
         let following = newest_first()
             .filter(|state| state.member == member)
             .take_while(|state| (state.leader, state.term) == (led.identity, led.term));
-        let first = following.last().ok_or(self.election(at))?;
+        let first = following.last().ok_or(self.no_leader(at))?;
         Ok(first.at.max(healed))
     }
 }

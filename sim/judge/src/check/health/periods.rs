@@ -140,7 +140,9 @@ impl Health<'_> {
         let excuses_of = |own: &Served| {
             let others = match spans.at(own.member) {
                 Some(spans) if self.knows_voters() && !self.leaderships.is_empty() => {
-                    without_leader(self, spans, &causes, own)
+                    let mut all = without_leader(self, spans, &causes, own);
+                    all.extend(despite_leader(self, &causes, own));
+                    all
                 }
                 _ => during_any_fault(self, &causes, own, &served),
             };
@@ -149,7 +151,7 @@ impl Health<'_> {
         served.iter().map(excuses_of).collect()
     }
 
-    /// A member's excuses for faults, and for overload.
+    /// A member's two lists of excuses: first those for faults, then those for overload.
     fn excuses(&self, member: MemberIndex, needs: Needs) -> [&[Excuse]; 2] {
         let all = self.excuses.get_or_init(|| self.all_excuses());
         let Some(Excuses { own, faults, overloads }) = all.at(member) else { return [&[], &[]] };
@@ -172,7 +174,7 @@ impl Excuses {
         let member = served.member;
         let scopes = [Scope::Member(member), Scope::link(Some(member), None)];
         let excuse = |window: &Window| {
-            served.excuse(health, window.waiver(), noticeable(health, window), window.until)
+            served.excuse(health, window.waiver(), noticeable_from(health, window), window.until)
         };
         let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
         let overloads = causes.iter().filter(|it| it.is_load()).map(excuse).collect();
@@ -204,8 +206,9 @@ impl Served {
         Served { member, times }
     }
 
-    /// When the member answered the first request that was sent at or after `at`.
-    fn after(&self, at: Time) -> Time {
+    /// When the member answered the first request that was sent at or after `at`. `Time::NEVER` if
+    /// it has served no such request.
+    fn first_answer(&self, at: Time) -> Time {
         let first = self.times.partition_point(|(invoked, _)| *invoked < at);
         self.times.get(first).map_or(Time::NEVER, |(_, completed)| *completed)
     }
@@ -217,18 +220,18 @@ impl Served {
             // A new member that is ready has nothing to catch up with.
             (Exemption::Starting, Some(_)) => Duration::ZERO,
             (_, Some(_)) => health.bounds.catch_up(),
-            (_, None) => recovery(health, until),
+            (_, None) => recovery_time(health, until),
         };
         // End the excuse just before the response, because the next request may be sent at the same
         // instant and must not be excused.
-        let served = self.after(until).before(Duration::from_nanos(1));
+        let served = self.first_answer(until).before(Duration::from_nanos(1));
         Excuse { from, until: until.after(catch_up).min(served).max(until), waiver }
     }
 }
 
 /// The earliest time at which clients may notice a cause. A process that exits by itself fails
 /// requests before it is gone, and a run in real time records every event a little late.
-fn noticeable(health: &Health<'_>, cause: &Window) -> Time {
+fn noticeable_from(health: &Health<'_>, cause: &Window) -> Time {
     let mut exits = health.history.own_exits();
     if exits.any(|it| (it.at, Scope::Member(it.member)) == (cause.from, cause.scope)) {
         return cause.from.before(health.bounds.request_timeout());
@@ -247,9 +250,9 @@ fn can_depose(cause: &Window, from: Time, to: Time) -> bool {
     }
 }
 
-/// The part of a leaderless span in which a leader should long have been elected: nothing has
+/// The first part of a leaderless span in which a leader should long have been elected: nothing has
 /// happened for twice the recovery time, and only a minority of the voters is down.
-fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time, Time)> {
+fn overdue_period(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time, Time)> {
     let end = span.until.min(health.history.ended);
     let changes = causes
         .iter()
@@ -261,7 +264,7 @@ fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time,
     changes.sort_unstable();
     let voters = health.configurations.iter().map(|it| it.voters.len()).max()?;
     for &[change, next] in changes.array_windows() {
-        let due = change.after(recovery(health, change) * 2);
+        let due = change.after(recovery_time(health, change) * 2);
         let mut active = causes.iter().filter(|it| (it.from..=it.until).contains(&due));
         let is_only_minority_down = active.clone().count() * 2 < voters
             && active.all(|it| it.exemption == Exemption::MemberDown);
@@ -286,7 +289,7 @@ fn keeps_its_quorum(history: &History, causes: &[Window]) -> bool {
 }
 
 /// How long the cluster may take to recover from a cause.
-fn recovery(health: &Health<'_>, at: Time) -> Duration {
+fn recovery_time(health: &Health<'_>, at: Time) -> Duration {
     health.history.recovery_within(at).max(health.bounds.catch_up())
 }
 
@@ -298,8 +301,9 @@ fn without_leader(
     causes: &[Window],
     served: &Served,
 ) -> Vec<Excuse> {
-    let cause_at =
-        |at: Time| causes.iter().rfind(|it| can_depose(it, at.before(recovery(health, at)), at));
+    let cause_at = |at: Time| {
+        causes.iter().rfind(|it| can_depose(it, at.before(recovery_time(health, at)), at))
+    };
     let started = health.history.facts().processes.starts(served.member).next();
     // `is_excused` says that the previous span was excused for lacking a working leader. A span
     // that follows it directly continues that outage, and needs no cause of its own.
@@ -323,20 +327,26 @@ fn without_leader(
         let Some(waiver) = waiver else { continue };
         // Leave out the part of a long leaderless span in which an election is overdue.
         let is_leaderless = span.term.is_err_and(|it| it.exemption == Exemption::NoLeader);
-        let is_long = span.since.after(recovery(health, span.since)) < until;
+        let is_long = span.since.after(recovery_time(health, span.since)) < until;
         let mut since = span.since;
         if is_leaderless
             && is_long
-            && let Some((from, to)) = overdue(health, causes, span)
+            && let Some((from, to)) = overdue_period(health, causes, span)
         {
             all.push(served.excuse(health, waiver, since, from));
             since = to;
         }
         all.push(served.excuse(health, waiver, since, until));
     }
+    all
+}
+
+/// The excuses for events that can fail a member's requests although it has a working leader.
+fn despite_leader(health: &Health<'_>, causes: &[Window], served: &Served) -> Vec<Excuse> {
     // A leadership transfer or a membership change may fail requests on every member.
     let requested = causes.iter().filter(|it| it.operation.is_some());
-    all.extend(requested.map(|it| served.excuse(health, it.waiver(), it.from, it.until)));
+    let mut all =
+        Vec::from_iter(requested.map(|it| served.excuse(health, it.waiver(), it.from, it.until)));
     // Peers write to the streams of a host that has lost power until those time out.
     for &(at, host) in &health.history.facts().processes.power_losses {
         let until = at.after(REDIAL);
@@ -366,14 +376,19 @@ fn during_any_fault(
 
     // Once any member serves, there is a quorum that this member can follow.
     let serves = |at: Time| {
-        cluster.iter().map(|it| recovered(it.after(at))).fold(served.after(at), Time::min)
+        cluster
+            .iter()
+            .map(|it| recovered(it.first_answer(at)))
+            .fold(served.first_answer(at), Time::min)
     };
     let must_recover = keeps_its_quorum(history, causes);
     let of_cause = |cause: &Window| {
         let until = match cause.exemption {
             Exemption::Starting => serves(Time::ZERO),
             // The change may have removed this member, or made it unreachable.
-            Exemption::MembershipChange => served.after(cause.until).max(recovered(cause.until)),
+            Exemption::MembershipChange => {
+                served.first_answer(cause.until).max(recovered(cause.until))
+            }
             // With an intact quorum, the excuse lasts between one and two recovery times.
             _ if must_recover => {
                 serves(cause.until).clamp(recovered(cause.until), recovered(recovered(cause.until)))
@@ -387,7 +402,7 @@ fn during_any_fault(
             .filter(|it| it.survivors.contains(&served.member))
             .map(|period| history.recovery_deadline(period));
         Excuse {
-            from: noticeable(health, cause),
+            from: noticeable_from(health, cause),
             until: due.fold(until, Time::min),
             waiver: cause.waiver(),
         }

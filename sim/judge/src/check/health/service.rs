@@ -23,7 +23,8 @@ pub struct Span {
     /// Proposals from before this time may be lost. Either the member is still catching up, or its
     /// peers still write to the streams from before its power loss, and etcd's pipeline overflows.
     pub reliable_since: Time,
-    /// The leader's term, or why the member need not serve.
+    /// The leader's term, or why the member need not serve. The term is 0 if the member has no
+    /// leader, but must serve because the scenario has turned the exemption off.
     pub term: Result<u64, Waiver>,
 }
 
@@ -117,6 +118,7 @@ fn changes<'a>(
     changes.extend(health.configurations.iter().map(voters));
     changes.extend(windows().map(|window| (window.until, Change::Ends(window))));
     changes.retain(|(at, _)| *at != Time::NEVER);
+    // The sort is stable, so changes at the same time stay in the order in which they were added.
     changes.sort_by_cached_key(|(at, _)| *at);
     changes
 }

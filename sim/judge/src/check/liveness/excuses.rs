@@ -317,7 +317,8 @@ fn overtaken_proposal(health: &Health<'_>, obligation: &Obligation<'_>) -> Optio
     if !call.is_proposal() || !outcome.as_ref().is_some_and(is_timeout) {
         return None;
     }
-    let installed = health.loaded(member, invoked, completed.min(invoked.after(bounds.round())))?;
+    let installed =
+        health.load_time(member, invoked, completed.min(invoked.after(bounds.round())))?;
     (lateness(obligation) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
 }
 

@@ -42,7 +42,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
 fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Waiver>> {
     // A successful addition changes the voters, so look at the voters before it.
     let at = if operation.reply().is_some() { operation.invoked } else { operation.completed };
-    let mut voters = health.voters(operation.member, at);
+    let mut voters = health.following_voters(operation.member, at);
     let leader = *voters.first()?;
     // The voters that follow the leader sort first, and among them those that have followed
     // longest.

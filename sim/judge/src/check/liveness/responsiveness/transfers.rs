@@ -16,7 +16,7 @@ pub(super) fn check(
     for &Shutdown { host: member, from: requested, to: ended } in
         &history.facts().processes.shutdowns
     {
-        let voters = health.voters(member, requested);
+        let voters = health.following_voters(member, requested);
         // A kill or a power loss may have interrupted the shutdown.
         let has_exited = history.exits.iter().any(|exit| exit.member == member && exit.at == ended);
         if !has_exited || voters.len() <= 1 {

@@ -173,7 +173,7 @@ fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, from: Time, to: Time)
         return known.health.excuse(member, Needs::Quorum, from, to).is_some();
     }
     let mut clocks = known.history.facts().faults.of_kind(FaultKind::Clock);
-    known.health.loaded(member, from, to.after(TIMER_DELAY)).is_some()
+    known.health.load_time(member, from, to.after(TIMER_DELAY)).is_some()
         || clocks.any(|it| it.fault.members.contains(&member) && it.from <= to && from <= it.to)
 }
 

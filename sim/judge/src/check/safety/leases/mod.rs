@@ -168,7 +168,7 @@ fn check_not_early(
         };
         let broken = known().filter(|op| outlasts(op.invoked) && outlasts(terms.counts_from(op)));
         let broken = broken.max_by_key(|op| op.invoked);
-        let elected = health.election(operation.completed).since;
+        let elected = health.no_leader(operation.completed).since;
         let exemption = if broken.is_some() {
             None
         } else if known().any(|op| outlasts(op.invoked)) {

@@ -35,6 +35,14 @@ pub struct Observation {
     pub kv: KeyValue,
 }
 
+impl Observation {
+    /// The create revision and the mod revision of the leader's key. This pair increases with each
+    /// new leader of an election, and with each new value of one leader.
+    pub fn position(&self) -> (i64, i64) {
+        (self.kv.create_revision, self.kv.mod_revision)
+    }
+}
+
 /// A request, named as in etcd's API. `create_revision` is the leader key's `rev`. `Observe` stays
 /// open until its client's timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

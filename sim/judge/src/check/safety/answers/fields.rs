@@ -170,21 +170,21 @@ fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
 /// Checks that an observer receives each leader, and each of its values, at most once and in order
 /// (contract-api.md, section 10.3).
 fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fit {
-    let position =
-        |observation: &Observation| (observation.kv.create_revision, observation.kv.mod_revision);
     require!(
-        all.is_sorted_by(|one, next| position(one) < position(next)),
+        all.is_sorted_by(|one, next| one.position() < next.position()),
         "the observer received a leader or a value that is not newer than the previous one"
     );
-    all.iter().try_for_each(|Observation { at: _, revision, kv }| {
+    for Observation { at: _, revision, kv } in all {
         require!(
             kv.mod_revision <= *revision,
             "the observer received a key of revision {} in a response with the older revision \
              {revision}",
             kv.mod_revision
         );
-        exists(known, operation, *revision).and(pair(known, kv))
-    })
+        exists(known, operation, *revision)?;
+        pair(known, kv)?;
+    }
+    Ok(())
 }
 
 /// Checks that a key-value pair has existed exactly like this.

@@ -20,7 +20,8 @@ use crate::check::health::Needs;
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
 
-/// Checks the error `text`, which etcd can return for this kind of call in some state.
+/// Checks the error `text`, which etcd can return for this kind of call in some state. A record
+/// has only the text of an error. An error that no branch names passes this check.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
     let alarm = match text {
         NO_SPACE => Some(Alarm::NoSpace),
@@ -56,7 +57,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     } else if text == ELECTION_NO_LEADER {
         return waits::check_no_leader(known, operation, operation.completed);
     } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
-        return members::endangers_quorum(known, operation);
+        return members::check_quorum_refusal(known, operation);
     } else if text == NOT_LEADER {
         let roles = known.roles(operation);
         require!(
@@ -69,7 +70,8 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     Ok(())
 }
 
-/// Whether an alarm may be active, or be raised by this very operation.
+/// Whether an alarm may be active, or be raised by this very operation. It may if the run has a
+/// cause for it, a client has raised it, a restored snapshot contains it, or the log shows it.
 pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Alarm) -> bool {
     let raises = |call: &Call| matches!(call, Call::AlarmRaise(it) if it.alarm == alarm);
     let mut entries =
@@ -178,7 +180,8 @@ fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, from: Time, to: Time)
 }
 
 /// Checks the refusals that the model does not cover: those of HashKV, of streamed ranges, and of
-/// the lock and election services.
+/// the lock and election services. Without a timeline the compactions are unknown, so every refusal
+/// passes.
 fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fit {
     let Some(compacted) = known.timeline.map(|it| it.compact_revision_by(operation.completed))
     else {

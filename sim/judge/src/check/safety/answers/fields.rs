@@ -12,7 +12,7 @@ use detsim_spec::describe;
 use detsim_spec::model::Span;
 
 use super::errors::may_have_alarm;
-use super::members::{member_list, moved_leader, named_leader};
+use super::members::{check_member_list, check_moved_leader, check_named_leader};
 use super::{Fit, Known, require};
 use crate::check::health::Needs;
 use crate::check::support::concurrency::requested;
@@ -23,7 +23,7 @@ const UNAPPLIED_MAX: u64 = 5_000;
 
 /// Checks the header and the body of one response.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
-    header(known, operation, reply)?;
+    check_header(known, operation, reply)?;
     match &reply.body {
         // The checkers `linearizability` and `reads` compare these whole bodies with the model.
         Body::Range(_)
@@ -32,26 +32,26 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         | Body::Txn(_)
         | Body::LeaseGrant { .. } => Ok(()),
         // The checker `leases` checks the remaining TTLs.
-        &Body::LeaseKeepAlive { id, ttl_s } => lease(known, operation, id, ttl_s),
+        &Body::LeaseKeepAlive { id, ttl_s } => check_granted_ttl(known, operation, id, ttl_s),
         Body::LeaseTimeToLive { id, ttl_s, granted_ttl_s, keys } => {
-            time_to_live(known, operation, *id, *ttl_s, *granted_ttl_s, keys)
+            check_time_to_live(known, operation, *id, *ttl_s, *granted_ttl_s, keys)
         }
-        Body::LeaseLeases { ids } => leases(known, operation, ids),
-        Body::Members { added, members } => member_list(known, operation, *added, members),
+        Body::LeaseLeases { ids } => check_lease_list(known, operation, ids),
+        Body::Members { added, members } => check_member_list(known, operation, *added, members),
         &Body::Status { leader, raft_index, raft_applied_index, is_learner } => {
             require!(
                 !is_learner || known.may_be_learner(operation),
                 "the response says that the member is a learner, but the member was not added as \
                  a learner"
             );
-            indexes(known, operation, raft_index, raft_applied_index)?;
-            named_leader(known, operation, leader)
+            check_indexes(known, operation, raft_index, raft_applied_index)?;
+            check_named_leader(known, operation, leader)
         }
         // The checker `replicas` compares the hashes.
         &Body::HashKv { hash: _, compact_revision, hash_revision } => {
-            hashed(known, operation, compact_revision, hash_revision)
+            check_hash_revisions(known, operation, compact_revision, hash_revision)
         }
-        Body::Alarms(listed) => alarms(known, operation, listed),
+        Body::Alarms(listed) => check_alarms(known, operation, listed),
         Body::Downgrade { version } => {
             require!(
                 Release::minor_of(version).is_some(),
@@ -65,7 +65,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
                 version.is_empty() || Release::minor_of(version).is_some(),
                 "{version:?} is not a valid storage version"
             );
-            snapshot(known, operation, *revision, *index)
+            check_snapshot(known, operation, *revision, *index)
         }
         Body::Authenticated { token } => {
             require!(!token.is_empty(), "the response has an empty token");
@@ -77,11 +77,11 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         }
         // The checker `log` and the module `owners` decide whether the caller really is the owner.
         Body::Acquired { key, create_revision } => {
-            acquired(known, operation, key, *create_revision)
+            check_acquired(known, operation, key, *create_revision)
         }
-        Body::Leader(kv) => pair(known, kv),
-        Body::Observed(all) => observed(known, operation, all),
-        Body::MoveLeader => moved_leader(known, operation),
+        Body::Leader(kv) => check_key_value(known, kv),
+        Body::Observed(all) => check_observations(known, operation, all),
+        Body::MoveLeader => check_moved_leader(known, operation),
         // The checker `monitoring` checks health checks and metrics. The result of `Hash` is
         // opaque.
         Body::Page(_) | Body::Metrics(_) | Body::Hash(_) => Ok(()),
@@ -102,7 +102,7 @@ pub(super) fn are_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> bool {
 
 /// Compares a header with what is known of its member. The checker `headers` compares headers with
 /// each other.
-fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
+fn check_header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     let Header { cluster_id, member_id, revision: shown, raft_term } = reply.header;
     let is_optional = matches!(
         reply.body,
@@ -115,7 +115,7 @@ fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
             | Body::WatchClosed
     );
     // A history that was made without the runner may lack headers.
-    if is_optional && reply.header == Header::default() || known.history.processes.is_empty() {
+    if (is_optional && reply.header == Header::default()) || known.history.processes.is_empty() {
         return Ok(());
     }
     require!(
@@ -139,26 +139,26 @@ fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
         // These headers may have an older revision: the last message of a watch may be an old
         // batch, and a TTL may come from the leader.
         Body::WatchClosed | Body::LeaseTimeToLive { .. } | Body::Observed(_) => {
-            exists(known, operation, shown)
+            check_revision_exists(known, operation, shown)
         }
-        _ => revision(known, operation, shown),
+        _ => check_newest_revision(known, operation, shown),
     }
 }
 
 /// Checks a revision that the member reports as its newest: the revision must exist, and not be
 /// older than one that the member has already returned.
-pub(super) fn revision(known: &Known<'_>, operation: &Operation, shown: i64) -> Fit {
+pub(super) fn check_newest_revision(known: &Known<'_>, operation: &Operation, shown: i64) -> Fit {
     let floor = known.floors.before(operation).revision;
     require!(
         floor <= shown,
         "the response's header has revision {shown}, but the member had already returned \
          revision {floor}"
     );
-    exists(known, operation, shown)
+    check_revision_exists(known, operation, shown)
 }
 
 /// Checks that a revision can have existed by the end of the operation.
-fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
+fn check_revision_exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
     let since = known.timeline.map(|timeline| timeline.earliest_time(revision));
     require!(
         since.is_none_or(|earliest| earliest.is_some_and(|at| at <= operation.completed)),
@@ -169,7 +169,7 @@ fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
 
 /// Checks that an observer receives each leader, and each of its values, at most once and in order
 /// (contract-api.md, section 10.3).
-fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fit {
+fn check_observations(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fit {
     require!(
         all.is_sorted_by(|one, next| one.position() < next.position()),
         "the observer received a leader or a value that is not newer than the previous one"
@@ -181,14 +181,14 @@ fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fi
              {revision}",
             kv.mod_revision
         );
-        exists(known, operation, *revision)?;
-        pair(known, kv)?;
+        check_revision_exists(known, operation, *revision)?;
+        check_key_value(known, kv)?;
     }
     Ok(())
 }
 
 /// Checks that a key-value pair has existed exactly like this.
-fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {
+fn check_key_value(known: &Known<'_>, kv: &KeyValue) -> Fit {
     let timeline = known.timeline_up_to(kv.mod_revision);
     require!(
         timeline.is_none_or(|it| it.get_at(&kv.key, kv.mod_revision) == Some(kv)),
@@ -200,7 +200,7 @@ fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {
 
 /// Checks the ID and the granted TTL in a response about a lease. `granted_s` is 0 if the response
 /// says that the lease is gone.
-fn lease(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> Fit {
+fn check_granted_ttl(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> Fit {
     let (Call::LeaseKeepAlive { id: asked } | Call::LeaseTimeToLive { id: asked, .. }) =
         operation.call
     else {
@@ -216,7 +216,7 @@ fn lease(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> F
 
 /// Checks that a list of leases has no extra lease. The checker `leases` finds missing leases. With
 /// a raft log, the checker `log` compares the whole list instead.
-fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
+fn check_lease_list(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
     if known.log.is_some() {
         return Ok(());
     }
@@ -245,7 +245,7 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
 }
 
 /// Checks the commit index and the applied index in a response to Status.
-fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
+fn check_indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
     let floor = known.floors.before(operation);
     let (least, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
     // After etcd has installed a snapshot, its status keeps the old applied index until the next
@@ -276,13 +276,18 @@ fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) 
 }
 
 /// Checks the two revisions in a response to HashKV.
-fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64) -> Fit {
+fn check_hash_revisions(
+    known: &Known<'_>,
+    operation: &Operation,
+    compacted: i64,
+    hashed: i64,
+) -> Fit {
     let Call::HashKv { revision: asked } = operation.call else { return Ok(()) };
     let minor = known.history.process_of(operation).and_then(|it| it.minor());
     match asked {
         // Before 3.6, etcd omits the hashed revision. 3.6 omits it if the request names none.
         _ if hashed == 0 && minor.is_some_and(|it| it < 6 || it == 6 && asked == 0) => {}
-        0 => revision(known, operation, hashed)?,
+        0 => check_newest_revision(known, operation, hashed)?,
         _ => require!(hashed == asked, "the response has the hash of another revision, {hashed}"),
     }
     // A compaction stores the hash of its own revision together with the previous compact revision.
@@ -308,7 +313,7 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
 
 /// Checks a list of alarms against the requests. With a raft log, the checker `log` also compares
 /// it with the exact state.
-fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fit {
+fn check_alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fit {
     match &operation.call {
         Call::AlarmRaise(own) => {
             require!(
@@ -347,7 +352,7 @@ fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fi
 }
 
 /// Checks the revision and the raft index that a snapshot claims to have.
-fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64) -> Fit {
+fn check_snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64) -> Fit {
     // The runner records a file that was imported, or only seen on a disk, as a snapshot call that
     // took no time. Such a call has nothing to check.
     if operation.invoked == operation.completed {
@@ -361,11 +366,11 @@ fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64)
              log"
         );
     }
-    exists(known, operation, revision)
+    check_revision_exists(known, operation, revision)
 }
 
 /// Checks that a successful `Lock` or `Campaign` returns the caller's own key.
-fn acquired(
+fn check_acquired(
     known: &Known<'_>,
     operation: &Operation,
     key: &Blob,
@@ -390,7 +395,7 @@ fn acquired(
 }
 
 /// Checks the keys and the TTLs in a response to LeaseTimeToLive.
-fn time_to_live(
+fn check_time_to_live(
     known: &Known<'_>,
     operation: &Operation,
     id: i64,
@@ -409,14 +414,14 @@ fn time_to_live(
         "the response has a TTL of {ttl_s} s for a lease that is gone, instead of -1"
     );
     if lists && ttl_s > 0 && known.log.is_none() {
-        attached(known, operation, id, keys)?;
+        check_attached_keys(known, operation, id, keys)?;
     }
-    lease(known, operation, id, granted_ttl_s)
+    check_granted_ttl(known, operation, id, granted_ttl_s)
 }
 
 /// Checks, without a raft log, that a lease lists every key whose put a healthy leader must have
 /// applied.
-fn attached(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) -> Fit {
+fn check_attached_keys(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) -> Fit {
     let Some(timeline) = known.timeline_up_to(i64::MAX) else {
         return Ok(());
     };

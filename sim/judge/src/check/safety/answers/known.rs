@@ -59,6 +59,7 @@ impl<'a> Known<'a> {
         let mut statuses = Vec::new();
         for operation in &history.operations {
             match (&operation.call, operation.body()) {
+                // These requests change no member, alarm or user, and neither grant nor revoke.
                 (
                     Call::Range(_)
                     | Call::Put(_)
@@ -84,6 +85,7 @@ impl<'a> Known<'a> {
             hosts.entry(state.member).or_default().insert((state.cluster, state.identity));
         }
         let mut terms = Vec::from_iter(states.map(|it| (it.at, it.term)));
+        // The states are in time order. Keep only those that raise the highest term so far.
         terms.dedup_by(|(_, next), (_, highest)| next <= highest);
         let has_fixed_members = has_fixed_members(history, &changes);
         let identities = if has_fixed_members { identities(history) } else { None };

@@ -9,7 +9,7 @@ use crate::check::health::Needs;
 
 /// Checks a member list against its request and against the run's first list. With a raft log, the
 /// checker `membership` also compares it with the exact state.
-pub(super) fn member_list(
+pub(super) fn check_member_list(
     known: &Known<'_>,
     operation: &Operation,
     added: Option<u64>,
@@ -66,7 +66,7 @@ pub(super) fn member_list(
 }
 
 /// Checks the leader in a response to Status. `leader` is 0 if the member knows no leader.
-pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
+pub(super) fn check_named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let Operation { member, invoked, completed, .. } = *operation;
     let is_healthy = || known.health.excuse(member, Needs::Quorum, invoked, completed).is_none();
     let roles = known.roles(operation);
@@ -89,11 +89,15 @@ pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64
         "the response names {leader:x} as the leader, but the member did not follow that leader \
          at the time"
     );
-    if roles.is_empty() && leader != 0 { same_leader(known, operation, leader) } else { Ok(()) }
+    if roles.is_empty() && leader != 0 {
+        check_same_leader(known, operation, leader)
+    } else {
+        Ok(())
+    }
 }
 
 /// Checks that the target of a successful leadership transfer has become the leader.
-pub(super) fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
+pub(super) fn check_moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
     let Call::MoveLeader { target } = operation.call else { return Ok(()) };
     let all = &known.health.leaderships;
     require!(
@@ -106,7 +110,7 @@ pub(super) fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
 
 /// Compares the leader in a status with earlier responses of the same term. This is for runs that
 /// do not record raft states.
-fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
+fn check_same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let term = |operation: &Operation| {
         operation.reply().map(|it| (it.header.cluster_id, it.header.raft_term))
     };
@@ -148,7 +152,7 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
 /// Checks a membership change that was refused because it would endanger the quorum. The refusal is
 /// wrong if the cluster has several members, and all of them have been running without a fault for
 /// long enough.
-pub(super) fn endangers_quorum(known: &Known<'_>, operation: &Operation) -> Fit {
+pub(super) fn check_quorum_refusal(known: &Known<'_>, operation: &Operation) -> Fit {
     let health = known.health;
     let processes = &known.history.processes;
     let since = operation.invoked.before(health.bounds.healthy_interval());

@@ -3,8 +3,8 @@
 //! The checkers `linearizability`, `reads` and `watch` compare most fields with the model of keys
 //! and leases. This checker goes through all fields and errors, names the checker that is
 //! responsible for each, and checks the rest itself. It needs only the history, and is stricter
-//! with a raft log. Its matches have no wildcards, so a new field does not compile until somebody
-//! has decided how to check it.
+//! with a raft log. Its match on responses has no wildcard, so a new kind of response does not
+//! compile until somebody has decided how to check it.
 
 mod errors;
 mod fields;
@@ -44,15 +44,16 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
             report.find_in(rule, &[operation], format!("{operation}: {why}"));
         }
     };
-    // An operation has a response, an error that asserts something, or has timed out.
+    // Three outcomes say something about a member's state: a response, an error that asserts
+    // something, and the timeout of a call that waits by design.
     let mut waits = Waits::new(known);
     for operation in history.operations.iter().filter(|it| store.has_served(it.id)) {
         if let Some(reply) = operation.reply() {
             judge(Rule::WrongField, operation, fields::check(known, operation, reply));
         } else if let Some(text) = error_of(operation).map(bare)
-            && let Some(applies) = applies(&operation.call, text)
+            && let Some(is_possible) = applies(&operation.call, text)
         {
-            let fit = if applies {
+            let fit = if is_possible {
                 errors::check(known, operation, text)
             } else {
                 Err("etcd never returns that error for such a request".to_owned())
@@ -84,7 +85,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
             "" => judge(
                 Rule::WrongField,
                 &so_far,
-                fields::revision(known, &so_far, watched.message.revision),
+                fields::check_newest_revision(known, &so_far, watched.message.revision),
             ),
             text => {
                 let fit = errors::check(known, &so_far, text);

@@ -50,8 +50,8 @@ impl Obligation<'_> {
     }
 }
 
-/// Reports each obligation that has no excuse, at most once for each rule and operation. Counts the
-/// exemptions of the others.
+/// Reports each obligation that has no excuse, and counts the exemptions of the others. One call
+/// makes at most one finding for each rule and operation.
 pub(super) fn check<'a>(
     obligations: impl IntoIterator<Item = Obligation<'a>>,
     health: &Health<'_>,
@@ -59,9 +59,9 @@ pub(super) fn check<'a>(
 ) {
     let mut reported = BTreeSet::new();
     for obligation in obligations {
-        if report.is_required(obligation.rule, excuse(health, &obligation))
-            && reported.insert((obligation.rule, obligation.operation.id))
-        {
+        // Every obligation is counted, even if its operation already has a finding.
+        let is_required = report.is_required(obligation.rule, excuse(health, &obligation));
+        if is_required && reported.insert((obligation.rule, obligation.operation.id)) {
             let text = format!(
                 "{}, and no fault or load explains that",
                 obligation.describe(health.history)

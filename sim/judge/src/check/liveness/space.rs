@@ -91,7 +91,7 @@ fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
     history.operations.iter().any(|raise| {
         let Call::AlarmRaise(entry) = &raise.call else { return false };
         let disarms = |other: &Operation| {
-            matches!(&other.call, Call::AlarmDisarm(other) if other == entry)
+            matches!(&other.call, Call::AlarmDisarm(disarmed) if disarmed == entry)
                 && raise.precedes(other)
                 && other.precedes(operation)
         };
@@ -149,8 +149,9 @@ fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
     history.operations.iter().filter(|it| it.reply().is_some())
 }
 
-/// When the space freed by the last physical compaction was reclaimed on every member, and the
-/// revision of that compaction.
+/// Finds the last physical compaction after which every member was defragmented. Returns when its
+/// space was reclaimed, and its revision. `None` if there is no such compaction, an alarm may have
+/// remained, or a member installed a snapshot meanwhile.
 fn reclaimed(history: &History, internals: &Internals) -> Option<(Time, i64)> {
     let compactions = answered(history).rev().filter_map(|operation| match operation.call {
         Call::Compact { revision, physical: true } => Some((operation.completed, revision)),
@@ -171,7 +172,8 @@ fn reclaimed(history: &History, internals: &Internals) -> Option<(Time, i64)> {
     None
 }
 
-/// When every NOSPACE alarm raised before `after` had been disarmed.
+/// When every NOSPACE alarm raised before `after` had been disarmed. The first list of alarms from
+/// then on says which were active. `None` if there is no such list, or if an alarm remains.
 fn disarmed(history: &History, after: Time) -> Option<Time> {
     let mut active: Option<Vec<AlarmEntry>> = None;
     for operation in answered(history).filter(|it| it.invoked >= after) {
@@ -193,9 +195,12 @@ fn disarmed(history: &History, after: Time) -> Option<Time> {
 /// Whether a member installed a snapshot in this interval, shown by a jump in its applied index.
 fn has_installed(internals: &Internals, from: Time, to: Time) -> bool {
     let mut last: BTreeMap<(MemberIndex, u32), u64> = BTreeMap::new();
-    internals.applied.iter().any(|applied| {
+    for applied in &internals.applied {
         let before = last.insert((applied.member, applied.incarnation), applied.index);
         let is_gap = before.is_some_and(|before| applied.index > before + 1);
-        is_gap && (from..=to).contains(&applied.at)
-    })
+        if is_gap && (from..=to).contains(&applied.at) {
+            return true;
+        }
+    }
+    false
 }

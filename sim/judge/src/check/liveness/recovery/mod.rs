@@ -61,6 +61,7 @@ pub(in crate::check) fn check(
         let within = history.recovery_within(period.until);
         let recovery = Recovery { history, period, due: period.healed.after(within) };
         if recovery.due > period.until {
+            // The period has ended before its deadline, perhaps because the cluster served.
             if let Some(steady) = history.waits_in(period, Awaited::Service).last() {
                 recovery.check_steady_interval(steady, internals, &mut report);
                 continue;
@@ -214,6 +215,7 @@ impl Recovery<'_> {
         if BTreeSet::from_iter(clusters).len() > 1 {
             return report.not_checked("recovery: applied indices, because there are two clusters");
         }
+        // The highest index that any survivor had applied one recovery time before `at`.
         let furthest = |at: Time| {
             survivors
                 .iter()

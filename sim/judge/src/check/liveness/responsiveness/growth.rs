@@ -20,8 +20,11 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         let Some(since) = may_grow_since(operation, health) else { continue };
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
+        if !is_refused {
+            report.count(&[Rule::CannotGrow], 1);
+            continue;
+        }
         match since {
-            _ if !is_refused => report.count(&[Rule::CannotGrow], 1),
             Err(waiver) => report.exempt(Rule::CannotGrow, waiver),
             Ok(since) => {
                 report.count(&[Rule::CannotGrow], 1);
@@ -68,10 +71,9 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
 /// Whether an operation may change a member's peer URLs. An update does not, if all earlier member
 /// lists and updates show that the member already has these URLs.
 fn may_change_urls(history: &History, op: OpId) -> bool {
-    let (earlier, rest) = history.operations.split_at(op.0 as usize);
-    let Call::MemberUpdate { id, peer_urls } = &rest[0].call else { return false };
+    let Call::MemberUpdate { id, peer_urls } = &history.operation(op).call else { return false };
     let mut is_confirmed = false;
-    for operation in earlier {
+    for operation in &history.operations[..op.0 as usize] {
         let urls = match (&operation.call, operation.body()) {
             (Call::MemberUpdate { id: updated, peer_urls }, _) if updated == id => Some(peer_urls),
             (_, Some(Body::Members { members, .. })) => {

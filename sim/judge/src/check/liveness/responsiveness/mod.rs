@@ -30,7 +30,7 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Responsiveness);
-    refusals(history, health, &mut report);
+    check_refusals(history, health, &mut report);
     observers::check(history, health, &mut report);
     if !history.apps.is_empty() {
         report.not_checked(
@@ -77,7 +77,7 @@ pub(in crate::check) fn check(
 
 /// Checks that a cluster over its quota still serves reads and requests that free space, and that
 /// only large requests are too large.
-fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
+fn check_refusals(history: &History, health: &Health<'_>, report: &mut Report) {
     for operation in &history.operations {
         let call = &operation.call;
         let (is_justified, what) = match &operation.outcome {

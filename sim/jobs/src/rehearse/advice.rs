@@ -15,7 +15,8 @@ use super::concern::Concern;
 use super::growth::{DEFAULT_QUOTA, DEFAULT_REQUEST_BYTES, Growth, quota};
 use super::observed::Observed;
 use super::settings;
-use super::steps::{Step, Subject, number};
+use super::steps::Step;
+use super::subject::{Subject, number};
 
 /// The title of the advice that stops a member from starting after it has lost its data.
 pub const GUARD: &str = "Keep etcd from starting with an empty data directory.";

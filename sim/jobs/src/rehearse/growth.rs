@@ -6,7 +6,7 @@ use detsim_record::words::counted;
 use detsim_reports::rehearsal::Unseen;
 
 use super::concern::Concern;
-use super::steps::{Subject, number};
+use super::subject::{Subject, number};
 
 const QUOTA: &str = "quota-backend-bytes";
 const MODE: &str = "auto-compaction-mode";

@@ -22,6 +22,7 @@ mod scenarios;
 mod scripts;
 mod settings;
 mod steps;
+mod subject;
 mod understood;
 
 use std::path::PathBuf;
@@ -50,7 +51,8 @@ use self::growth::Growth;
 use self::rollout::rollout;
 use self::round::{Judged, Round, Stage};
 pub use self::runbook::Runbook;
-use self::steps::{Step, Subject};
+use self::steps::Step;
+use self::subject::Subject;
 use crate::disks::Disk;
 
 /// The exit code for a backup that is not usable.

@@ -6,7 +6,8 @@ use detsim_reports::rehearsal::{Outcome, Rollout};
 
 use super::change::Kind;
 use super::round::Judged;
-use super::steps::{Step, Subject};
+use super::steps::Step;
+use super::subject::Subject;
 
 /// Describes the result of the step `change` or `upgrade`, and of rolling it back. `worse` lists
 /// the other steps that fail because of the change.

@@ -16,7 +16,8 @@ use detsim_results::run_summary::RunSummary;
 use super::Options;
 use super::concern::Concern;
 use super::observed::Observed;
-use super::steps::{Step, Subject};
+use super::steps::Step;
+use super::subject::Subject;
 
 const INTERRUPTED: &str = "The rehearsal was interrupted.";
 
@@ -240,7 +241,7 @@ impl<'a> Round<'a> {
     /// Sentences on how the simulated clusters of this round's steps differ from the user's
     /// cluster.
     pub fn changes(&self) -> impl Iterator<Item = String> {
-        self.runs.keys().filter_map(|step| self.subject.change(*step))
+        self.runs.keys().filter_map(|step| self.subject.deviation(*step))
     }
 
     /// Decides the outcome of a step from its runs, its configuration and detsim's guesses.

@@ -4,7 +4,7 @@ use detsim_record::words::cut;
 use detsim_record::{RunRecord, ScriptCommand};
 
 use super::concern::Concern;
-use super::steps::Subject;
+use super::subject::Subject;
 
 /// The programs that need services which the sandbox lacks.
 const UNAVAILABLE_PROGRAMS: [&str; 12] = [

@@ -15,6 +15,7 @@ const ALWAYS: [&str; 5] =
 /// The summary of the cluster that a rehearsal shows first, with what detsim could not find out.
 pub fn cluster(deployment: &Deployment, conditions: &Conditions) -> Cluster {
     let members = &deployment.understood;
+    // These are the guesses on which a step can depend. The topics from `Storage` on affect none.
     let guesses = deployment.guesses.iter().filter(|guess| guess.topic < Topic::Storage);
     let mut notes = Vec::from_iter(guesses.map(|guess| format!("Not known: {}", guess.what)));
     notes.extend(conditions.assumed());

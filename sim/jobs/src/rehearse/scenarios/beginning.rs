@@ -54,7 +54,7 @@ impl Writer<'_> {
     fn declare(&mut self) {
         let mut changes = self.deployment.changes.clone();
         changes.extend(
-            [Step::FirstStart, self.step].iter().filter_map(|step| self.subject.change(*step)),
+            [Step::FirstStart, self.step].iter().filter_map(|step| self.subject.deviation(*step)),
         );
         changes.dedup();
         self.lines.push(format!("# {}", self.step.story()));

@@ -18,7 +18,8 @@ use std::time::Duration;
 use detsim::language::value::show_duration;
 use detsim_deployment::{Deployment, Member};
 
-use super::steps::{Loss, Step, Subject};
+use super::steps::{Loss, Step};
+use super::subject::Subject;
 
 /// The prefix of the keys that a rehearsal writes.
 const KEYS: &str = "/detsim-rehearsal";

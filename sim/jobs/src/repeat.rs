@@ -56,6 +56,7 @@ fn in_fresh_process(
     }
     let output = command.output()?;
     if !output.status.success() {
+        // A signal to the whole job may have ended the child, and this process gets it next.
         interrupt::wait_for_own_signal();
     }
     let text = String::from_utf8_lossy(&output.stdout);
@@ -83,6 +84,6 @@ fn local_arguments(choice: &Choice) -> Vec<String> {
 }
 
 /// A trace hash as reports show it.
-pub fn hash(trace_hash: Option<u64>) -> String {
+pub fn show_hash(trace_hash: Option<u64>) -> String {
     trace_hash.map_or_else(|| "none".to_owned(), |hash| format!("{hash:016x}"))
 }

@@ -16,6 +16,10 @@ use detsim_record::{Certainty, Finding, RunRecord};
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Finds when the primary finding became certain, as precisely as the budget allows.
+///
+/// # Errors
+///
+/// If the run has no finding, or the budget ends before the first branches do.
 pub(super) fn find(
     context: &Context,
     choice: &Choice,
@@ -37,25 +41,28 @@ pub(super) fn find(
     let mut pool = context.workers().begin(Goal::within(budget));
     let deadline = pool.deadline();
     let at = first.at.min(record.history.ended);
-    // A much later failure may have a different cause, so branches get little extra time.
+    // A much later failure may have a different cause, so branches get only a tenth more time,
+    // and `GRACE`.
     let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
-    let fails = |script: Script| {
+    let script_fails = |script: Script| {
         let job = Job { scenario: &loaded.with_script(script), seed: record.seed };
         let record = run_within(&job, choice, deadline, Duration::MAX);
         let is_same = |found: &Finding| found.at <= until && found.signature() == signature;
         record.findings.iter().any(is_same)
     };
-    let ended = loaded.script.with_option("until", Value::Duration(Duration::from_nanos(until.0)));
+    let shortened =
+        loaded.script.with_option("until", Value::Duration(Duration::from_nanos(until.0)));
     // Branches stop at that time to save work, unless the original run then no longer fails.
-    let script = if fails(ended.clone()) { &ended } else { &loaded.script };
-    let fails = |branch: &Branch| fails(script.before_cluster(Statement::From(branch.clone())));
+    let script = if script_fails(shortened.clone()) { &shortened } else { &loaded.script };
+    let branch_fails =
+        |branch: &Branch| script_fails(script.before_cluster(Statement::From(branch.clone())));
     let mut judge = |branches: &[Branch]| {
-        let done = pool.map(branches.iter(), fails, |has_failed| *has_failed);
+        let done = pool.map(branches.iter(), branch_fails, |has_failed| *has_failed);
         // A branch that was abandoned at the deadline must not count as passed.
         (done.len() == branches.len() && pool.has_time()).then_some(done)
     };
-    let kinds = kinds(&loaded.script);
-    let certainty = certainty::find(&signature, at, &kinds, &mut judge);
+    let sources = random_sources(&loaded.script);
+    let certainty = certainty::find(&signature, at, &sources, &mut judge);
     if certainty.moments.is_empty() {
         return Err(Usage(
             "--certainty: the time ran out before any repeat had ended; allow more, \
@@ -67,7 +74,7 @@ pub(super) fn find(
 }
 
 /// The sources of randomness that a script uses. A plan's faults are explicit, not random.
-fn kinds(script: &Script) -> Vec<RandomSource> {
+fn random_sources(script: &Script) -> Vec<RandomSource> {
     let has = |predicate: fn(&Statement) -> bool| {
         script.statements().any(|(_, statement)| predicate(statement))
     };
@@ -95,7 +102,7 @@ mod tests {
              start all\n"
         );
         assert_eq!(
-            kinds(&script),
+            random_sources(&script),
             [RandomSource::Network, RandomSource::Disk, RandomSource::Clocks]
         );
     }

@@ -9,7 +9,7 @@ use detsim_campaign::job::run_one;
 use detsim_campaign::{Context, Job, Keep, Named, Usage};
 use detsim_record::RunRecord;
 
-use super::{Source, is_record, read_record};
+use super::{Source, find, is_record, read_record};
 
 /// A run, either executed or loaded from a record.
 struct Run {
@@ -52,15 +52,15 @@ pub fn diff(
                 .to_owned(),
         ));
     }
-    let one = find(context, source, &[])?;
+    let one = load_or_run(context, source, &[])?;
     let name = other.unwrap_or(&source.name).to_owned();
-    let other = find(context, &Source { name, ..source.clone() }, without)?;
+    let other = load_or_run(context, &Source { name, ..source.clone() }, without)?;
     let have_traces = !one.trace.is_empty() && !other.trace.is_empty();
     let difference = if have_traces { first_difference(&one.trace, &other.trace) } else { None };
     let first_event = difference.map(|(number, left, right)| {
         let events = [(left, &one), (right, &other)].map(|(line, run)| {
-            let event = line.and_then(|line| trace_event(line, &run.record));
-            event.unwrap_or_else(|| "nothing: the run had ended".to_owned())
+            let Some(line) = line else { return "nothing: the run had ended".to_owned() };
+            trace_event(line, &run.record).unwrap_or_else(|| line.to_owned())
         });
         (number as u64, events)
     });
@@ -72,7 +72,7 @@ pub fn diff(
 }
 
 /// Shortens a line of a trace to its time, its member and the kind of event. The rest of the line
-/// is useful only for debugging the server.
+/// is useful only for debugging the server. `None` unless the line has a time, a source and a text.
 fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
     let mut parts = line.trim_start().splitn(3, ' ');
     let time = parts.next()?;
@@ -100,15 +100,15 @@ fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
     Some(format!("{time} s  {direction} of {}:{kind}", member.0))
 }
 
-/// Loads a run's record, or executes the run.
-fn find(context: &Context, source: &Source, without: &[String]) -> Result<Run, Usage> {
+/// Loads a run's record, or executes the run without the statements that contain one of the texts.
+fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result<Run, Usage> {
     let named = &source.name;
     let path = Path::new(named);
     if is_record(path) && without.is_empty() {
         let record = read_record(path)?;
         return Ok(Run { name: named.to_owned(), record, trace: Vec::new() });
     }
-    let (found, _) = super::find(context, source)?;
+    let (found, _) = find(context, source)?;
     // A seed in the file takes precedence over `--seed`.
     let seed = planned_seed(&found.loaded.script).unwrap_or(found.job()?.seed);
     let Named { loaded, choice, .. } = found;
@@ -120,7 +120,9 @@ fn find(context: &Context, source: &Source, without: &[String]) -> Result<Run, U
         if gone.is_empty() || text.trim().is_empty() {
             return Err(Usage(format!("--without: no line of {named} contains `{text}`")));
         }
-        gone.iter().for_each(|line| context.monitor.announce(&format!("without `{line}`")));
+        for line in gone {
+            context.monitor.announce(&format!("without `{line}`"));
+        }
         script = rest;
         name = format!("without `{text}`");
     }
@@ -132,13 +134,10 @@ fn find(context: &Context, source: &Source, without: &[String]) -> Result<Run, U
 /// Removes the statements that contain `text`; returns the new script and the removed lines.
 fn leave_out(script: &Script, text: &str) -> (Script, Vec<String>) {
     let mut rest = script.clone();
-    let mut gone = Vec::new();
-    rest.lines.retain(|line| {
-        let statement = line.statement.as_ref().map(ToString::to_string);
-        let statement = statement.filter(|statement| statement.contains(text));
-        gone.extend(statement.clone());
-        statement.is_none()
+    let removed = rest.lines.extract_if(.., |line| {
+        line.statement.as_ref().is_some_and(|it| it.to_string().contains(text))
     });
+    let gone = removed.filter_map(|line| Some(line.statement?.to_string())).collect();
     (rest, gone)
 }
 

@@ -93,7 +93,7 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
         context.monitor.note(&format!("the bundle is {}", shown(file)));
     }
     gate.judge_one(&mut record, choice);
-    let comparison = compare(context, &named, original.as_ref(), &mut record);
+    let comparison = judge_against_original(context, &named, original.as_ref(), &mut record);
     Ok(Replayed { record, trace, command, comparison, named })
 }
 
@@ -117,7 +117,8 @@ fn run_with_progress(
 /// run.
 fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(), Usage> {
     let mut run_summary = RunSummary { command: command.to_owned(), ..RunSummary::of(record) };
-    if run_summary.servers.is_empty() || !run_summary.has_failed() && record.expected.is_empty() {
+    let has_finding = run_summary.has_failed() || !record.expected.is_empty();
+    if run_summary.servers.is_empty() || !has_finding {
         return Ok(());
     }
     let directory = OutputDirectory::open(None, "replay")?;
@@ -149,7 +150,7 @@ fn look_up(context: &Context, archive: &Path, named: &mut Named) -> Result<Origi
 }
 
 /// Warns if the run was recorded with another simulation version, because the replay may then
-/// differ.
+/// differ. It also keeps that reason in `named`, for the comparison after the replay.
 fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<&Original>) {
     let (recorder, seed) = match original {
         Some(original) => (original.recorded_by.clone(), Some(original.run.seed)),
@@ -167,8 +168,8 @@ fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<
 
 /// Compares a replay with the original run, and returns a sentence for the user. If the replay
 /// passes but is a different run, it becomes undecided, because it has not shown that the failure
-/// is gone.
-fn compare(
+/// is gone. The sentence is then the replay's `reason`, and is not returned.
+fn judge_against_original(
     context: &Context,
     Named { loaded, choice, .. }: &Named,
     original: Option<&Original>,
@@ -200,7 +201,8 @@ fn compare(
     // A user who names another release, world or seed expects a different run.
     let names_world = context.world.is_some() || !context.server.is_empty();
     let names_seed = original.is_some_and(|then| then.run.seed != replay.seed);
-    if is_elsewhere && names_world || names_seed || !has_passed {
+    let is_expected = (is_elsewhere && names_world) || names_seed;
+    if is_expected || !has_passed {
         return Some(difference);
     }
     replay.verdict = Verdict::Undecided;

@@ -11,7 +11,7 @@ use detsim_results::run_summary::RunSummary;
 
 use super::{Options, Selection};
 use crate::cases::own_case;
-use crate::repeat::{hash, repeat};
+use crate::repeat::{repeat, show_hash};
 
 /// How two runs of one scenario and seed compare.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub fn check_determinism(
         let (run, compared) = match compared {
             Ok(run) => {
                 equal += usize::from(!run.was_skipped());
-                let compared = Compared::Equal(hash(run.trace_hash));
+                let compared = Compared::Equal(show_hash(run.trace_hash));
                 (run, compared)
             }
             Err((compared, why)) => {
@@ -84,8 +84,8 @@ pub fn check_determinism(
     Ok(Repeated { runs, equal, exit_code: campaign.finish(worst.exit_code()).exit_code })
 }
 
-/// Does a run twice. Returns its summary if the trace hashes are equal, and otherwise what went
-/// wrong.
+/// Does a run twice. Returns its summary if the trace hashes are equal, and otherwise how the
+/// runs compare, with an explanation for the user.
 fn compare(
     context: &Context,
     job: &Job<'_>,
@@ -101,7 +101,7 @@ fn compare(
         (Ok((_, one)), Ok((_, other))) => describe_difference(&one, &other),
         (Err((_, why)), _) | (_, Err((_, why))) => format!("cannot get the events: {why}"),
     };
-    Err((Compared::Differ([one.trace_hash, other.trace_hash].map(hash)), difference))
+    Err((Compared::Differ([one.trace_hash, other.trace_hash].map(show_hash)), difference))
 }
 
 fn describe_difference(one: &[String], other: &[String]) -> String {

@@ -44,7 +44,7 @@ use detsim_results::run_summary::{RunSummary, Unmet};
 
 use self::state::Head;
 use crate::cases::request_table;
-use crate::repeat::{hash, repeat};
+use crate::repeat::{repeat, show_hash};
 use crate::shrink::shrink_failures;
 
 pub use self::apps::Apps;
@@ -455,7 +455,7 @@ fn compare(context: &Context, record: &mut RunRecord, job: &Job<'_>, choice: &Ch
     let explanation = match repeat(context, job, choice, Keep::Nothing) {
         Ok((again, _)) if again.trace_hash == record.trace_hash => return,
         Ok((again, _)) => {
-            let [here, there] = [record.trace_hash, again.trace_hash].map(hash);
+            let [here, there] = [record.trace_hash, again.trace_hash].map(show_hash);
             format!("the trace hash was {here} here, but {there} in a fresh process")
         }
         Err(why) => format!("the run could not be repeated in a fresh process: {why}"),

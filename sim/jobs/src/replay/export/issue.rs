@@ -79,6 +79,7 @@ These lines are from the simulated run, where `ts` counts seconds from its start
 /// The checker's explanation and the operations that it cites, if it has any.
 fn proof(record: &RunRecord) -> String {
     let findings = story::findings(record, Detail::Verbose);
+    // The evidence of the first finding is the first block of indented lines.
     let lines = findings.lines().skip_while(|line| !line.starts_with(' '));
     let lines = lines.take_while(|line| line.starts_with(' '));
     let proof = String::from_iter(lines.map(|line| words::cut(line.trim(), LINE_MAX) + "\n"));
@@ -134,6 +135,7 @@ fn steps(report: &Report<'_>) -> String {
     let events = if story.events.len() > STEPS_MAX { &story.lines } else { &story.events };
     let listed =
         events.iter().filter(|event| ![Topic::Finding, Topic::Service].contains(&event.topic));
+    // If all requests are listed below, those for maintenance would otherwise appear twice.
     let listed =
         listed.filter(|event| event.topic != Topic::Maintenance || operations.len() > STEPS_MAX);
     let mut steps = Vec::from_iter(listed.map(|event| (event.from, event.describe())));
@@ -151,15 +153,16 @@ fn steps(report: &Report<'_>) -> String {
         }
     }
     for (member, log) in record.history.members.iter().zip(&record.evidence.logs) {
-        let stalls = log.lines.iter().rev().filter(|line| line.at <= diagnosis.finding.at);
-        let stalls = stalls.filter_map(|line| Some((line.at, line.message.strip_prefix(STALL)?)));
+        let newest_first = log.lines.iter().rev().filter(|line| line.at <= diagnosis.finding.at);
         // Only the last stall at each place in the code is listed.
         let mut places = BTreeSet::new();
-        let last = stalls
-            .filter(|(_, what)| places.insert(what.split_once(" near ").map(|place| place.1)));
-        steps.extend(
-            last.take(LOG_LINES).map(|(at, what)| (at.0, format!("in {}, thread{what}", member.0))),
-        );
+        for line in newest_first {
+            let Some(what) = line.message.strip_prefix(STALL) else { continue };
+            let place = what.split_once(" near ").map(|(_, place)| place);
+            if places.len() < LOG_LINES && places.insert(place) {
+                steps.push((line.at.0, format!("in {}, thread{what}", member.0)));
+            }
+        }
     }
     steps.retain(|(at, _)| *at <= end.0);
     steps.sort_by_key(|(at, _)| *at);

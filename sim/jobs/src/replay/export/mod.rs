@@ -56,7 +56,8 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// The flags on the command line of a process.
+    /// The flags on the command line of a process. The error says why they cannot be given for one
+    /// real server.
     fn flags(&self, process: &ServerProcess) -> Result<Flags, String> {
         let flags = process.flags.clone();
         let launch = Launch { flags, is_translated: self.translates_flags, ..Launch::default() };
@@ -75,6 +76,7 @@ impl Report<'_> {
 ///
 /// As [`replay`], and if the run does not fail or the directory cannot be written.
 pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Exported, Usage> {
+    // The error advises the user about `--out`, but here `--export` names the directory.
     let output = OutputDirectory::open(Some(directory), "export")
         .map_err(|Usage(why)| Usage(why.replace("--out", "--export")))?;
     let Replayed { record, named, .. } = &replay(context, source, &super::Options::default())?;
@@ -87,13 +89,14 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
     let finding = diagnosis.finding;
     let history = &record.history.operations;
     let cited = history.iter().filter(|operation| finding.operations.contains(&operation.id));
+    // The report ends with the finding, or with the last operation that the finding cites.
     let last = cited.clone().map(|operation| operation.invoked).fold(finding.at, Time::max);
     let is_step = |operation: &&Operation| {
         let is_lookup = matches!(
             operation.call,
             Call::Status | Call::MemberList { .. } | Call::MoveLeader { .. }
         );
-        operation.invoked <= last && !is_lookup || finding.operations.contains(&operation.id)
+        (operation.invoked <= last && !is_lookup) || finding.operations.contains(&operation.id)
     };
     let report = Report {
         record,
@@ -111,8 +114,9 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
     let steps = timeline::steps(record, context.registry.vocabulary());
     let reproduction = match script::write(&report, &steps) {
         Ok(text) => {
-            files.push(output.put("reproduce.sh", &text)?);
-            try_script(context, &files[0], report.servers.first())?
+            let file = output.put("reproduce.sh", &text)?;
+            files.push(file.clone());
+            try_script(context, &file, report.servers.first())?
         }
         Err(obstacle) => format!("There is no script, because {obstacle}."),
     };
@@ -123,7 +127,12 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
     Ok(Exported { files, reproduction, is_sensitive })
 }
 
-/// Runs the script, and says how often it has shown the bug.
+/// Makes the script executable. If there is a server, runs the script, and says how often it has
+/// shown the bug.
+///
+/// # Errors
+///
+/// If the script cannot be started, or ends with a signal or an unknown exit code.
 fn try_script(context: &Context, script: &Path, server: Option<&Server>) -> Result<String, Usage> {
     let fail = |error| Usage(format!("cannot run {}: {error}", shown(script)));
     set_permissions(script, Permissions::from_mode(0o755)).map_err(fail)?;

@@ -57,6 +57,12 @@ const IN_RESPONSES: &[Rule] = {
     ]
 };
 
+/// The commands about a member that block until their event has happened. In a command about a
+/// member, `{}` stands for its name.
+const AWAIT_EXIT: &str = "exited {}";
+const AWAIT_READY: &str = "ready {}";
+const AWAIT_LEADER: &str = "lead {}";
+
 /// Why there is no script. The text completes a sentence after "because".
 type Obstacle = String;
 
@@ -150,22 +156,26 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
     let mut add = |at: Time, member: MemberIndex, command: &str, what: &str| {
         let name = name(record, member);
         let commands = format!("say '{name} {what}'\n{}\n", command.replace("{}", &name));
-        let is_wait = ["exited {}", "ready {}", "lead {}"].contains(&command);
+        let is_wait = [AWAIT_EXIT, AWAIT_READY, AWAIT_LEADER].contains(&command);
         events.push(Event { at, commands, is_wait });
     };
     // Events at the same instant stay in this order.
-    let pauses = || facts.faults.of_kind(FaultKind::Pause);
     let paused = || {
-        pauses().flat_map(|pause| pause.fault.members.iter().map(move |member| (pause, *member)))
+        facts
+            .faults
+            .of_kind(FaultKind::Pause)
+            .flat_map(|pause| pause.fault.members.iter().map(move |member| (pause, *member)))
     };
-    paused().for_each(|(pause, member)| add(pause.to, member, "signal CONT {}", "is resumed"));
+    for (pause, member) in paused() {
+        add(pause.to, member, "signal CONT {}", "is resumed");
+    }
     for shutdown in &facts.processes.shutdowns {
         add(shutdown.from, shutdown.host, "signal TERM {}", "is asked to stop");
     }
     for down in &facts.processes.downtimes {
         if record.history.exits.iter().any(|exit| exit.member == down.host && exit.at == down.from)
         {
-            add(down.from, down.host, "exited {}", "exits")
+            add(down.from, down.host, AWAIT_EXIT, "exits")
         } else {
             add(down.from, down.host, "crash {}", "is killed")
         }
@@ -186,13 +196,15 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
         let flags = flags.collect::<Result<String, Obstacle>>()?;
         add(process.started, process.member, &format!("start {{}}{flags}"), "starts");
     }
-    paused().for_each(|(pause, member)| add(pause.from, member, "signal STOP {}", "is paused"));
+    for (pause, member) in paused() {
+        add(pause.from, member, "signal STOP {}", "is paused");
+    }
     for ready in &record.internals.ready {
-        add(ready.at, ready.member, "ready {}", "serves clients");
+        add(ready.at, ready.member, AWAIT_READY, "serves clients");
     }
     if record.history.members.len() > 1 {
         for led in facts.leaderships(&record.internals.raft).iter() {
-            add(led.from, led.member, "lead {}", "is the leader");
+            add(led.from, led.member, AWAIT_LEADER, "is the leader");
         }
     }
     Ok(events)
@@ -265,7 +277,11 @@ fn overlaps(report: &Report<'_>, events: &[Event], operation: &Operation) -> boo
 }
 
 /// The commands that send an operation's request, and the commands that receive and check its
-/// response.
+/// response. A request that `overlaps` with other events is sent in the background.
+///
+/// # Errors
+///
+/// If curl cannot send the request, or cannot show a response that the finding needs.
 fn requests(
     report: &Report<'_>,
     operation: &Operation,
@@ -283,7 +299,7 @@ fn requests(
     let is_unknown = matches!(operation.outcome, None | Some(Outcome::Unknown(_)));
     let is_watch = matches!(call, Call::Watch(_));
     let needs_response = is_cited && (is_watch || !is_unknown);
-    if needs_response && summary.is_none() || operation.login.is_some() {
+    if (needs_response && summary.is_none()) || operation.login.is_some() {
         return Err(format!("curl cannot show the response to `{what}`"));
     }
     let quoted = |text: &str| {
@@ -296,15 +312,15 @@ fn requests(
         commands: format!("{say}\n{commands}\n"),
         is_wait: false,
     };
-    let ended = |commands: String, is_wait| {
+    let awaited = |commands: String| {
         let commands = commands + &expect.unwrap_or_default();
         // If a fault has the same time as the response, the response came first.
         let at = completed.min(report.end).before(Duration::from_nanos(1)).max(invoked);
-        Event { at, commands, is_wait }
+        Event { at, commands, is_wait: true }
     };
     if let Call::Snapshot { .. } = call {
         let save = format!("etcdctl --endpoints=\"$client_{member}\" snapshot save {}.db", id.0);
-        return Ok(vec![sent(format!("{save} >>{member}.log 2>&1")), ended(String::new(), true)]);
+        return Ok(vec![sent(format!("{save} >>{member}.log 2>&1")), awaited(String::new())]);
     }
     let (path, body) = gateway_request(&convert::shape(call))
         .filter(|(_, body)| !with_urls(record, body, |_| String::new()).contains("://"))
@@ -315,15 +331,15 @@ fn requests(
     Ok(if is_watch {
         // The watch must be open before the next step, and its events need time to arrive.
         let sent = sent(format!("send {number} {request}\nsleep 0.2"));
-        vec![sent, ended(format!("sleep 0.5\ncancel {number}\n"), false)]
+        vec![sent, Event { is_wait: false, ..awaited(format!("sleep 0.5\ncancel {number}\n")) }]
     } else if is_unknown || overlaps {
         let end = if is_unknown { "cancel" } else { "receive" };
         vec![
             sent(format!("send {number} {request}")),
-            ended(format!("{end} {number}\n"), !is_unknown),
+            Event { is_wait: !is_unknown, ..awaited(format!("{end} {number}\n")) },
         ]
     } else {
-        vec![sent(format!("request {request}")), ended(String::new(), true)]
+        vec![sent(format!("request {request}")), awaited(String::new())]
     })
 }
 

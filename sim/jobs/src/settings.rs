@@ -15,7 +15,7 @@ pub const ANY: RangeInclusive<u64> = 0..=u64::MAX;
 
 /// Parses the words of a list. Returns the last word that is not a setting, such as `1000/s`, and
 /// the settings in reverse order. A lookup finds the first match, so a later word overrides an
-/// earlier one.
+/// earlier one. The path of an existing file is not a setting, even if it contains `=`.
 ///
 /// # Errors
 ///

@@ -125,11 +125,14 @@ fn shrink_one(
 ///
 /// # Errors
 ///
-/// If the run cannot be read or does not fail, or the result cannot be written.
+/// If the run cannot be read or does not fail, its world is not deterministic, no line contains a
+/// text to pin, or the result cannot be written.
 pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
     let (Named { mut loaded, seed, choice }, _) = find(context, &options.source)?;
     choice.require_deterministic("shrink")?;
-    options.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
+    for text in &options.pin {
+        pin(&mut loaded, text)?;
+    }
     let record = failing(&loaded, seed, &choice)?;
     let RunRecord { seed, ref signature, .. } = record;
     context.monitor.note(&format!("{} with seed {seed}: {signature}", loaded.name));
@@ -170,14 +173,17 @@ fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRec
     Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
 }
 
-/// Marks the lines that contain `text`, so that shrinking keeps them.
+/// Marks the lines that contain `text`, so that shrinking keeps them. The mark is a comment, and
+/// replaces the one that a line has.
 fn pin(loaded: &mut Loaded, text: &str) -> Result<(), Usage> {
-    let has_it =
+    let has_text =
         |line: &&mut Line| Line { comment: None, ..(**line).clone() }.to_string().contains(text);
-    let lines: Vec<&mut Line> = loaded.script.lines.iter_mut().filter(has_it).collect();
+    let lines: Vec<&mut Line> = loaded.script.lines.iter_mut().filter(has_text).collect();
     if lines.is_empty() || text.trim().is_empty() {
         return Err(Usage(format!("--pin: no line of {} contains `{text}`", loaded.name)));
     }
-    lines.into_iter().for_each(|line| line.comment = Some(PIN.to_owned()));
+    for line in lines {
+        line.comment = Some(PIN.to_owned());
+    }
     Ok(())
 }

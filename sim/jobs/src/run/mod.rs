@@ -30,7 +30,8 @@ pub struct Options {
     /// Names, groups or files of scenarios. An empty list selects all scenarios except those with
     /// planted bugs.
     pub scenarios: Vec<String>,
-    /// The seeds. Without seeds or a budget, the first five run for up to a minute.
+    /// The seeds. Without seeds or a budget, the first five run for up to a minute. On an external
+    /// cluster, only the first runs.
     pub seeds: Option<Seeds>,
     /// No run starts after this time, but every scenario runs at least once.
     pub budget: Option<Duration>,
@@ -63,6 +64,7 @@ struct Selection {
 }
 
 impl Selection {
+    /// Selects the runs. Also returns the gate that applies the user's demands to their verdicts.
     fn new(context: &Context, options: &Options) -> Result<(Selection, Gate), Usage> {
         let named = &options.scenarios;
         let mut scenarios = context.library().select(named)?;

@@ -27,7 +27,7 @@ const SUMMARY: &str = "summary.json";
 pub struct Runs {
     /// All runs, by scenario and seed.
     pub runs: Vec<RunSummary>,
-    /// The first run of each scenario that expects a finding, by the scenario's name.
+    /// For each scenario that expects a finding, the run with the lowest seed that shows it.
     pub demonstrations: BTreeMap<String, Demonstration>,
     /// The outcomes of requests that have occurred.
     pub requested: Reached,
@@ -80,8 +80,15 @@ impl<'a> Collector<'a> {
         campaign: &'a Campaign,
         choice: &'a Choice,
     ) -> Collector<'a> {
-        let (done, catalog, noted) = Default::default();
-        Collector { context, options, campaign, choice, done, catalog, noted }
+        Collector {
+            context,
+            options,
+            campaign,
+            choice,
+            done: Runs::default(),
+            catalog: Catalog::default(),
+            noted: BTreeSet::new(),
+        }
     }
 
     /// Records a finished run, and returns its verdict.
@@ -96,9 +103,10 @@ impl<'a> Collector<'a> {
             }
         }
         let seed = record.seed;
+        // Runs end in any order, so a lower seed replaces the demonstration of a higher one.
         let shown = self.done.demonstrations.get(&scenario.name);
-        let is_first = shown.is_none_or(|shown| seed < shown.seed);
-        let violation = if is_first { violation(scenario, record) } else { None };
+        let is_lowest = shown.is_none_or(|shown| seed < shown.seed);
+        let violation = if is_lowest { violation(scenario, record) } else { None };
         if summary.html_report.is_none() && (violation.is_some() || self.options.is_tour) {
             let file = format!("{}.html", directory.name(record));
             summary.html_report =

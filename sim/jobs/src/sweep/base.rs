@@ -15,7 +15,7 @@ use detsim_record::{RunRecord, Verdict};
 const PATCHED_SEEDS: u64 = 5;
 const REPEATS_MIN: usize = 2;
 /// The number of seeds with which the base may show a failure. A known bug that is equally likely
-/// on both builds is then blamed on the patch in at most one of 100 comparisons.
+/// on both builds is then blamed on the patch in at most about one of 100 comparisons.
 const BASE_SEEDS: u64 = 20;
 
 /// The build without the patch.
@@ -25,6 +25,10 @@ pub struct Base {
 
 impl Base {
     /// `server` is the value of `--base`.
+    ///
+    /// # Errors
+    ///
+    /// If that server cannot replace the patched one.
     pub fn new(context: &Context, server: &str, patched: &Choice) -> Result<Base, Usage> {
         let choice = patched.with_server("--base", server)?;
         let [own, other] = [&choice, patched].map(|world| world.servers().first()?.sha256().ok());
@@ -51,15 +55,17 @@ impl Base {
         let is_from_patch = |name: &&String| {
             let shows = |other: &RunRecord| other.labels.iter().any(|label| label.defect == **name);
             // The runs are lazy, so each search stops as soon as its answer is known.
-            let repeats = others(patched, scenario, run.seed, PATCHED_SEEDS).filter(shows);
+            let repeats = following_seeds(patched, scenario, run.seed, PATCHED_SEEDS).filter(shows);
             repeats.take(REPEATS_MIN).count() == REPEATS_MIN
-                && !others(&self.choice, scenario, run.seed, BASE_SEEDS).any(|other| shows(&other))
+                && !following_seeds(&self.choice, scenario, run.seed, BASE_SEEDS)
+                    .any(|other| shows(&other))
                 && !interrupt::is_requested()
         };
         let name = accepted.into_iter().find(is_from_patch)?;
         // The plan already says which requests the workloads avoid, so the new option changes only
         // the verdict and not the run.
-        let plan = Loaded::read(&scenario.name, &run.plan, scenario.registry).ok()?.script;
+        let plan = Loaded::read(&scenario.name, &run.plan, scenario.registry);
+        let plan = plan.expect("the runner writes legal plans").script;
         let options = Options::of(&plan, run.seed);
         let names = Vec::from_iter(options.reproduced().chain([name.as_str()])).join(",");
         let why = format!(
@@ -72,7 +78,7 @@ impl Base {
 }
 
 /// Runs a scenario lazily with the `count` seeds that follow `seed`.
-fn others(
+fn following_seeds(
     choice: &Choice,
     scenario: &Loaded,
     seed: u64,

@@ -43,8 +43,8 @@ pub struct Apps {
 }
 
 impl Apps {
-    /// Writes the profile to a file, from which any seed can be replayed. Returns its path, or
-    /// `None` if there is no program, or an error that the directory has noted.
+    /// Writes the profile to a file, from which any seed can be replayed. Returns its path.
+    /// `None` if there is no program, or if there was an error, which the directory then notes.
     pub(super) fn save(&self, directory: &OutputDirectory, registry: Registry) -> Option<String> {
         let profile = directory.note(self.profile(registry))??;
         let path = directory.note(directory.put(&format!("{NAME}.scenario"), profile.text()))?;
@@ -56,6 +56,7 @@ impl Apps {
     fn kubernetes_lines(&self, directory: &Path) -> Result<String, Usage> {
         let mut files = Vec::new();
         for path in &self.manifests {
+            // Any other path goes to kubectl as it is, which reports a file that it cannot read.
             let Ok(entries) = path.read_dir() else {
                 files.push(path.display().to_string());
                 continue;
@@ -87,6 +88,10 @@ impl Apps {
     }
 
     /// Builds the profile. `None` if the user has named no program.
+    ///
+    /// # Errors
+    ///
+    /// If a command needs a shell, a controller has no manifests, or the parser refuses an option.
     pub(super) fn profile(&self, registry: Registry) -> Result<Option<Loaded>, Usage> {
         if self.commands.is_empty() {
             return Ok(None);
@@ -124,11 +129,11 @@ impl Apps {
             text += &format!("{}\n", Statement::App { name: format!("a{number}"), settings });
         }
         // The user has written no file, so a line and a column would mean nothing.
-        let unplaced = |Usage(all)| {
+        let without_position = |Usage(all)| {
             let first = all.lines().next().and_then(|line| line.split_once(": "));
             Usage(format!("--app: {}", first.map_or(&*all, |(_, what)| what)))
         };
-        Ok(Some(parse(NAME, NAME, &text, registry).map_err(unplaced)?.0))
+        Ok(Some(parse(NAME, NAME, &text, registry).map_err(without_position)?.0))
     }
 }
 
@@ -143,7 +148,8 @@ pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, L
     }
 }
 
-/// Keeps a run from counting as a test if one of its applications has never reached etcd.
+/// Keeps a run from counting as a test if one of its applications has never reached etcd. The
+/// reason replaces the run's other remarks.
 pub(super) fn note_unconnected(record: &mut RunRecord) {
     let history = &record.history;
     if let Some(app) = history.unconnected_app()

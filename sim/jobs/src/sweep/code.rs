@@ -42,7 +42,10 @@ impl Meter {
     /// Creates a meter, or returns `None` unless the server is an etcd in the sandbox. `entered`
     /// lists the name suffixes that will be passed to [`Meter::has_entered`].
     ///
-    /// Fails if the options name a patch for a server that cannot be measured.
+    /// # Errors
+    ///
+    /// If the options name a patch for a server that cannot be measured, or if the diff or the base
+    /// cannot be read.
     pub(super) fn new(
         options: &CodeOptions,
         choice: &Choice,
@@ -68,12 +71,12 @@ impl Meter {
         // A changed condition may run all the time, and matter only with its rarer outcome.
         let changed = changed.map(|lines| code.with_outcomes(&lines));
         // The first line of a function shows whether a run has entered it.
-        let is_asked = |at: &usize| {
+        let is_entry_line = |at: &usize| {
             let function = code.lines[*at].function;
             at.checked_sub(1).is_none_or(|before| code.lines[before].function != function)
                 && entered.iter().any(|end| code.functions[function].name.ends_with(end))
         };
-        let counted = (0..code.lines.len()).filter(is_asked);
+        let counted = (0..code.lines.len()).filter(is_entry_line);
         let coverage = Arc::new(Coverage::new(program, &Vec::from_iter(counted)));
         Ok(Some(Meter { coverage, changed, unmatched, runs: AtomicU64::new(0) }))
     }
@@ -167,6 +170,7 @@ fn changed_by(
         // Go's import paths contain `/v3/`, which most paths in etcd's repository do not.
         let end = format!("/{path}").replace("/v3/", "/");
         let meant = files.iter().filter(|file| file.replace("/v3/", "/").ends_with(&end));
+        // Several files may end like the path. The shortest has the fewest other directories.
         let file = meant.min_by_key(|file| file.len());
         let own =
             lines_where(code, |line| lines.contains(&line.number) && Some(&&*line.file) == file);

@@ -54,9 +54,13 @@ pub(crate) use self::suite::Suite;
 
 /// The name of all generated scenarios; the seed identifies each.
 pub const NAME: &str = detsim_results::tally::GENERATED;
+/// The file with a sweep's statistics.
+const JSON_FILE: &str = "sweep.json";
+/// The report of all runs.
+const HTML_FILE: &str = "index.html";
 /// The sweep's own files. All others in its directory belong to failed runs.
 pub(crate) const OWN_FILES: [&str; 6] =
-    [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, "sweep.json", "index.html"];
+    [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, JSON_FILE, HTML_FILE];
 /// The default budget for an unbounded seed range.
 const BUDGET: Duration = Duration::from_secs(60);
 
@@ -139,7 +143,8 @@ pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
 }
 
 /// For each kind of warning, repeats the shortest run that had it, treats the warning as a failure,
-/// and saves that run. These runs do not affect the verdict of the sweep.
+/// and saves that run. These runs do not affect the verdict of the sweep. Only the runs of named
+/// scenarios and profiles are considered.
 fn save_warnings(
     context: &Context,
     suite: &Suite,
@@ -155,7 +160,10 @@ fn save_warnings(
         else {
             continue;
         };
-        for warning in run.warnings.iter().filter(|warning| seen.insert(*warning)) {
+        for warning in &run.warnings {
+            if !seen.insert(warning) {
+                continue;
+            }
             let rule = warning.trim_start_matches("app/");
             let strict = scenario.drawn(failing_on(&suite.draw(scenario, run.seed).script, rule));
             let task = Task::Given(Job { scenario: &strict, seed: run.seed });
@@ -207,7 +215,7 @@ pub(crate) fn execute(
         )));
     }
     let repeated = show_percent(options.repeated_per_10k);
-    let head = Head::new(show_duration(suite.swarm.faults), repeated, shard).of(suite);
+    let head = Head::new(show_duration(suite.swarm.faults), repeated, shard).with_suite(suite);
     let gate = Gate::new(suite.demands.clone(), &context.criteria);
     let out = context.out.as_deref();
     let extent = options.extent();
@@ -264,6 +272,7 @@ fn run(
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
     let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
+    // Before any run has been skipped, every seed has the same number of runs.
     let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
     let all = shard
         .count(seeds)
@@ -280,7 +289,7 @@ fn run(
         let (swept, record) =
             sweep_one(context, &task, suite, profile.as_deref(), options.repeated_per_10k);
         if let Task::Given(job) = task {
-            suite.observe(job.scenario, record.verdict);
+            suite.count_skips(job.scenario, record.verdict);
         }
         let needs_record = swept.summary.has_failed() || context.monitor.wants_runs();
         (swept, needs_record.then(|| Box::new(record)))
@@ -346,13 +355,14 @@ fn sweep_one(
         Form::Drawn => choice.criteria.apply(&scenario.script).to_string(),
         _ => String::new(),
     };
-    let repeated = choice.is_deterministic()
+    let is_sampled = choice.is_deterministic()
         && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
-    let choice = if repeated { &choice.hashing_memory() } else { choice };
+    let choice = if is_sampled { &choice.hashing_memory() } else { choice };
     let covered = suite.meter.as_ref().map(code::Meter::begin_run);
     let covering = covered.clone().map(|coverage| choice.covering(coverage));
     let measured = covering.as_ref().unwrap_or(choice);
     let mut record = run_in(measured, job.scenario, job.seed);
+    // If the patch seems to cause an accepted bug, the run is repeated without accepting it.
     let regression =
         suite.base.as_ref().and_then(|base| base.regression(choice, job.scenario, &record));
     if let Some((why, strict)) = &regression {
@@ -362,9 +372,9 @@ fn sweep_one(
     }
     apps::note_unconnected(&mut record);
     let lines = covered.map(|coverage| coverage.lines()).unwrap_or_default();
-    let repeated = repeated && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
+    let repeated = is_sampled && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {
-        compare(context, &mut record, &job, choice);
+        check_determinism(context, &mut record, &job, choice);
     }
     detsim_campaign::inside::explain_hang(&job, choice, &mut record);
     let mut summary = summary(job.scenario, &record);
@@ -451,7 +461,7 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
 }
 
 /// Repeats a run, and adds a harness error to its record if the trace hash differs.
-fn compare(context: &Context, record: &mut RunRecord, job: &Job<'_>, choice: &Choice) {
+fn check_determinism(context: &Context, record: &mut RunRecord, job: &Job<'_>, choice: &Choice) {
     let explanation = match repeat(context, job, choice, Keep::Nothing) {
         Ok((again, _)) if again.trace_hash == record.trace_hash => return,
         Ok((again, _)) => {

@@ -16,7 +16,7 @@ use detsim_reports::sweep::swarm::CoverageGoals;
 use detsim_results::code::CodeCoverage;
 
 use super::state::{Head, Merged, StateFile};
-use super::{NAME, Swept, code, coverage};
+use super::{HTML_FILE, JSON_FILE, NAME, Swept, code, coverage};
 use crate::cases::own_case;
 
 /// After this many runs of one scenario with the same failure, only shorter runs are saved. A
@@ -69,7 +69,9 @@ impl SweepRecorder {
         let Merged { state, head, results, gaps } = StateFile::merge(directories, &directory)?;
         let mut merged =
             SweepRecorder { gaps, ..SweepRecorder::new(state, head, directory, results) };
-        directories.iter().for_each(|directory| merged.add_code(code::saved(directory)));
+        for directory in directories {
+            merged.add_code(code::saved(directory));
+        }
         Ok(merged)
     }
 
@@ -138,7 +140,8 @@ impl SweepRecorder {
     }
 
     /// Saves a failed run, and its scenario if that was generated. If the run has no replay command
-    /// yet, it gets one that names the saved scenario.
+    /// yet, it gets one that names the saved scenario. Beyond [`SAVED_MAX`], a run of a named
+    /// scenario is dropped, except for the file that such a command needs.
     pub(super) fn save(
         &mut self,
         context: &Context,
@@ -166,12 +169,12 @@ impl SweepRecorder {
 
     /// Logs shrunk runs again, so that `detsim merge` sees their results.
     pub(super) fn log_shrunk_runs(&mut self) {
-        let shrunk = self.results.runs.iter().filter(|run| run.small.is_some());
-        let mut shrunk = Vec::from_iter(shrunk);
-        let mut again = Vec::new();
+        let mut shrunk = Vec::from_iter(self.results.runs.iter().filter(|run| run.small.is_some()));
         if shrunk.is_empty() {
             return;
         }
+        // `results` has only each run's summary, so the rest comes from the run's earlier line.
+        let mut again = Vec::new();
         let read = self.state.read(|run| {
             if let Some(index) = shrunk.iter().position(|other| other.key() == run.summary.key()) {
                 again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
@@ -196,7 +199,7 @@ impl SweepRecorder {
         json["gaps"] = self.gaps.clone().into();
         let json = json.to_string();
         self.directory.save(html_report, report::html(title, &self.results, &coverage));
-        self.directory.save("sweep.json", &json);
+        self.directory.save(JSON_FILE, &json);
         if let Some(lines) = &self.results.code {
             let saved = serde_json::to_string(lines).expect("coverage is plain data");
             self.directory.save(PROFILE, profile(lines));
@@ -209,7 +212,7 @@ impl SweepRecorder {
     /// missing or unfinished.
     pub fn conclude(mut self, campaign: &Campaign) -> Swept {
         let test = |scenario: &str| self.head.test(scenario);
-        let mut code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();
+        let mut exit_code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();
         let mut title = "detsim sweep".to_owned();
         if interrupt::is_requested() {
             title += ", interrupted";
@@ -218,13 +221,19 @@ impl SweepRecorder {
         if !self.gaps.is_empty() {
             let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
             title = format!("{title}, {explanation}");
-            if code == 0 {
-                code = Verdict::Harness.exit_code();
+            if exit_code == 0 {
+                exit_code = Verdict::Harness.exit_code();
             }
             incomplete = Some(own_case("merge", Verdict::Harness, explanation));
         }
-        let json = self.write_reports(&title, "index.html");
+        let json = self.write_reports(&title, HTML_FILE);
         let goals = self.coverage();
-        Swept { results: self.results, goals, incomplete, json, conclusion: campaign.finish(code) }
+        Swept {
+            results: self.results,
+            goals,
+            incomplete,
+            json,
+            conclusion: campaign.finish(exit_code),
+        }
     }
 }

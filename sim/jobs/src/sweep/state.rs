@@ -78,7 +78,7 @@ impl Head {
     }
 
     /// Sets the scenarios and their world.
-    pub fn of(mut self, suite: &Suite) -> Head {
+    pub fn with_suite(mut self, suite: &Suite) -> Head {
         self.demands = suite.demands.clone();
         self.accept = suite.choice.criteria.accepted_defects();
         for scenario in &suite.scenarios {
@@ -203,7 +203,9 @@ impl StateFile {
     pub(crate) fn resume(directory: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
         let path = directory.join(NAME);
         let mut done = Distinct::default();
-        let Done { head: then, lines, .. } = read(&path, |run| done.add(run)).about("--resume")?;
+        let Contents { head: then, lines, .. } =
+            read(&path, |run| done.add(run)).about("--resume")?;
+        // `difference` ignores the shard, because the sweeps of a merge have different ones.
         let other = (then.shard != head.shard)
             .then(|| format!("it was started as shard {}, not {}", then.shard, head.shard));
         if let Some(difference) = then.difference(head).or(other) {
@@ -219,7 +221,8 @@ impl StateFile {
         Ok((state, done.sorted()))
     }
 
-    /// Creates a state file from several compatible sweeps.
+    /// Creates a state file from several compatible sweeps. A missing or unfinished shard is no
+    /// error, but is listed in [`Merged::gaps`].
     pub(crate) fn merge(directories: &[PathBuf], into: &OutputDirectory) -> Result<Merged, Usage> {
         let mut parts = Vec::new();
         let mut gaps = Vec::new();
@@ -234,28 +237,29 @@ impl StateFile {
                     shown(directory)
                 )));
             }
-            let done = read(&path, |run| runs.add(run))?;
-            parts.push(done.head.shard);
+            let contents = read(&path, |run| runs.add(run))?;
+            parts.push(contents.head.shard);
             // A nightly run has more to do after its sweep, so its marker file must be gone too.
-            let is_finished = done.is_finished && !directory.join(Campaign::UNFINISHED).exists();
+            let is_finished =
+                contents.is_finished && !directory.join(Campaign::UNFINISHED).exists();
             if !is_finished {
                 gaps.push(format!("the shard in {} did not finish", shown(directory)));
             }
-            let first = head.get_or_insert_with(|| done.head.clone());
-            if let Some(difference) = done.head.difference(first) {
+            let first = head.get_or_insert_with(|| contents.head.clone());
+            if let Some(difference) = contents.head.difference(first) {
                 let path = shown(&path);
                 return Err(Usage(format!(
                     "{path} is incompatible with the first sweep: {difference}"
                 )));
             }
-            first.demands.add(done.head.demands);
-            logs.push((path, done.lines));
+            first.demands.add(contents.head.demands);
+            logs.push((path, contents.lines));
         }
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
         let head = Head { shard: Shard::ALL, ..head };
         let mut state = StateFile::begin(into, &head)?;
         for (path, lines) in logs {
-            state.append(&path, lines).in_file(&state.path)?;
+            state.copy_from(&path, lines).in_file(&state.path)?;
         }
         gaps.extend(Shard::missing(&parts).iter().map(|part| format!("shard {part} is missing")));
         if gaps.is_empty() {
@@ -265,7 +269,7 @@ impl StateFile {
     }
 
     /// Appends these bytes of another state file.
-    fn append(&mut self, path: &Path, bytes: Range<u64>) -> io::Result<()> {
+    fn copy_from(&mut self, path: &Path, bytes: Range<u64>) -> io::Result<()> {
         let mut other = File::open(path)?;
         other.seek(SeekFrom::Start(bytes.start))?;
         io::copy(&mut other.take(bytes.end - bytes.start), &mut self.file).map(drop)
@@ -316,7 +320,7 @@ impl Distinct {
 }
 
 /// What [`read`] learns about a state file, apart from its runs.
-struct Done {
+struct Contents {
     head: Head,
     /// The byte range of the complete lines of runs.
     lines: Range<u64>,
@@ -325,7 +329,7 @@ struct Done {
 
 /// Reads a state file, and calls `visit` with each run. It reads one line at a time, because the
 /// file grows by 350 MB per core-hour.
-fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
+fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Contents, Usage> {
     let mut file = BufReader::new(File::open(path).in_file(path)?);
     let mut next = || {
         let mut line = Vec::new();
@@ -340,7 +344,7 @@ fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
         let line = next()?;
         // Nothing after a torn line can be trusted.
         let Ok(swept) = serde_json::from_slice(&line) else {
-            return Ok(Done { head, lines, is_finished: line == FINISHED.as_bytes() });
+            return Ok(Contents { head, lines, is_finished: line == FINISHED.as_bytes() });
         };
         visit(swept);
         lines.end += line.len() as u64;

@@ -149,7 +149,7 @@ impl Suite {
 
     /// Counts a run's verdict towards [`SKIPS_MAX`]. The seed chooses options and flags, so one
     /// skipped run does not usually mean that all seeds are skipped.
-    pub fn observe(&self, scenario: &Loaded, verdict: Verdict) {
+    pub fn count_skips(&self, scenario: &Loaded, verdict: Verdict) {
         let world = self.choice.of(&scenario.name).kind();
         let mut skips = lock(&self.skips);
         let so_far = skips.entry(scenario.name.clone()).or_insert(Skips::All(0));

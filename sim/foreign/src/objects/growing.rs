@@ -273,8 +273,9 @@ impl Judge<'_> {
             if !is_twice && self.object.added.contains_key(element) {
                 continue;
             }
-            let reads = &self.object.reads;
-            let reader = reads.iter().find(|read| read.found.contains(element));
+            let times = if is_twice { 2 } else { 1 };
+            let count = |read: &Read<'_>| read.found.iter().filter(|it| *it == element).count();
+            let reader = self.object.reads.iter().find(|read| count(read) >= times);
             let reader = reader.expect("some read returned the element").operation;
             let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
             let failed = (0..self.operations.len()).find(adds);
@@ -319,8 +320,11 @@ impl Judge<'_> {
             if read.found != last {
                 let new = without(&read.found, last);
                 flaws.extend(self.unexplained(&new));
-                if new.len() + last.len() != read.found.len() {
+                if !without(last, &read.found).is_empty() {
                     flaws.push(self.crossed(read));
+                } else if new.len() + last.len() != read.found.len() {
+                    // The two reads show some old element a different number of times.
+                    flaws.extend(self.unexplained(&read.found));
                 }
                 let writers = new.iter().filter_map(|element| self.maker(element, intervals));
                 versions.push(Version::written_by(writers.collect()));

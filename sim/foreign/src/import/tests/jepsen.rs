@@ -366,3 +366,16 @@ fn appends_extend_strings() {
         assert_eq!(found(&history(bad)).len(), 1, "{bad}");
     }
 }
+
+#[test]
+fn a_duplicate_of_an_element_that_was_read_before_is_blamed_on_its_read() {
+    let history = imported(
+        "{:type :invoke, :process 0, :f :add, :value 1}
+         {:type :ok, :process 0, :f :add, :value 1}
+         {:type :invoke, :process 0, :f :read, :value nil}
+         {:type :ok, :process 0, :f :read, :value [1]}
+         {:type :invoke, :process 0, :f :read, :value nil}
+         {:type :ok, :process 0, :f :read, :value [1 1]}",
+    );
+    assert_eq!(explanation(&history), "`read [1 1]` (line 5): 1 appears twice");
+}

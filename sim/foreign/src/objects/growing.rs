@@ -381,12 +381,12 @@ impl Judge<'_> {
 
     /// Reports reads that lack an element acknowledged before their invocation.
     fn lost(&self) -> Vec<Violation> {
-        let returned =
-            |adders: &Vec<usize>| adders.iter().map(|it| self.operations[*it].returned).min();
-        // Each element with the earliest return time of its additions, and its first adder.
-        let mut added: Vec<(u64, &str, usize)> = Vec::with_capacity(self.object.added.len());
-        for (element, adders) in &self.object.added {
-            added.push((returned(adders).unwrap_or(u64::MAX), element, adders[0]));
+        let returned = |adder: &usize| self.operations[*adder].returned;
+        // Each element with the addition that returned first, ordered by the time of that return.
+        let mut added = Vec::with_capacity(self.object.added.len());
+        for (&element, adders) in &self.object.added {
+            let first = adders.iter().copied().min_by_key(returned).expect("it has an adder");
+            added.push((returned(&first), element, first));
         }
         added.sort_unstable();
         let mut lost = Vec::new();

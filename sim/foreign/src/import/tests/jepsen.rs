@@ -379,3 +379,17 @@ fn a_duplicate_of_an_element_that_was_read_before_is_blamed_on_its_read() {
     );
     assert_eq!(explanation(&history), "`read [1 1]` (line 5): 1 appears twice");
 }
+
+#[test]
+fn a_lost_element_is_explained_by_its_acknowledged_addition() {
+    let history = imported(
+        "{:type :invoke, :process 0, :f :add, :value 1}
+         {:type :info, :process 0, :f :add, :value 1}
+         {:type :invoke, :process 1, :f :add, :value 1}
+         {:type :ok, :process 1, :f :add, :value 1}
+         {:type :invoke, :process 1, :f :read, :value nil}
+         {:type :ok, :process 1, :f :read, :value #{}}",
+    );
+    let text = explanation(&history);
+    assert!(text.ends_with("was added by `add 1` (line 3)"), "{text}");
+}

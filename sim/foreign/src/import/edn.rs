@@ -300,15 +300,12 @@ impl<'a> Reader<'a> {
 
     /// Reads up to the next delimiter, but at least one character.
     fn word(&mut self) -> &'a str {
-        let rest = &self.text[self.at..];
-        let is_end = |next: char| {
-            next.is_whitespace()
-                || matches!(next, '[' | ']' | '(' | ')' | '{' | '}' | ',' | '"' | ';')
-        };
-        let mut later = rest.char_indices().skip(1);
-        let end = later.find(|(_, next)| is_end(*next)).map_or(rest.len(), |(end, _)| end);
-        self.at += end;
-        &rest[..end]
+        let start = self.at;
+        self.take();
+        while self.peek().is_some_and(|it| !it.is_whitespace() && !"[](){},\";".contains(it)) {
+            self.take();
+        }
+        &self.text[start..self.at]
     }
 }
 

@@ -393,3 +393,8 @@ fn a_lost_element_is_explained_by_its_acknowledged_addition() {
     let text = explanation(&history);
     assert!(text.ends_with("was added by `add 1` (line 3)"), "{text}");
 }
+
+#[test]
+fn a_line_break_in_a_character_literal_is_counted() {
+    assert_eq!(error("{:type \\\n :f}"), "history:2: a map has a key without a value");
+}

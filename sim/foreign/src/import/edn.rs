@@ -34,8 +34,8 @@ impl Edn {
     /// The value of a keyword in a map.
     pub fn get(&self, keyword: &str) -> Option<&Edn> {
         let Edn::Map(entries) = self else { return None };
-        let predicate = |key: &Edn| matches!(key, Edn::Keyword(name) if name == keyword);
-        entries.iter().find(|(key, _)| predicate(key)).map(|(_, value)| value)
+        let is_wanted = |key: &Edn| matches!(key, Edn::Keyword(name) if name == keyword);
+        entries.iter().find(|(key, _)| is_wanted(key)).map(|(_, value)| value)
     }
 
     /// The name of a keyword, or the string that represents it in JSON.
@@ -144,7 +144,7 @@ impl<'a> Reader<'a> {
 
     /// The next item and its first line; `None` at the end. Items may be at the top level or in one
     /// enclosing list.
-    pub(super) fn item(&mut self) -> Result<Option<(usize, Edn)>, Wrong> {
+    pub(super) fn next_item(&mut self) -> Result<Option<(usize, Edn)>, Wrong> {
         loop {
             self.skip(0)?;
             self.closing = match (self.peek(), self.closing) {
@@ -152,14 +152,14 @@ impl<'a> Reader<'a> {
                 (Some('('), None) => Some(')'),
                 (Some(next), Some(closing)) if next == closing => None,
                 (None, Some(_)) => return self.fail("expected a value, found the end"),
-                _ => return self.next(),
+                _ => return self.next_value(),
             };
             self.take();
         }
     }
 
     /// The next value and the line on which it begins; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<(usize, Edn)>, Wrong> {
+    pub(super) fn next_value(&mut self) -> Result<Option<(usize, Edn)>, Wrong> {
         self.skip(0)?;
         let line = self.line;
         match self.peek() {
@@ -219,6 +219,7 @@ impl<'a> Reader<'a> {
                     // words.
                     Some('"') => self.string(),
                     Some('#' | '\'') => Ok(Edn::Word(format!("#{}", self.word()))),
+                    // This is a tag, which is dropped.
                     _ => {
                         self.word();
                         self.value(depth + 1)
@@ -282,7 +283,8 @@ impl<'a> Reader<'a> {
                 Some('r') => '\r',
                 Some('b') => '\u{8}',
                 Some('f') => '\u{c}',
-                // An escape that is no character, such as half of a surrogate pair, stays as text.
+                // An escape that is no character, such as half of a surrogate pair, loses only its
+                // backslash.
                 Some('u') => self.code_point().unwrap_or('u'),
                 Some(other) => other,
                 None => return self.fail("unterminated string"),

@@ -133,7 +133,7 @@ impl Evidence {
     }
 
     /// Whether there is anything to check: failed and indeterminate operations guarantee nothing.
-    pub fn is_judged(&self) -> bool {
+    pub fn is_checkable(&self) -> bool {
         match self {
             Evidence::Recorded { history, .. } => {
                 let is_known = |outcome: &Outcome| !matches!(outcome, Outcome::Unknown(_));
@@ -182,7 +182,7 @@ pub fn read(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportEr
     if path.is_dir() {
         return robustness::directory(path, assumptions);
     }
-    parse(path, &text(path)?, assumptions)
+    parse(path, &read_text(path)?, assumptions)
 }
 
 /// Imports the content of a file.
@@ -196,10 +196,10 @@ fn parse(path: &Path, text: &str, assumptions: &Assumptions) -> Result<Imported,
             }
             porcupine::import(path, &records, assumptions)
         }
-        Some(Format::Record) => ours(path, text),
-        Some(Format::Events) => jepsen::json(path, text, assumptions),
-        Some(Format::Edn) => jepsen::edn(path, text, assumptions),
-        None => jepsen::log(path, text, assumptions),
+        Some(Format::Record) => import_own(path, text),
+        Some(Format::Events) => jepsen::import_json(path, text, assumptions),
+        Some(Format::Edn) => jepsen::import_edn(path, text, assumptions),
+        None => jepsen::import_log(path, text, assumptions),
     }
 }
 
@@ -217,7 +217,9 @@ enum Format {
 }
 
 impl Format {
-    /// Detects the format from the first characters and from required field names.
+    /// Detects the format from the first characters and from required field names. The text is not
+    /// parsed, so that a broken file gets the error of its own format. A value that equals such a
+    /// name can therefore select the wrong reader, which then refuses the file.
     fn of(text: &str) -> Option<Format> {
         let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
         if is_json(text) {
@@ -243,24 +245,24 @@ fn is_json(text: &str) -> bool {
 }
 
 /// Reads a file. Invalid UTF-8 is reported as an unknown format.
-fn text(path: &Path) -> Result<String, ImportError> {
+fn read_text(path: &Path) -> Result<String, ImportError> {
     let bytes = std::fs::read(path).map_err(|error| ImportError::new(path, None, error))?;
     String::from_utf8(bytes).map_err(|_| ImportError::unknown(path))
 }
 
 /// The fields that distinguish a run record from a bare history.
 #[derive(Deserialize)]
-struct Shape {
+struct TopLevel {
     history: Option<IgnoredAny>,
     operations: Option<IgnoredAny>,
 }
 
 /// Imports a record or a history that detsim has written.
-fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
+fn import_own(path: &Path, text: &str) -> Result<Imported, ImportError> {
     // The error names line and column.
     let broken = |error: serde_json::Error| ImportError::new(path, None, error);
     let (history, internals) = match serde_json::from_str(text).map_err(broken)? {
-        Shape { history: Some(_), .. } => {
+        TopLevel { history: Some(_), .. } => {
             let record = RunRecord::from_json(text).map_err(broken)?;
             // Older records, and the records of imported histories, have no scenario settings. Only
             // their histories are checked.
@@ -270,10 +272,10 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
             }
             (record.history, Some(record.internals))
         }
-        Shape { operations: Some(_), .. } => {
+        TopLevel { operations: Some(_), .. } => {
             (detsim_json::read_history(text).map_err(broken)?, None)
         }
-        Shape { .. } => return Err(ImportError::unknown(path)),
+        TopLevel { .. } => return Err(ImportError::unknown(path)),
     };
     // A world without internals records empty ones.
     let internals = internals.filter(|internals| !internals.committed.is_empty()).map(Box::new);
@@ -297,12 +299,12 @@ fn by_key<T>(
 ) -> Vec<Part> {
     let mut keys: BTreeMap<String, (Vec<objects::Operation>, Vec<Vec<T>>)> = BTreeMap::new();
     for KeyedAccess { key, operation, access } in operations {
-        let (operations, all) = keys.entry(key).or_default();
+        let (operations, accesses) = keys.entry(key).or_default();
         operations.push(operation);
-        all.push(vec![access]);
+        accesses.push(vec![access]);
     }
-    let part = |(of, (operations, done))| {
-        let effects = effects(done);
+    let part = |(of, (operations, accesses))| {
+        let effects = effects(accesses);
         Part { of, evidence: Evidence::Values(objects::History { operations, effects }) }
     };
     keys.into_iter().map(part).collect()

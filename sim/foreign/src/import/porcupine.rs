@@ -34,8 +34,8 @@ pub(super) struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// Reads a record at `location`.
-    pub(crate) fn of(
+    /// Reads a record at `location`, and notes its unknown fields. An error says what is malformed.
+    pub fn of(
         record: &'a Value,
         location: &str,
         unsupported: &mut Unsupported<'_>,
@@ -84,26 +84,28 @@ pub(super) fn import(
             Err(what) => unsupported.note(what, &location),
         }
     }
-    // Go writes `"Ok":false` for every operation that does not use the field.
+    // Go writes `"Ok":false` for every operation that does not use the field. So the value has a
+    // meaning only if another operation of the same kind has `true`.
     for kind in [InputKind::Get, InputKind::Put, InputKind::Append, InputKind::Delete] {
-        let with = |ok| requests.iter().find(|it| it.kind == kind && it.is_ok() == Some(ok));
-        if with(true).is_some()
-            && let Some(request) = with(false)
+        let first_with =
+            |ok| requests.iter().find(|it| it.kind == kind && it.reported_ok() == Some(ok));
+        if first_with(true).is_some()
+            && let Some(request) = first_with(false)
         {
             let what = "`\"Ok\":false`, which may mean a failure, a timeout or a missing key";
             unsupported.note(what.to_owned(), &request.location);
         }
     }
-    if let Some(undecided) = unsupported.result(FORMAT) {
+    if let Some(undecided) = unsupported.undecided(FORMAT) {
         return Ok(undecided);
     }
     let initial = assumptions.initial_or(zero_value(&requests));
-    let first = requests.iter().map(|it| it.envelope.called).min().unwrap_or_default();
+    let start = requests.iter().map(|it| it.envelope.called).min().unwrap_or_default();
     let keyed = requests.iter().map(|request| {
         let key = request.input("Key").map_or_else(|| REGISTER.to_owned(), text);
         let (access, shown) = request.access(&initial);
         let access = CellAccess { key: key.clone(), access, version: None };
-        KeyedAccess { key, operation: request.operation(shown, first), access }
+        KeyedAccess { key, operation: request.operation(shown, start), access }
     });
     let parts = by_key(keyed.collect(), |accesses| Effects::States(initial.clone(), accesses));
     Ok(Imported::of(FORMAT, parts))
@@ -196,7 +198,7 @@ impl<'a> Request<'a> {
                 Err("an append of something other than a string; `Op` 2 is an append".to_owned())
             }
             (_, None) => Ok(request),
-            (InputKind::Cas, _) if request.is_ok().is_none() => {
+            (InputKind::Cas, _) if request.reported_ok().is_none() => {
                 Err("a compare-and-set whose `Output` is neither true nor false".to_owned())
             }
             (InputKind::Get | InputKind::Cas, _) => Ok(request),
@@ -225,17 +227,17 @@ impl<'a> Request<'a> {
     }
 
     /// Whether the call reports success. `None` if its output does not say.
-    fn is_ok(&self) -> Option<bool> {
+    fn reported_ok(&self) -> Option<bool> {
         let output = self.envelope.answer()?;
         let bare = (self.kind != InputKind::Get).then_some(output);
         field(output, "Ok").or(bare)?.as_bool()
     }
 
-    /// The value that the object is known to have held.
+    /// The value that a read returned, or that a compare-and-set expected unless it failed.
     fn seen(&self) -> Option<&'a Value> {
         match self.kind {
             InputKind::Get => self.result(),
-            InputKind::Cas if self.is_ok() != Some(false) => Some(self.value("From")),
+            InputKind::Cas if self.reported_ok() != Some(false) => Some(self.value("From")),
             _ => None,
         }
     }
@@ -249,19 +251,19 @@ impl<'a> Request<'a> {
             (InputKind::Put, _) => (Access::Write(text(value)), format!("write {value}")),
             (InputKind::Append, _) => (Access::Append(text(value)), format!("append {value}")),
             (InputKind::Delete, _) => (Access::Write(initial.to_owned()), "delete".to_owned()),
-            (InputKind::Cas, _) if self.is_ok() == Some(false) => {
+            (InputKind::Cas, _) if self.reported_ok() == Some(false) => {
                 (Access::FailedCas(text(from)), format!("cas {from} {to}: false"))
             }
             (InputKind::Cas, _) => (Access::Swap(text(from), text(to)), format!("cas {from} {to}")),
         }
     }
 
-    /// The operation, with times that count from `first`.
-    fn operation(&self, text: String, first: i64) -> Operation {
+    /// The operation, with times that count from `start`.
+    fn operation(&self, text: String, start: i64) -> Operation {
         let Envelope { client, called, returned, .. } = self.envelope;
-        let invoked = called.abs_diff(first);
+        let invoked = called.abs_diff(start);
         let end = if returned.is_some() { End::Done } else { End::Unknown };
-        let returned = returned.map_or(u64::MAX, |at| at.abs_diff(first));
+        let returned = returned.map_or(u64::MAX, |at| at.abs_diff(start));
         Operation {
             process: client,
             text,

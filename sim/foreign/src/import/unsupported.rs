@@ -25,24 +25,26 @@ impl<'a> Unsupported<'a> {
 
     /// Notes content at a location such as `line 12`.
     pub fn note(&mut self, what: String, location: &str) {
-        let entry = self.found.entry(what).and_modify(|known| known.repeats += 1);
-        entry.or_insert_with(|| Occurrences { location: location.to_owned(), repeats: 0 });
+        self.found
+            .entry(what)
+            .and_modify(|known| known.repeats += 1)
+            .or_insert_with(|| Occurrences { location: location.to_owned(), repeats: 0 });
     }
 
     /// Notes an unknown field that is set, unless the user has said that it can be ignored.
     pub fn field(&mut self, name: &str, location: &str) {
-        let predicate =
+        let is_this_field =
             |ignored: &String| ignored.trim_start_matches(':').eq_ignore_ascii_case(name);
-        if !self.assumptions.ignored_fields.iter().any(predicate) {
+        if !self.assumptions.ignored_fields.iter().any(is_this_field) {
             let remedy =
                 format!("if it changes no operation's meaning, pass --accept field={name}");
             self.note(format!("the field `{name}`; {remedy}"), location);
         }
     }
 
-    /// An import without parts that lists what was not understood. `None` if everything was
-    /// understood.
-    pub fn result(&self, format: &'static str) -> Option<Imported> {
+    /// An import without parts that lists the first few kinds of content that were not understood,
+    /// in alphabetical order. `None` if everything was understood.
+    pub fn undecided(&self, format: &'static str) -> Option<Imported> {
         /// The most kinds of content to list.
         const SHOWN_MAX: usize = 10;
         let line =

@@ -113,7 +113,7 @@ impl Results<'_> {
         }
         let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
         say(format!("{}: {format}, {}", shown(path), counted(operations, "operations")));
-        let is_judged = parts.iter().any(|part| part.evidence.is_judged());
+        let is_judged = parts.iter().any(|part| part.evidence.is_checkable());
         let first = self.cases.len();
         let keys = parts.len();
         let mut failed = 0;

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
-use super::{Wrong, transactions};
+use super::Wrong;
+use super::transactions::is_transaction;
 use crate::objects::{End, Operation};
+
+pub(super) const NO_PROCESS: &str = "expected an operation with `:process`";
 
 /// A client's invocation or completion.
 pub(super) struct Event {
@@ -26,7 +29,7 @@ pub(super) struct Event {
 impl Event {
     /// `txn` if the value is a transaction, otherwise the name of `:f`.
     pub fn function(&self) -> &str {
-        if transactions::is_one(&self.value) { "txn" } else { self.f.as_deref().unwrap_or("") }
+        if is_transaction(&self.value) { "txn" } else { self.f.as_deref().unwrap_or("") }
     }
 }
 
@@ -51,9 +54,12 @@ impl EventType {
     }
 }
 
-/// An invocation paired with its completion.
-pub(super) struct Done {
+/// An invocation paired with its completion, if it has one.
+pub(super) struct Paired {
     process: u32,
+    /// The invocation's `:f`, as the file has it.
+    f: Option<String>,
+    /// The invocation's [`Event::function`].
     pub function: String,
     pub key: Option<Edn>,
     /// The line of the invocation.
@@ -61,7 +67,8 @@ pub(super) struct Done {
     /// Positions in the file, which lists events in real-time order.
     invoked: u64,
     returned: u64,
-    /// The invocation and completion times, in nanoseconds.
+    /// The invocation and completion times, in nanoseconds. An event without `:time` has its
+    /// position instead.
     invoked_ns: u64,
     returned_ns: u64,
     pub end: End,
@@ -71,10 +78,10 @@ pub(super) struct Done {
     pub answered: Option<Edn>,
 }
 
-impl Done {
+impl Paired {
     /// Converts to an `Operation` that is displayed as `text`.
     pub fn operation(&self, text: String) -> Operation {
-        let Done { process, invoked, returned, end, line, .. } = *self;
+        let Paired { process, invoked, returned, end, line, .. } = *self;
         let times = (self.invoked_ns, self.returned_ns);
         Operation { process, text, location: format!("line {line}"), invoked, returned, times, end }
     }
@@ -90,9 +97,10 @@ impl Done {
     }
 
     /// An operation that is not completed yet, invoked at a position of the file.
-    fn begin(event: &Event, process: u32, at: u64, time: u64) -> Done {
-        Done {
+    fn begin(event: &Event, process: u32, at: u64, time: u64) -> Paired {
+        Paired {
             process,
+            f: event.f.clone(),
             function: event.function().to_owned(),
             key: event.key.clone(),
             line: event.line,
@@ -124,59 +132,68 @@ impl Done {
 
 /// Pairs invocations with completions, and returns the operations in the order of invocation. If a
 /// file has only completions, each operation is assumed to begin after the previous one of its
-/// process.
-pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
+/// process. It is an error if the events of a process do not alternate, or disagree on their `:f`.
+pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Paired>, Wrong> {
     let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
-    // Each process's pending operation, with the `:f` of its invocation.
-    let mut open: BTreeMap<String, (usize, Option<String>)> = BTreeMap::new();
+    // The index of each process's pending operation.
+    let mut pending: BTreeMap<String, usize> = BTreeMap::new();
     // The position of each process's last completion, if the file has no invocations.
-    let mut last: BTreeMap<String, u64> = BTreeMap::new();
-    // Named processes are numbered from the top down, to stay apart from the numbered ones.
-    let mut numbers: BTreeMap<String, u32> = BTreeMap::new();
-    let mut done: Vec<Done> = Vec::new();
+    let mut last_completions: BTreeMap<String, u64> = BTreeMap::new();
+    let mut named = BTreeMap::new();
+    let mut ops: Vec<Paired> = Vec::new();
     for (event, at) in events.into_iter().zip(1..) {
         let wrong = |what: String| Err(Wrong { line: event.line, what });
-        if event.process.is_none() && has_invocations {
-            return wrong("expected an operation with `:process`".to_owned());
-        }
-        let process = event.process.clone().unwrap_or_else(|| format!("of event {at}"));
-        let unused = u32::MAX - numbers.len() as u32;
-        let number =
-            process.parse().unwrap_or_else(|_| *numbers.entry(process.clone()).or_insert(unused));
+        let process = match &event.process {
+            Some(process) => process.clone(),
+            None if has_invocations => return wrong(NO_PROCESS.to_owned()),
+            None => format!("of event {at}"),
+        };
+        let number = process_number(&process, &mut named);
         let time = event.time.unwrap_or(at);
-        let index = match (event.kind, open.remove(&process)) {
-            (EventType::Invoke, Some((before, _))) => {
-                let before = done[before].line;
+        let index = match (event.kind, pending.remove(&process)) {
+            (EventType::Invoke, Some(index)) => {
+                let before = ops[index].line;
                 return wrong(format!(
                     "process {process} invokes an operation while its operation from line \
                      {before} has not completed"
                 ));
             }
             (EventType::Invoke, None) => {
-                done.push(Done::begin(&event, number, at, time));
-                open.insert(process, (done.len() - 1, event.f));
+                pending.insert(process, ops.len());
+                ops.push(Paired::begin(&event, number, at, time));
                 continue;
             }
-            (_, Some((_, Some(began)))) if event.f.as_ref().is_some_and(|it| *it != began) => {
-                let ended = event.f.as_deref().unwrap_or_default();
-                return wrong(format!(
-                    "process {process} completes `:{ended}`, but had invoked `:{began}`"
-                ));
-            }
-            (_, Some((index, _))) => index,
+            (_, Some(index)) => index,
             (_, None) if has_invocations => {
                 return wrong(format!(
                     "process {process} completes an operation it did not invoke"
                 ));
             }
-            // The operation began after the previous one of its process completed.
             (_, None) => {
-                done.push(Done::begin(&event, number, last.insert(process, at).unwrap_or(0), time));
-                done.len() - 1
+                let previous = last_completions.insert(process.clone(), at).unwrap_or(0);
+                ops.push(Paired::begin(&event, number, previous, time));
+                ops.len() - 1
             }
         };
-        done[index].complete(event, at, time);
+        if let (Some(began), Some(ended)) = (&ops[index].f, &event.f)
+            && began != ended
+        {
+            return wrong(format!(
+                "process {process} completes `:{ended}`, but had invoked `:{began}`"
+            ));
+        }
+        ops[index].complete(event, at, time);
     }
-    done.sort_by_key(|done| done.invoked);
-    Ok(done)
+    ops.sort_by_key(|op| op.invoked);
+    Ok(ops)
+}
+
+/// The number of a process. Those with names are numbered from the top down, to stay apart from
+/// those with numbers, and are remembered in `named`.
+fn process_number(process: &str, named: &mut BTreeMap<String, u32>) -> u32 {
+    if let Ok(number) = process.parse() {
+        return number;
+    }
+    let unused = u32::MAX - named.len() as u32;
+    *named.entry(process.to_owned()).or_insert(unused)
 }

@@ -4,12 +4,12 @@
 //! A pair may also be an ordinary value, so the form is inferred from the whole history.
 
 use super::super::edn::Edn;
-use super::{Done, Wrong};
+use super::{Paired, Wrong};
 use crate::objects::End;
 
 /// An operation on one object, with the key taken out of its values.
 pub(super) struct Keyed<'a> {
-    pub done: &'a Done,
+    pub op: &'a Paired,
     pub key: String,
     pub requested: Edn,
     /// The completion's value, if it is `:ok`.
@@ -17,27 +17,28 @@ pub(super) struct Keyed<'a> {
 }
 
 impl Keyed<'_> {
-    /// What a read returned; nil unless it is `:ok`.
-    pub(crate) fn read(&self) -> Result<&Edn, Wrong> {
+    /// What a read returned; nil unless it is `:ok`. A read with an argument is not understood,
+    /// unless it returns that argument.
+    pub fn read(&self) -> Result<&Edn, Wrong> {
         let answered = self.answered.as_ref().unwrap_or(&self.requested);
         if !self.requested.is_default() && self.requested != *answered {
-            return Err(self.done.wrong(format!("a read with the argument `{}`", self.requested)));
+            return Err(self.op.wrong(format!("a read with the argument `{}`", self.requested)));
         }
         Ok(self.answered.as_ref().unwrap_or(&Edn::Nil))
     }
 
     /// The value that an update wrote. The completion may supply that value, repeat it, or be a
-    /// mere acknowledgement.
-    pub(crate) fn written(&self) -> Result<&Edn, Wrong> {
+    /// mere acknowledgement. Any other completion is not understood.
+    pub fn written(&self) -> Result<&Edn, Wrong> {
         let is_acknowledgement = |value: &Edn| {
             matches!(value, Edn::Nil | Edn::Bool(true))
                 || value.name().is_some_and(|name| name.eq_ignore_ascii_case("ok"))
         };
-        let function = &self.done.function;
+        let function = &self.op.function;
         match (&self.requested, &self.answered) {
-            (Edn::Nil, None) if self.done.end == End::Unknown => Err(self
-                .done
-                .wrong(format!("a `:{function}` of unknown outcome and unknown value"))),
+            (Edn::Nil, None) if self.op.end == End::Unknown => {
+                Err(self.op.wrong(format!("a `:{function}` of unknown outcome and unknown value")))
+            }
             (requested, None) => Ok(requested),
             (requested, Some(answered))
                 if requested == answered || is_acknowledgement(answered) =>
@@ -46,15 +47,15 @@ impl Keyed<'_> {
             }
             (Edn::Nil, Some(answered)) => Ok(answered),
             (requested, Some(answered)) => Err(self
-                .done
+                .op
                 .wrong(format!("a `:{function}` of `{requested}` that returns `{answered}`"))),
         }
     }
 }
 
 /// Splits `[key value]`, or `[key old new]` of a compare-and-set.
-fn tuple<'a>(done: &Done, value: &'a Edn) -> Option<(&'a Edn, Edn)> {
-    let is_swap = done.function == "cas";
+fn tuple<'a>(op: &Paired, value: &'a Edn) -> Option<(&'a Edn, Edn)> {
+    let is_swap = op.function == "cas";
     match value.list()? {
         [key, ..] if *key == Edn::Nil || key.is_collection() => None,
         [key, inner] if !is_swap || inner.list().is_some() => Some((key, inner.clone())),
@@ -64,38 +65,38 @@ fn tuple<'a>(done: &Done, value: &'a Edn) -> Option<(&'a Edn, Edn)> {
 }
 
 /// The operations of a history with one object, which is called `name`.
-pub(super) fn of_one<'a>(done: &'a [Done], name: &str) -> Vec<Keyed<'a>> {
-    done.iter().map(|done| whole(done, name.to_owned())).collect()
+pub(super) fn of_one<'a>(ops: &'a [Paired], name: &str) -> Vec<Keyed<'a>> {
+    ops.iter().map(|op| with_key(op, name.to_owned())).collect()
 }
 
 /// An operation whose values do not contain its key.
-fn whole(done: &Done, key: String) -> Keyed<'_> {
-    Keyed { done, key, requested: done.requested.clone(), answered: done.answered.clone() }
+fn with_key(op: &Paired, key: String) -> Keyed<'_> {
+    Keyed { op, key, requested: op.requested.clone(), answered: op.answered.clone() }
 }
 
 /// The operations with their keys. If there are none, the only object is called `name`.
-pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, Wrong> {
-    let has_field = done.iter().any(|done| done.key.is_some());
-    let has_updates = done.iter().any(|done| !done.is_read());
+pub(super) fn split<'a>(ops: &'a [Paired], name: &str) -> Result<Vec<Keyed<'a>>, Wrong> {
+    let has_field = ops.iter().any(|op| op.key.is_some());
+    let has_updates = ops.iter().any(|op| !op.is_read());
     // The invocation of a read often lacks its key, so updates decide the form if there are any.
-    let mut telling = done.iter().filter(|done| !done.is_read() || !has_updates);
-    if !has_field && !telling.any(|done| tuple(done, &done.requested).is_some()) {
-        return Ok(of_one(done, name));
+    let mut decisive = ops.iter().filter(|op| !op.is_read() || !has_updates);
+    if !has_field && !decisive.any(|op| split_value(op, &op.requested).is_some()) {
+        return Ok(of_one(ops, name));
     }
-    let mut all = Vec::with_capacity(done.len());
-    for done in done {
-        let keyed = match &done.key {
-            Some(key) => Some(whole(done, key.to_string())),
+    let mut all = Vec::with_capacity(ops.len());
+    for op in ops {
+        let keyed = match &op.key {
+            Some(key) => Some(with_key(op, key.to_string())),
             None if has_field => None,
-            None => independent(done),
+            None => with_key_from_values(op),
         };
         match keyed {
             Some(keyed) => all.push(keyed),
             // These operations neither changed nor showed anything, so they need no key.
-            None if done.end == End::Failed || done.is_read() && done.end == End::Unknown => {}
+            None if op.end == End::Failed || (op.is_read() && op.end == End::Unknown) => {}
             None => {
                 let what = "an operation that does not name exactly one key, although others do";
-                return Err(done.wrong(what));
+                return Err(op.wrong(what));
             }
         }
     }
@@ -103,18 +104,18 @@ pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, 
 }
 
 /// Takes the key from the invocation or the completion; `None` if neither has one, or they differ.
-fn independent(done: &Done) -> Option<Keyed<'_>> {
-    let requested = tuple(done, &done.requested);
-    let answered = done.answered.as_ref().and_then(|value| tuple(done, value));
+fn with_key_from_values(op: &Paired) -> Option<Keyed<'_>> {
+    let requested = split_value(op, &op.requested);
+    let answered = op.answered.as_ref().and_then(|value| split_value(op, value));
     let (key, requested, answered) = match (requested, answered) {
         (Some((key, requested)), Some((same, answered))) if key == same => {
             (key, requested, Some(answered))
         }
-        (Some((key, requested)), None) => (key, requested, done.answered.clone()),
-        (None, Some((key, answered))) if done.requested == Edn::Nil || done.requested == *key => {
+        (Some((key, requested)), None) => (key, requested, op.answered.clone()),
+        (None, Some((key, answered))) if op.requested == Edn::Nil || op.requested == *key => {
             (key, Edn::Nil, Some(answered))
         }
         _ => return None,
     };
-    Some(Keyed { done, key: key.to_string(), requested, answered })
+    Some(Keyed { op, key: key.to_string(), requested, answered })
 }

@@ -24,8 +24,8 @@ pub(super) fn events(text: &str) -> Result<Vec<Event>, Wrong> {
     for (line, text) in (1..).zip(text.lines()) {
         let Some((process, kind, rest)) = head(text) else { continue };
         let mut words = Reader::new(rest);
-        let Ok(Some((_, Edn::Keyword(f)))) = words.next() else { continue };
-        let value = words.next().map_err(|wrong| Wrong { line, ..wrong })?;
+        let Ok(Some((_, Edn::Keyword(f)))) = words.next_value() else { continue };
+        let value = words.next_value().map_err(|wrong| Wrong { line, ..wrong })?;
         let value = value.map_or(Edn::Nil, |(_, value)| value);
         let process = Some(process.to_string());
         events.push(Event { line, process, kind, f: Some(f), key: None, value, time: None });

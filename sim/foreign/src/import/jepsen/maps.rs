@@ -3,7 +3,7 @@
 use super::super::edn::Edn;
 use super::super::unsupported::Unsupported;
 use super::FUNCTIONS;
-use super::events::{Event, EventType};
+use super::events::{Event, EventType, NO_PROCESS};
 
 /// The fields that this reader interprets.
 const FIELDS: [&str; 6] = ["type", "process", "f", "value", "key", "time"];
@@ -34,7 +34,7 @@ const ANNOTATIONS: [&str; 21] = [
 ];
 
 /// Converts a map to an event; `None` if the event is not from a client, as those of the nemesis
-/// are not.
+/// are not. Unknown fields are noted in `unsupported`. An error says what is malformed.
 pub(super) fn event(
     line: usize,
     map: &Edn,
@@ -72,7 +72,7 @@ pub(super) fn event(
             }
         }
         None if event.function() == "txn" => {}
-        None => return Err("expected an operation with `:process`"),
+        None => return Err(NO_PROCESS),
     }
     if kind.is_none() {
         return Err("expected `:type` :invoke, :ok, :fail or :info");
@@ -81,11 +81,12 @@ pub(super) fn event(
         return Err("expected an operation with `:f`");
     }
     for (key, _) in entries.iter().filter(|(_, value)| !value.is_default()) {
-        match key.name() {
-            Some(name) if FIELDS.contains(&name) || ANNOTATIONS.contains(&name) => {}
-            Some(name) => unsupported.field(name, &format!("line {line}")),
-            None => unsupported.field(&key.to_string(), &format!("line {line}")),
-        }
+        let name = match key.name() {
+            Some(name) if FIELDS.contains(&name) || ANNOTATIONS.contains(&name) => continue,
+            Some(name) => name,
+            None => &key.to_string(),
+        };
+        unsupported.field(name, &format!("line {line}"));
     }
     Ok(Some(event))
 }

@@ -22,7 +22,7 @@ mod transactions;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use self::events::{Done, Event, EventType};
+use self::events::{Event, EventType, Paired};
 use super::edn::{Edn, Reader};
 use super::unsupported::Unsupported;
 use super::{Assumptions, Convention, ImportError, Imported, Part, Wrong, json};
@@ -36,18 +36,18 @@ const FUNCTIONS: [&str; 8] = ["read", "write", "cas", "get", "put", "append", "a
 const EMPTY: &str = "nil";
 
 /// Reads a history in EDN.
-pub(super) fn edn(
+pub(super) fn import_edn(
     path: &Path,
     text: &str,
     assumptions: &Assumptions,
 ) -> Result<Imported, ImportError> {
     let mut reader = Reader::new(text);
-    let items = std::iter::from_fn(|| reader.item().transpose());
+    let items = std::iter::from_fn(|| reader.next_item().transpose());
     of_maps(items, assumptions).map_err(|wrong| wrong.in_file(path))
 }
 
 /// Reads a history in JSON.
-pub(super) fn json(
+pub(super) fn import_json(
     path: &Path,
     text: &str,
     assumptions: &Assumptions,
@@ -58,7 +58,7 @@ pub(super) fn json(
 }
 
 /// Reads a history from Jepsen's log. A text without events is reported as an unknown format.
-pub(super) fn log(
+pub(super) fn import_log(
     path: &Path,
     text: &str,
     assumptions: &Assumptions,
@@ -80,15 +80,14 @@ fn of_maps(
     let mut events = Vec::new();
     for map in maps {
         let (line, map) = map?;
-        events.extend(
-            maps::event(line, &map, &mut unsupported)
-                .map_err(|what| Wrong { line, what: what.into() })?,
-        );
+        let event = maps::event(line, &map, &mut unsupported);
+        events.extend(event.map_err(|what| Wrong { line, what: what.into() })?);
     }
     of_events(events, unsupported, assumptions)
 }
 
-/// Splits the clients' events into parts to check, or says what is not understood.
+/// Splits the clients' events into parts to check. An error means that the history is malformed.
+/// What is only not understood is listed in the result.
 fn of_events(
     events: Vec<Event>,
     mut unsupported: Unsupported<'_>,
@@ -101,7 +100,7 @@ fn of_events(
         let what = format!("the function `:{}`; supported are :{supported}", event.function());
         unsupported.note(what, &format!("line {}", event.line));
     }
-    if let Some(undecided) = unsupported.result(FORMAT) {
+    if let Some(undecided) = unsupported.undecided(FORMAT) {
         return Ok(undecided);
     }
     let times: Option<Vec<u64>> = events.iter().map(|event| event.time).collect();
@@ -120,27 +119,27 @@ fn of_events(
 }
 
 /// Chooses the model by the functions that occur. An error says what is not understood.
-fn parts(done: &[Done], assumptions: &Assumptions) -> Result<(Vec<Part>, Vec<Convention>), Wrong> {
-    let functions: BTreeSet<&str> = done.iter().map(|done| done.function.as_str()).collect();
+fn parts(ops: &[Paired], assumptions: &Assumptions) -> Result<(Vec<Part>, Vec<Convention>), Wrong> {
+    let functions: BTreeSet<&str> = ops.iter().map(|op| op.function.as_str()).collect();
     let are_among = |names: &[&str]| functions.iter().all(|function| names.contains(function));
-    let register = assumptions.initial_or(EMPTY);
+    let initial = assumptions.initial_or(EMPTY);
     // Tests often give Knossos a model that starts with a zero value.
-    let initially = |other: Convention| match assumptions.initial {
+    let with_zeros = |other: Convention| match assumptions.initial {
         Some(_) => vec![other],
         None => vec![Convention::Initially("0"), Convention::Initially("\"\""), other],
     };
-    if done.is_empty() {
+    if ops.is_empty() {
         Ok((Vec::new(), Vec::new()))
     } else if are_among(&["txn"]) {
-        Ok((vec![transactions::part(done, register)?], initially(Convention::Serializable)))
+        Ok((vec![transactions::part(ops, initial)?], with_zeros(Convention::Serializable)))
     } else if are_among(&["add", "read"]) && functions.contains("add") {
-        Ok((sets::parts(done)?, vec![Convention::FinalRead]))
-    } else if are_among(&["get", "put", "append"]) && registers::are_strings(done) {
-        Ok((registers::strings(done, &assumptions.initial_or(""))?, Vec::new()))
+        Ok((sets::parts(ops)?, vec![Convention::FinalRead]))
+    } else if are_among(&["get", "put", "append"]) && registers::are_strings(ops) {
+        Ok((registers::strings(ops, &assumptions.initial_or(""))?, Vec::new()))
     } else if are_among(&["read", "write", "cas", "get", "put"]) {
-        Ok((registers::parts(done, &register)?, initially(Convention::NilMatchesAnything)))
+        Ok((registers::parts(ops, &initial)?, with_zeros(Convention::NilMatchesAnything)))
     } else {
         let functions = Vec::from_iter(functions).join(", :");
-        Err(done[0].wrong(format!("no supported model has all of the functions :{functions}")))
+        Err(ops[0].wrong(format!("no supported model has all of the functions :{functions}")))
     }
 }

@@ -6,35 +6,28 @@
 use super::super::edn::Edn;
 use super::super::{KeyedAccess, by_key};
 use super::keys::{self, Keyed};
-use super::{Done, Part, Wrong};
+use super::{Paired, Part, Wrong};
 use crate::objects::{Access, CellAccess, Effects};
 
-/// One part for each register.
-pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
-    let mut all = keys::split(done, "register")?;
+/// One part for each register. An error says what is not understood.
+pub(super) fn parts(ops: &[Paired], initial: &str) -> Result<Vec<Part>, Wrong> {
+    let mut all = keys::split(ops, "register")?;
+    // The displayed values keep their versions.
     let texts: Vec<String> = all.iter().map(text).collect();
-    let are_versioned = all.iter().any(|it| match it.requested.list() {
-        // A compare-and-set from nil to a plain value has the same shape.
-        Some([Edn::Nil, inner]) => it.done.function != "cas" || inner.is_collection(),
-        _ => false,
-    });
-    let versions: Vec<Option<u64>> = all
-        .iter_mut()
-        .map(|keyed| if are_versioned { take_version(keyed) } else { None })
-        .collect();
-    let has_collections =
-        all.iter().any(|it| match (it.done.function.as_str(), it.requested.list()) {
-            ("cas", Some(pair)) => pair.iter().any(Edn::is_collection),
-            _ => !it.done.is_read() && it.requested.is_collection(),
-        });
+    let versions = if all.iter().any(is_versioned) {
+        all.iter_mut().map(take_version).collect()
+    } else {
+        vec![None; all.len()]
+    };
+    let has_collections = all.iter().any(writes_collection);
     let mut accesses = Vec::with_capacity(all.len());
     for ((keyed, version), text) in all.iter().zip(versions).zip(texts) {
-        let access = if keyed.done.is_read() {
+        let access = if keyed.op.is_read() {
             let read = keyed.read()?;
             // A map may show some of several registers, or the accounts of a bank.
             if matches!(read, Edn::Map(_)) || read.is_collection() && !has_collections {
                 let what = "a read of a collection, which is not a register's value";
-                return Err(keyed.done.wrong(what));
+                return Err(keyed.op.wrong(what));
             }
             Access::Read(read.to_string())
         } else {
@@ -45,13 +38,28 @@ pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
     Ok(by_key(accesses, |accesses| Effects::States(initial.to_owned(), accesses)))
 }
 
+/// Whether an operation is invoked with jepsen.etcd's `[nil value]`.
+fn is_versioned(keyed: &Keyed<'_>) -> bool {
+    let Some([Edn::Nil, inner]) = keyed.requested.list() else { return false };
+    // A compare-and-set from nil to a plain value has the same shape.
+    keyed.op.function != "cas" || inner.is_collection()
+}
+
+/// Whether an operation is an update with a collection as its old or new value.
+fn writes_collection(keyed: &Keyed<'_>) -> bool {
+    match keyed.requested.list() {
+        Some(pair) if keyed.op.function == "cas" => pair.iter().any(Edn::is_collection),
+        _ => !keyed.op.is_read() && keyed.requested.is_collection(),
+    }
+}
+
 /// The access of a write or a compare-and-set.
 fn update(keyed: &Keyed<'_>) -> Result<Access, Wrong> {
     let written = keyed.written()?;
-    match (keyed.done.function.as_str(), written.list()) {
+    match (keyed.op.function.as_str(), written.list()) {
         ("cas", Some([old, new])) => Ok(Access::Swap(old.to_string(), new.to_string())),
         ("cas", _) => Err(keyed
-            .done
+            .op
             .wrong(format!("a `:cas` whose value is `{written}` instead of `[old new]`"))),
         _ => Ok(Access::Write(written.to_string())),
     }
@@ -70,25 +78,25 @@ fn take_version(keyed: &mut Keyed<'_>) -> Option<u64> {
 }
 
 /// Whether `:get`, `:put` and `:append` work on strings, and not on other values.
-pub(super) fn are_strings(done: &[Done]) -> bool {
+pub(super) fn are_strings(ops: &[Paired]) -> bool {
     let is_string =
         |value: &Edn| matches!(value.list().and_then(<[_]>::last).unwrap_or(value), Edn::Text(_));
-    done.iter().any(|done| done.function == "append" || done.answered.iter().any(is_string))
+    ops.iter().any(|op| op.function == "append" || op.answered.iter().any(is_string))
 }
 
 /// One part for each string. Nil stands for the empty string.
-pub(super) fn strings(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
-    let mut accesses = Vec::with_capacity(done.len());
-    for keyed in &keys::split(done, "text")? {
+pub(super) fn strings(ops: &[Paired], initial: &str) -> Result<Vec<Part>, Wrong> {
+    let mut accesses = Vec::with_capacity(ops.len());
+    for keyed in &keys::split(ops, "text")? {
         let content = |value: &Edn| match value {
             Edn::Text(text) => Ok(text.clone()),
             Edn::Nil => Ok(String::new()),
             Edn::Integer(number) => Ok(number.to_string()),
             _ => Err(keyed
-                .done
-                .wrong(format!("a `:{}` whose value is not a string", keyed.done.function))),
+                .op
+                .wrong(format!("a `:{}` whose value is not a string", keyed.op.function))),
         };
-        let access = match keyed.done.function.as_str() {
+        let access = match keyed.op.function.as_str() {
             "get" => Access::Read(content(keyed.read()?)?),
             "put" => Access::Write(content(keyed.written()?)?),
             _ => Access::Append(content(keyed.written()?)?),
@@ -101,8 +109,8 @@ pub(super) fn strings(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> 
 
 /// How an operation is displayed.
 fn text(keyed: &Keyed<'_>) -> String {
-    let value = keyed.answered.as_ref().filter(|it| keyed.done.is_read() || it.is_collection());
-    format!("{} {}", keyed.done.function, value.unwrap_or(&keyed.requested))
+    let value = keyed.answered.as_ref().filter(|it| keyed.op.is_read() || it.is_collection());
+    format!("{} {}", keyed.op.function, value.unwrap_or(&keyed.requested))
 }
 
 fn access_of(
@@ -112,5 +120,5 @@ fn access_of(
     version: Option<u64>,
 ) -> KeyedAccess<CellAccess> {
     let access = CellAccess { key: keyed.key.clone(), access, version };
-    KeyedAccess { key: keyed.key.clone(), operation: keyed.done.operation(text), access }
+    KeyedAccess { key: keyed.key.clone(), operation: keyed.op.operation(text), access }
 }

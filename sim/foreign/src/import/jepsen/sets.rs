@@ -1,52 +1,52 @@
 //! Imports Jepsen's set operations, `:add` and `:read`. Counter histories use the same names, and
 //! are told apart by reads that return numbers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
 use super::super::{KeyedAccess, by_key};
 use super::keys::{self, Keyed};
-use super::{Done, Part, Wrong};
+use super::{Paired, Part, Wrong};
 use crate::objects::{Effects, Growth, Shape};
 
 /// The name of the only set in a history without keys.
 const SET: &str = "set";
 
-/// One part for each set.
-pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
-    let all = if has_pairs(done) { keys::of_one(done, SET) } else { keys::split(done, SET)? };
-    let mut adds: BTreeMap<(&str, String), usize> = BTreeMap::new();
-    for add in all.iter().filter(|it| !it.done.is_read()) {
-        *adds.entry((&add.key, add.written()?.to_string())).or_default() += 1;
+/// One part for each set. An error says what is not understood.
+pub(super) fn parts(ops: &[Paired]) -> Result<Vec<Part>, Wrong> {
+    let all = if has_pairs(ops) { keys::of_one(ops, SET) } else { keys::split(ops, SET)? };
+    // How often each element was added to each set, if that is more than once.
+    let mut repeated: BTreeMap<(&str, String), usize> = BTreeMap::new();
+    for add in all.iter().filter(|it| !it.op.is_read()) {
+        *repeated.entry((&add.key, add.written()?.to_string())).or_default() += 1;
     }
-    adds.retain(|_, times| *times > 1);
+    repeated.retain(|_, times| *times > 1);
     let mut growths = Vec::with_capacity(all.len());
     for keyed in &all {
         let key = keyed.key.clone();
-        let (value, growth) = if keyed.done.is_read() {
-            // A multiset shows an element as often as it was added, so drop the repeats of elements
-            // that were added several times.
-            let mut seen = BTreeSet::new();
+        let (value, growth) = if keyed.op.is_read() {
+            // A multiset shows an element as often as it was added, so the copies of repeated
+            // elements are dropped. Other copies stay, because they are violations.
             let mut elements = elements(keyed)?;
-            if !adds.is_empty() {
-                let is_repeated =
-                    |element: &String| adds.contains_key(&(key.as_str(), element.clone()));
-                elements.retain(|it| !is_repeated(it) || seen.insert(it.clone()));
+            if !repeated.is_empty() {
+                elements.sort_unstable();
+                elements.dedup_by(|a, b| a == b && repeated.contains_key(&(&key, a.clone())));
             }
             (keyed.read()?, Growth::Read(key.clone(), elements))
         } else {
-            (keyed.written()?, Growth::Add(key.clone(), keyed.written()?.to_string()))
+            let element = keyed.written()?;
+            (element, Growth::Add(key.clone(), element.to_string()))
         };
-        let text = format!("{} {value}", keyed.done.function);
-        growths.push(KeyedAccess { key, operation: keyed.done.operation(text), access: growth });
+        let text = format!("{} {value}", keyed.op.function);
+        growths.push(KeyedAccess { key, operation: keyed.op.operation(text), access: growth });
     }
     Ok(by_key(growths, |growths| Effects::Growing(Shape::Sets, growths)))
 }
 
 /// Whether the history has a single set whose elements are pairs. Its additions would otherwise be
 /// mistaken for `[key element]`.
-fn has_pairs(done: &[Done]) -> bool {
-    let reads = done.iter().filter(|done| done.is_read() && done.key.is_none());
+fn has_pairs(ops: &[Paired]) -> bool {
+    let reads = ops.iter().filter(|op| op.is_read() && op.key.is_none());
     reads.filter_map(|read| read.answered.as_ref()).any(|read| match read {
         Edn::List(items) | Edn::Set(items) => items.first().is_some_and(Edn::is_collection),
         _ => false,
@@ -65,7 +65,7 @@ fn elements(keyed: &Keyed<'_>) -> Result<Vec<String>, Wrong> {
         }
         _ => "`:add` with a read that is not a whole set",
     };
-    Err(keyed.done.wrong(what))
+    Err(keyed.op.wrong(what))
 }
 
 /// Whether Clojure's `*print-length*` has truncated a collection.

@@ -9,127 +9,140 @@ use std::collections::BTreeSet;
 use super::super::Evidence;
 use super::super::edn::Edn;
 use super::sets::is_abridged;
-use super::{Done, Part, Wrong};
+use super::{Paired, Part, Wrong};
 use crate::objects::{Access, CellAccess, Effects, End, Growth, History, Shape};
 
-/// One operation of a transaction.
+/// One step of a transaction, which Elle calls a micro-operation.
 struct Step<'a> {
-    kind: MicroOpKind,
+    /// The transaction that the step belongs to.
+    op: &'a Paired,
+    kind: StepKind,
     key: &'a Edn,
     value: &'a Edn,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum MicroOpKind {
+enum StepKind {
     Read,
     Write,
     Append,
 }
 
-impl MicroOpKind {
-    fn of(word: &Edn) -> Option<MicroOpKind> {
+impl StepKind {
+    fn of(word: &Edn) -> Option<StepKind> {
         match word.name()? {
-            "r" | "read" => Some(MicroOpKind::Read),
-            "w" | "write" => Some(MicroOpKind::Write),
-            "append" => Some(MicroOpKind::Append),
+            "r" | "read" => Some(StepKind::Read),
+            "w" | "write" => Some(StepKind::Write),
+            "append" => Some(StepKind::Append),
             _ => None,
         }
     }
 }
 
 /// Whether a value is a transaction, regardless of the event's `:f`.
-pub(super) fn is_one(value: &Edn) -> bool {
-    let is_step = |step: &Edn| {
-        step.list().is_some_and(|step| step.first().and_then(MicroOpKind::of).is_some())
-    };
+pub(super) fn is_transaction(value: &Edn) -> bool {
+    let is_step =
+        |step: &Edn| step.list().is_some_and(|step| step.first().and_then(StepKind::of).is_some());
     value.list().is_some_and(|steps| steps.iter().any(is_step))
 }
 
 /// All transactions as one history. An error says what is not understood.
-pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
-    let all = done.iter().map(steps).collect::<Result<Vec<_>, Wrong>>()?;
-    let each =
-        || done.iter().zip(&all).flat_map(|(done, steps)| steps.iter().map(move |it| (done, it)));
-    let of_kind = |kind: MicroOpKind| each().filter(move |(_, step)| step.kind == kind);
-    let mut elements = BTreeSet::new();
-    for (done, step) in of_kind(MicroOpKind::Append).filter(|(done, _)| done.end != End::Failed) {
-        if !elements.insert((step.key.to_string(), step.value.to_string())) {
-            return Err(done.wrong(format!("{} is appended to {} twice", step.value, step.key)));
-        }
-    }
-    let collection = |kind: MicroOpKind| of_kind(kind).find(|(_, step)| step.value.is_collection());
-    let are_lists = match (of_kind(MicroOpKind::Append).next(), of_kind(MicroOpKind::Write).next())
-    {
-        (Some(_), Some((done, _))) => {
-            return Err(done.wrong("`:w` in a history of `:append`"));
-        }
-        (Some(_), None) => true,
-        (None, None) => collection(MicroOpKind::Read).is_some(),
-        (None, Some(_)) => false,
-    };
-    let effects = if are_lists {
-        let growths = done.iter().zip(&all);
-        let growths =
-            growths.map(|(done, steps)| steps.iter().map(|it| growth(done, it)).collect());
+pub(super) fn part(ops: &[Paired], initial: String) -> Result<Part, Wrong> {
+    let transactions = ops.iter().map(steps).collect::<Result<Vec<_>, Wrong>>()?;
+    let effects = if are_lists(&transactions)? {
+        check_appends_are_unique(&transactions)?;
+        let growths = transactions.iter().map(|steps| steps.iter().map(growth).collect());
         Effects::Growing(Shape::Lists, growths.collect::<Result<_, Wrong>>()?)
-    } else if let Some((done, _)) = collection(MicroOpKind::Read)
-        && collection(MicroOpKind::Write).is_none()
-    {
-        return Err(done.wrong("a read of a collection, although no `:w` writes a collection"));
     } else {
-        Effects::States(initial, all.iter().map(|it| it.iter().map(access).collect()).collect())
+        let accesses = transactions.iter().map(|steps| steps.iter().map(access).collect());
+        Effects::States(initial, accesses.collect())
     };
-    let shown = |done: &Done| done.answered.as_ref().unwrap_or(&done.requested).to_string();
-    let operations = done.iter().map(|done| done.operation(shown(done))).collect();
+    let shown = |op: &Paired| op.answered.as_ref().unwrap_or(&op.requested).to_string();
+    let operations = ops.iter().map(|op| op.operation(shown(op))).collect();
     Ok(Part { of: String::new(), evidence: Evidence::Values(History { operations, effects }) })
 }
 
-/// The steps of the completion if the transaction succeeded, otherwise those of the invocation.
-fn steps(done: &Done) -> Result<Vec<Step<'_>>, Wrong> {
-    let wrong = |what: String| done.wrong(what);
-    if done.key.is_some() {
-        return Err(done.wrong("a transaction with a `:key`"));
+/// Whether the transactions work on lists, and not on registers. It is an error if they mix both.
+fn are_lists(transactions: &[Vec<Step<'_>>]) -> Result<bool, Wrong> {
+    let of_kind = |kind| transactions.iter().flatten().filter(move |step| step.kind == kind);
+    let with_collection = |kind| of_kind(kind).find(|step| step.value.is_collection());
+    let has_appends = of_kind(StepKind::Append).next().is_some();
+    let collection_read = with_collection(StepKind::Read);
+    let Some(write) = of_kind(StepKind::Write).next() else {
+        return Ok(has_appends || collection_read.is_some());
+    };
+    if has_appends {
+        return Err(write.op.wrong("`:w` in a history of `:append`"));
     }
-    let requested = parse_steps(&done.requested).map_err(wrong)?;
-    let Some(answered) = &done.answered else { return Ok(requested) };
-    let answered = parse_steps(answered).map_err(wrong)?;
+    if let Some(read) = collection_read
+        && with_collection(StepKind::Write).is_none()
+    {
+        return Err(read.op.wrong("a read of a collection, although no `:w` writes a collection"));
+    }
+    Ok(false)
+}
+
+/// Fails if the same element may have been appended to a list twice.
+fn check_appends_are_unique(transactions: &[Vec<Step<'_>>]) -> Result<(), Wrong> {
+    let mut appended = BTreeSet::new();
+    for Step { op, kind, key, value } in transactions.iter().flatten() {
+        if *kind != StepKind::Append || op.end == End::Failed {
+            continue;
+        }
+        if !appended.insert((key.to_string(), value.to_string())) {
+            return Err(op.wrong(format!("{value} is appended to {key} twice")));
+        }
+    }
+    Ok(())
+}
+
+/// The steps of the completion if the transaction succeeded, otherwise those of the invocation.
+fn steps(op: &Paired) -> Result<Vec<Step<'_>>, Wrong> {
+    if op.key.is_some() {
+        return Err(op.wrong("a transaction with a `:key`"));
+    }
+    let requested = parse_steps(op, &op.requested)?;
+    let Some(answered) = &op.answered else { return Ok(requested) };
+    let answered = parse_steps(op, answered)?;
     let is_same = |(requested, answered): (&Step<'_>, &Step<'_>)| {
         (requested.kind, requested.key) == (answered.kind, answered.key)
-            && (requested.kind == MicroOpKind::Read || requested.value == answered.value)
+            && (requested.kind == StepKind::Read || requested.value == answered.value)
     };
     if answered.len() != requested.len() || !requested.iter().zip(&answered).all(is_same) {
         let what = "a transaction that completes with other operations than it was invoked with";
-        return Err(done.wrong(what));
+        return Err(op.wrong(what));
     }
     Ok(answered)
 }
 
-/// Parses the steps of a transaction. An error says what is not understood.
-fn parse_steps(value: &Edn) -> Result<Vec<Step<'_>>, String> {
-    let step = |step| {
-        let parts = Edn::list(step).unwrap_or_default();
-        match (parts.first().and_then(MicroOpKind::of), parts) {
-            (Some(kind), [_, key, value]) => Ok(Step { kind, key, value }),
-            (Some(kind @ MicroOpKind::Read), [_, key]) => Ok(Step { kind, key, value: &Edn::Nil }),
-            _ => Err(format!("`{step}` in a transaction; supported are :r, :w and :append")),
+/// Parses the steps in `value`, which is that of the invocation or the completion of `op`.
+fn parse_steps<'a>(op: &'a Paired, value: &'a Edn) -> Result<Vec<Step<'a>>, Wrong> {
+    let parse = |step| {
+        let words = Edn::list(step).unwrap_or_default();
+        match (words.first().and_then(StepKind::of), words) {
+            (Some(kind), [_, key, value]) => Ok(Step { op, kind, key, value }),
+            (Some(kind @ StepKind::Read), [_, key]) => Ok(Step { op, kind, key, value: &Edn::Nil }),
+            _ => {
+                Err(op
+                    .wrong(format!("`{step}` in a transaction; supported are :r, :w and :append")))
+            }
         }
     };
-    let steps = value.list().ok_or_else(|| format!("`{value}` as a transaction"))?;
-    steps.iter().map(step).collect()
+    let steps = value.list().ok_or_else(|| op.wrong(format!("`{value}` as a transaction")))?;
+    steps.iter().map(parse).collect()
 }
 
 /// A step as an access to a list.
-fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
+fn growth(step: &Step<'_>) -> Result<Growth, Wrong> {
     let key = step.key.to_string();
-    let value = step.value;
-    Ok(match (step.kind, value) {
-        (MicroOpKind::Append | MicroOpKind::Write, value) => Growth::Add(key, value.to_string()),
-        (MicroOpKind::Read, Edn::Nil) => Growth::Read(key, Vec::new()),
-        (MicroOpKind::Read, Edn::List(items)) if !is_abridged(items) => {
+    Ok(match (step.kind, step.value) {
+        (StepKind::Append | StepKind::Write, value) => Growth::Add(key, value.to_string()),
+        (StepKind::Read, Edn::Nil) => Growth::Read(key, Vec::new()),
+        (StepKind::Read, Edn::List(items)) if !is_abridged(items) => {
             Growth::Read(key, items.iter().map(Edn::to_string).collect())
         }
-        (MicroOpKind::Read, _) => {
-            return Err(done.wrong(format!("a read of {key} that is not a whole list")));
+        (StepKind::Read, _) => {
+            return Err(step.op.wrong(format!("a read of {key} that is not a whole list")));
         }
     })
 }
@@ -138,6 +151,6 @@ fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
 fn access(step: &Step<'_>) -> CellAccess {
     let value = step.value.to_string();
     let access =
-        if step.kind == MicroOpKind::Read { Access::Read(value) } else { Access::Write(value) };
+        if step.kind == StepKind::Read { Access::Read(value) } else { Access::Write(value) };
     CellAccess { key: step.key.to_string(), access, version: None }
 }

@@ -19,7 +19,7 @@ use detsim_record::{
 use super::json::{Record, records};
 use super::porcupine::Envelope;
 use super::unsupported::Unsupported;
-use super::{Assumptions, Evidence, ImportError, Imported, text};
+use super::{Assumptions, Evidence, ImportError, Imported, read_text};
 
 const FORMAT: &str = "etcd's robustness tests";
 const OPERATIONS: &str = "operations.json";
@@ -38,8 +38,9 @@ pub(super) fn directory(path: &Path, assumptions: &Assumptions) -> Result<Import
     let fail = |what: String| ImportError::new(path, None, what);
     let read = |name: &str| -> Result<Vec<File>, ImportError> {
         let paths = files(path, name).map_err(|error| fail(error.to_string()))?;
-        let read = |path: PathBuf| records(&path, &text(&path)?).map(|records| (path, records));
-        paths.into_iter().map(read).collect()
+        let parse =
+            |path: PathBuf| records(&path, &read_text(&path)?).map(|records| (path, records));
+        paths.into_iter().map(parse).collect()
     };
     let operations = read(OPERATIONS)?;
     if operations.is_empty() {
@@ -58,10 +59,11 @@ pub(super) fn file(
     assumptions: &Assumptions,
 ) -> Result<Imported, ImportError> {
     // A path that cannot be resolved, such as a pipe's, belongs to no report.
-    let whole = path.canonicalize().unwrap_or_default();
-    let report = whole.parent().filter(|it| client(it).is_some()).and_then(Path::parent);
+    let canonical = path.canonicalize().unwrap_or_default();
+    let report = canonical.parent().filter(|it| client_number(it).is_some()).and_then(Path::parent);
     if let Some(report) = report
-        && files(report, OPERATIONS).is_ok_and(|files| files.len() > 1 && files.contains(&whole))
+        && files(report, OPERATIONS)
+            .is_ok_and(|files| files.len() > 1 && files.contains(&canonical))
     {
         let what = format!(
             "this file has the operations of only one client: pass the directory {}",
@@ -84,7 +86,7 @@ fn files(report: &Path, name: &str) -> std::io::Result<Vec<PathBuf>> {
 }
 
 /// The number of a directory `client-N`.
-fn client(directory: &Path) -> Option<u32> {
+fn client_number(directory: &Path) -> Option<u32> {
     directory.file_name()?.to_str()?.strip_prefix("client-")?.parse().ok()
 }
 
@@ -97,17 +99,17 @@ pub(super) fn import(
     let mut report = Report {
         unsupported: Unsupported::new(assumptions),
         members: vec![MemberName::default()],
-        operations: Vec::new(),
+        entries: Vec::new(),
         ended: Time::ZERO,
     };
     for (path, records) in operations {
         for record in records {
-            report.operation(path, record).map_err(|what| record.wrong(path, what))?;
+            report.add_operation(path, record).map_err(|what| record.wrong(path, what))?;
         }
     }
     for (path, records) in watches {
         for record in records {
-            report.watch(path, record).map_err(|what| record.wrong(path, what))?;
+            report.add_watch(path, record).map_err(|what| record.wrong(path, what))?;
         }
     }
     Ok(report.finish())
@@ -127,14 +129,14 @@ struct Report<'a> {
     /// The members that responded. The first entry has no name, and stands for all members that the
     /// report does not name.
     members: Vec<MemberName>,
-    operations: Vec<Entry>,
+    entries: Vec<Entry>,
     /// The latest time in the records so far.
     ended: Time,
 }
 
 impl Report<'_> {
     /// Adds an operation. An error says what is malformed.
-    fn operation(&mut self, path: &Path, record: &Record) -> Result<(), String> {
+    fn add_operation(&mut self, path: &Path, record: &Record) -> Result<(), String> {
         let full_location = full_location(path, record);
         let unsupported = &mut self.unsupported;
         let Envelope { client, input, called, returned, output } =
@@ -144,13 +146,8 @@ impl Report<'_> {
         let response: schema::Response =
             schema::read(output, &full_location, unsupported).map_err(|it| it.to_string())?;
         let invoked = u64::try_from(called).map_err(|_| "expected a `Call` of 0 or more")?;
-        let converted = requests::call(&request).and_then(|call| match (&call, returned) {
-            // A defragmentation changes nothing that clients see.
-            (Call::Defragment, _) => Ok(None),
-            (_, Some(_)) => requests::outcome(&call, &response).map(|it| Some((call, it))),
-            (_, None) => Ok(Some((call, Outcome::Unknown("it did not return".to_owned())))),
-        });
-        let (call, outcome) = match converted {
+        let answer = returned.and(Some(&response));
+        let (call, outcome) = match requests::convert(&request, answer) {
             Ok(Some(converted)) => converted,
             Ok(None) => return Ok(()),
             Err(what) => {
@@ -160,27 +157,19 @@ impl Report<'_> {
         };
         let last = Time(returned.map_or(invoked, i64::unsigned_abs));
         self.ended = self.ended.max(last);
+        let completed = if matches!(outcome, Outcome::Unknown(_)) { Time::NEVER } else { last };
         let operation = Operation {
-            id: OpId(0),
-            client: ClientId(client),
-            member: self.member(response.member),
-            invoked: Time(invoked),
-            call,
-            completed: if matches!(outcome, Outcome::Unknown(_)) { Time::NEVER } else { last },
+            member: self.member_index(response.member),
             outcome: Some(outcome),
-            login: None,
-            sequence: Default::default(),
+            ..unanswered(client, call, Time(invoked), completed)
         };
-        self.operations.push(Entry {
-            operation,
-            location: location(path, record),
-            messages: Vec::new(),
-        });
+        let location = short_location(path, record);
+        self.entries.push(Entry { operation, location, messages: Vec::new() });
         Ok(())
     }
 
     /// The index of the member with this ID, which is added if it is new. An empty ID has index 0.
-    fn member(&mut self, id: String) -> MemberIndex {
+    fn member_index(&mut self, id: String) -> MemberIndex {
         let known = self.members.index_where(|name| id.is_empty() || name.0 == id);
         known.unwrap_or_else(|| {
             self.members.push(MemberName(id));
@@ -189,7 +178,7 @@ impl Report<'_> {
     }
 
     /// Adds a watch, which is shown from its first response to its last.
-    fn watch(&mut self, path: &Path, record: &Record) -> serde_json::Result<()> {
+    fn add_watch(&mut self, path: &Path, record: &Record) -> serde_json::Result<()> {
         let full_location = full_location(path, record);
         let watch = schema::read(&record.value, &full_location, &mut self.unsupported)?;
         match watches::convert(&watch, self.ended) {
@@ -199,22 +188,10 @@ impl Report<'_> {
                 let (invoked, _) = messages[0];
                 let (completed, _) = messages[messages.len() - 1];
                 self.ended = self.ended.max(completed);
-                let operation = Operation {
-                    id: OpId(0),
-                    client: ClientId(path.parent().and_then(client).unwrap_or(0)),
-                    member: MemberIndex(0),
-                    invoked,
-                    call: Call::Watch(watch),
-                    completed,
-                    outcome: None,
-                    login: None,
-                    sequence: Default::default(),
-                };
-                self.operations.push(Entry {
-                    operation,
-                    location: location(path, record),
-                    messages,
-                });
+                let client = path.parent().and_then(client_number).unwrap_or(0);
+                let operation = unanswered(client, Call::Watch(watch), invoked, completed);
+                let location = short_location(path, record);
+                self.entries.push(Entry { operation, location, messages });
             }
         }
         Ok(())
@@ -222,7 +199,7 @@ impl Report<'_> {
 
     fn finish(mut self) -> Imported {
         let revisions = self
-            .operations
+            .entries
             .iter()
             .filter_map(|entry| entry.operation.revision())
             .filter(|revision| *revision != UNRECORDED);
@@ -234,16 +211,14 @@ impl Report<'_> {
             );
             self.unsupported.note(what, "all responses");
         }
-        if let Some(undecided) = self.unsupported.result(FORMAT) {
+        if let Some(undecided) = self.unsupported.undecided(FORMAT) {
             return undecided;
         }
-        self.operations.sort_by_cached_key(|entry| entry.operation.invoked);
+        self.entries.sort_by_cached_key(|entry| entry.operation.invoked);
         let mut history =
             History { members: self.members, ended: self.ended, ..History::default() };
-        let mut locations = Vec::with_capacity(self.operations.len());
-        for (Entry { operation, location, messages }, number) in
-            self.operations.into_iter().zip(0..)
-        {
+        let mut locations = Vec::with_capacity(self.entries.len());
+        for (Entry { operation, location, messages }, number) in self.entries.into_iter().zip(0..) {
             locations.push(location);
             let op = OpId(number);
             history.operations.push(Operation { id: op, ..operation });
@@ -260,6 +235,21 @@ impl Report<'_> {
     }
 }
 
+/// An operation without an outcome, on the unnamed member. `Report::finish` assigns its ID.
+fn unanswered(client: u32, call: Call, invoked: Time, completed: Time) -> Operation {
+    Operation {
+        id: OpId(0),
+        client: ClientId(client),
+        member: MemberIndex(0),
+        invoked,
+        call,
+        completed,
+        outcome: None,
+        login: None,
+        sequence: Default::default(),
+    }
+}
+
 /// A record's location in a report, for messages.
 fn full_location(path: &Path, record: &Record) -> String {
     format!("{}, {}", path.display(), record.location())
@@ -267,8 +257,8 @@ fn full_location(path: &Path, record: &Record) -> String {
 
 /// A record's short location, which names its operation: `client-3 line 12`, `client-3 watch line
 /// 2`.
-fn location(path: &Path, record: &Record) -> String {
-    let client = path.parent().and_then(client).map(|number| format!("client-{number} "));
+fn short_location(path: &Path, record: &Record) -> String {
+    let client = path.parent().and_then(client_number).map(|number| format!("client-{number} "));
     let file = if path.ends_with(WATCHES) { "watch " } else { "" };
     format!("{}{file}{}", client.unwrap_or_default(), record.location())
 }

@@ -15,8 +15,25 @@ use super::schema::{self, Condition, Found, Pair, Request, Response, TxnOperatio
 /// Values of at least this length are recorded as hashes.
 const HASHED_FROM: usize = 20;
 
+/// Converts a request, and its response if it returned. The result is `None` for a defragmentation,
+/// which changes nothing that clients see.
+pub(super) fn convert(
+    request: &Request,
+    response: Option<&Response>,
+) -> Result<Option<(Call, Outcome)>, String> {
+    let call = call(request)?;
+    if matches!(call, Call::Defragment) {
+        return Ok(None);
+    }
+    let outcome = match response {
+        Some(response) => outcome(&call, response)?,
+        None => Outcome::Unknown("it did not return".to_owned()),
+    };
+    Ok(Some((call, outcome)))
+}
+
 /// Converts a request. Leases do not expire, as in the model of the tests.
-pub(super) fn call(request: &Request) -> Result<Call, String> {
+fn call(request: &Request) -> Result<Call, String> {
     let call = match request.r#type.as_str() {
         "range" => request.range.as_ref().map(range).map(Call::Range),
         "txn" => request.txn.as_ref().map(txn).transpose()?.map(Box::new).map(Call::Txn),
@@ -101,14 +118,14 @@ pub(super) fn value(value: &ValueOrHash) -> Blob {
     Blob::text(&format!("hash {hash:08x}"))
 }
 
-/// 32-bit FNV-1a, which the reports use.
+/// 32-bit FNV-1a, which the reports use. The two numbers are its prime and its offset basis.
 fn fnv1a(bytes: &[u8]) -> u32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(16_777_619);
     bytes.iter().fold(2_166_136_261, step)
 }
 
 /// Converts the response to a call.
-pub(super) fn outcome(call: &Call, response: &Response) -> Result<Outcome, String> {
+fn outcome(call: &Call, response: &Response) -> Result<Outcome, String> {
     if !response.error.is_empty() {
         return Ok(Outcome::Unknown(response.error.clone()));
     }
@@ -154,28 +171,27 @@ fn range_reply(found: &Found) -> RangeReply {
     RangeReply { more: found.count > kvs.len() as i64, count: found.count, kvs }
 }
 
-/// Converts the response to a transaction. The report does not say which kind of operation each
-/// result belongs to. The content of a result shows its kind, and an empty result is taken to be of
-/// the requested kind.
 fn txn_reply(txn: &Txn, reply: &schema::TxnResponse) -> TxnReply {
     let ops = if reply.failure { &txn.failure } else { &txn.success };
-    let response = |(nth, found): (usize, &Found)| {
-        let revision = UNRECORDED;
-        let reply = range_reply(found);
-        let deleted = found.deleted;
-        let has_keys = reply != RangeReply::default();
-        let op = ops.get(nth);
-        if deleted == 0 && (has_keys || matches!(op, Some(TxnOp::Range(_)))) {
-            TxnOpReply::Range { revision, reply }
-        } else if !has_keys && (deleted > 0 || matches!(op, Some(TxnOp::DeleteRange(_)))) {
-            TxnOpReply::DeleteRange { revision, deleted, prev_kvs: Vec::new() }
-        } else if deleted == 0 {
-            TxnOpReply::Put { revision, prev_kv: None }
-        } else {
-            // No request can have such a result, so produce a reply that the model will reject.
-            TxnOpReply::Txn(TxnReply { succeeded: false, responses: Vec::new() })
-        }
-    };
-    let responses = reply.results.iter().flatten().enumerate().map(response).collect();
+    let results = reply.results.iter().flatten().enumerate();
+    let responses = results.map(|(nth, found)| op_reply(ops.get(nth), found)).collect();
     TxnReply { succeeded: !reply.failure, responses }
+}
+
+/// Converts one result of a transaction. The report does not say which kind of operation it belongs
+/// to. Its content shows the kind, and an empty result is taken to be of the `requested` kind.
+fn op_reply(requested: Option<&TxnOp>, found: &Found) -> TxnOpReply {
+    let revision = UNRECORDED;
+    let reply = range_reply(found);
+    let deleted = found.deleted;
+    let has_keys = reply != RangeReply::default();
+    match (has_keys, deleted, requested) {
+        (true, 0, _) | (false, 0, Some(TxnOp::Range(_))) => TxnOpReply::Range { revision, reply },
+        (false, 1.., _) | (false, _, Some(TxnOp::DeleteRange(_))) => {
+            TxnOpReply::DeleteRange { revision, deleted, prev_kvs: Vec::new() }
+        }
+        (false, 0, _) => TxnOpReply::Put { revision, prev_kv: None },
+        // No request can have such a result, so this is a reply that the model will reject.
+        _ => TxnOpReply::Txn(TxnReply { succeeded: false, responses: Vec::new() }),
+    }
 }

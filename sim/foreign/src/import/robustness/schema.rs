@@ -16,23 +16,28 @@ pub(super) fn read<T: Default + DeserializeOwned + Serialize>(
 ) -> serde_json::Result<T> {
     // Go writes null for a value that was never set.
     let known = Option::<T>::deserialize(value)?.unwrap_or_default();
-    lost(value, &serde_json::to_value(&known)?, &mut |name| unsupported.field(name, location));
+    visit_dropped_fields(value, &serde_json::to_value(&known)?, &mut |name| {
+        unsupported.field(name, location)
+    });
     Ok(known)
 }
 
 /// Calls `visit` with each field that is set in `given` and missing from `kept`.
-fn lost(given: &Value, kept: &Value, visit: &mut impl FnMut(&str)) {
+fn visit_dropped_fields(given: &Value, kept: &Value, visit: &mut impl FnMut(&str)) {
     match (given, kept) {
         (Value::Object(given), Value::Object(kept)) => {
             for (name, value) in given.iter().filter(|(_, value)| !is_default(value)) {
                 match kept.get(name) {
-                    Some(kept) => lost(value, kept, visit),
+                    Some(kept) => visit_dropped_fields(value, kept, visit),
                     None => visit(name),
                 }
             }
         }
         (Value::Array(given), Value::Array(kept)) => {
-            given.iter().zip(kept).for_each(|(given, kept)| lost(given, kept, visit));
+            given
+                .iter()
+                .zip(kept)
+                .for_each(|(given, kept)| visit_dropped_fields(given, kept, visit));
         }
         _ => {}
     }

@@ -11,6 +11,9 @@ use detsim_record::{
 use super::requests::{key_value, value};
 use super::schema::{self, WatchRequest};
 
+/// The revision of an empty store.
+const FIRST_REVISION: i64 = 1;
+
 /// A watch with its messages, of which there is at least one.
 pub(super) type Received = (Watch, Vec<(Time, WatchMessage)>);
 
@@ -18,14 +21,15 @@ pub(super) type Received = (Watch, Vec<(Time, WatchMessage)>);
 pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Received>, String> {
     let request = request(&watch.request);
     let mut messages: Vec<(Time, WatchMessage)> = Vec::new();
-    let mut newest = 1;
+    let mut newest = FIRST_REVISION;
     for response in watch.responses.iter().flatten() {
         let events = response.events.iter().flatten().map(event).collect::<Result<Vec<_>, _>>()?;
         // etcd's Go client passes a progress notification to every watch of a stream, even to
         // watches that start at a later revision.
         let progress = response.is_progress_notify
             && response.revision >= request.start_revision.saturating_sub(1);
-        let first = match events.first() {
+        // The revision that the watch had reached before this response.
+        let reached = match events.first() {
             Some(event) => event.kv.mod_revision.saturating_sub(1),
             None if progress => response.revision,
             None => continue,
@@ -33,13 +37,18 @@ pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Receive
         let at = if response.time == 0 { end } else { Time(response.time) };
         if messages.is_empty() {
             // Only its first response shows where a watch from the current revision began.
-            let revision = if request.start_revision == 0 { first } else { 1 };
-            let created = WatchMessage { created: true, revision, ..Default::default() };
-            messages.push((at, WatchMessage { compact_revision: UNRECORDED, ..created }));
+            let revision = if request.start_revision == 0 { reached } else { FIRST_REVISION };
+            let created = WatchMessage {
+                created: true,
+                revision,
+                compact_revision: UNRECORDED,
+                ..Default::default()
+            };
+            messages.push((at, created));
         }
-        let revisions = events.iter().map(|event| event.kv.mod_revision);
-        newest = revisions.chain(progress.then_some(response.revision)).fold(newest, i64::max);
+        newest = events.iter().map(|event| event.kv.mod_revision).fold(newest, i64::max);
         let revision = if progress { response.revision } else { newest };
+        newest = newest.max(revision);
         messages.push((at, WatchMessage { revision, progress, events, ..Default::default() }));
     }
     Ok((!messages.is_empty()).then_some((request, messages)))
@@ -59,7 +68,7 @@ fn request(request: &WatchRequest) -> Watch {
         key: Blob::text(&request.key),
         range_end: Blob(range_end.as_slice().into()),
         // The tests also ask for negative revisions, and expect all events or an error.
-        start_revision: if request.revision < 0 { 1 } else { request.revision },
+        start_revision: if request.revision < 0 { FIRST_REVISION } else { request.revision },
         progress_notify: request.with_progress_notify,
         prev_kv: request.with_prev_kv,
         ..Watch::default()

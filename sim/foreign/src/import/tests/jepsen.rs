@@ -240,7 +240,7 @@ fn intermediate_writes_are_allowed_but_must_not_be_read() {
 fn a_failed_write_has_no_effect() {
     let failed = (0, "write", "1", "fail", "1");
     let alone = imported(&events(&[failed]));
-    assert!(!alone.parts[0].evidence.is_judged());
+    assert!(!alone.parts[0].evidence.is_checkable());
     let read = events(&[failed, (1, "read", "nil", "ok", "1")]);
     assert_eq!(
         explanation(&imported(&read)),

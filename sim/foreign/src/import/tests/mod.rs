@@ -74,18 +74,18 @@ fn found_nothing(of: &str) -> (String, Vec<String>) {
 #[test]
 fn a_record_that_is_cut_off_names_line_and_column() {
     let history = serde_json::to_string_pretty(&History::default()).expect("it has a form");
-    let whole = ours(Path::new("run.json"), &history).expect("it is a history");
+    let whole = import_own(Path::new("run.json"), &history).expect("it is a history");
     let Evidence::Recorded { history: read, .. } = &whole.parts[0].evidence else {
         panic!("it has revisions")
     };
     assert_eq!(**read, History::default());
     let cut = &history[..history.find("\"watched\"").expect("it has watches")];
-    let error = ours(Path::new("run.json"), cut).expect_err("it is broken").to_string();
+    let error = import_own(Path::new("run.json"), cut).expect_err("it is broken").to_string();
     assert!(error.contains("EOF while parsing") && error.contains("line 4 column"), "{error}");
     let odd = history.replace("\"operations\": []", "\"operations\": [7]");
-    let error = ours(Path::new("run.json"), &odd).expect_err("it is broken").to_string();
+    let error = import_own(Path::new("run.json"), &odd).expect_err("it is broken").to_string();
     assert!(error.contains("at line 3 column"), "{error}");
-    let error = ours(Path::new("run.json"), "{}").expect_err("it is no history").to_string();
+    let error = import_own(Path::new("run.json"), "{}").expect_err("it is no history").to_string();
     assert!(error.contains("is not in a known history format"), "{error}");
 }
 

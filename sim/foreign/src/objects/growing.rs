@@ -45,9 +45,9 @@ struct Read<'a> {
 
 /// Checks a history of lists or sets.
 pub(super) fn judge(operations: &[Operation], growths: &[Vec<Growth>], shape: Shape) -> Judgement {
-    let mut flaws = Vec::new();
-    let objects = objects(operations, growths, shape, &mut flaws);
-    let has_effect = with_effect(operations, &objects);
+    let mut violations = Vec::new();
+    let objects = group_by_object(operations, growths, shape, &mut violations);
+    let has_effect = took_effect(operations, &objects);
     let mut intervals: Vec<Interval> = operations
         .iter()
         .map(|operation| Interval { earliest: operation.invoked, latest: operation.returned })
@@ -61,15 +61,19 @@ pub(super) fn judge(operations: &[Operation], growths: &[Vec<Growth>], shape: Sh
         };
         match versions {
             Ok(versions) => all.push(versions),
-            Err(violations) => flaws.extend(violations),
+            Err(found) => violations.extend(found),
         }
     }
-    if flaws.is_empty() {
+    if violations.is_empty() {
         let mut order = Order::new(intervals);
         all.iter().for_each(|versions| order.add_object(versions));
-        flaws.extend(order.violation(operations));
+        violations.extend(order.violation(operations));
     }
-    if flaws.is_empty() { Judgement::Linearizable } else { Judgement::NotLinearizable(flaws) }
+    if violations.is_empty() {
+        Judgement::Linearizable
+    } else {
+        Judgement::NotLinearizable(violations)
+    }
 }
 
 /// Groups accesses by object, and reports internally inconsistent operations.
@@ -77,7 +81,7 @@ fn objects<'a>(
     operations: &'a [Operation],
     growths: &'a [Vec<Growth>],
     shape: Shape,
-    flaws: &mut Vec<Violation>,
+    violations: &mut Vec<Violation>,
 ) -> BTreeMap<&'a str, Object<'a>> {
     let mut objects: BTreeMap<&str, Object<'_>> = BTreeMap::new();
     for (index, (operation, growths)) in operations.iter().zip(growths).enumerate() {
@@ -110,7 +114,7 @@ fn objects<'a>(
                         }
                         _ => {
                             let fact = "contradicts its own earlier reads and appends";
-                            flaws.push(internal(operations, index, key, fact));
+                            violations.push(internal(operations, index, key, fact));
                         }
                     }
                 }
@@ -127,21 +131,22 @@ fn internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> V
 }
 
 /// Whether each operation took effect: it was acknowledged, or one of its elements was read.
-fn with_effect(operations: &[Operation], objects: &BTreeMap<&str, Object<'_>>) -> Vec<bool> {
+fn took_effect(operations: &[Operation], objects: &BTreeMap<&str, Object<'_>>) -> Vec<bool> {
     let mut has_effect: Vec<bool> = operations.iter().map(|it| it.end == End::Done).collect();
     for object in objects.values() {
-        let is_open = |(_, adders): &(&&str, &Vec<usize>)| adders.iter().any(|it| !has_effect[*it]);
-        let open: BTreeMap<&str, &Vec<usize>> = object
+        let is_uncertain =
+            |(_, adders): &(&&str, &Vec<usize>)| adders.iter().any(|it| !has_effect[*it]);
+        let uncertain: BTreeMap<&str, &Vec<usize>> = object
             .added
             .iter()
-            .filter(is_open)
+            .filter(is_uncertain)
             .map(|(element, adders)| (*element, adders))
             .collect();
-        if open.is_empty() {
+        if uncertain.is_empty() {
             continue;
         }
         for element in object.reads.iter().flat_map(|read| &read.found) {
-            for &adder in open.get(element).into_iter().copied().flatten() {
+            for &adder in uncertain.get(element).into_iter().copied().flatten() {
                 has_effect[adder] = true;
             }
         }
@@ -159,38 +164,41 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// The versions of a list. Every read must be a prefix of the longest; the elements that one
-    /// operation appends form one version.
+    /// Checks that the elements of the longest read of a list are explained, and that every read is
+    /// a prefix of it.
+    fn check_prefixes(&self, longest: &Read<'_>) -> Result<(), Vec<Violation>> {
+        let mut violations = self.unexplained(&longest.found);
+        for read in self.object.reads.iter().filter(|it| !longest.found.starts_with(&it.found)) {
+            let text = format!(
+                "{} and {} show the elements of {} in incompatible orders",
+                self.name(read.operation),
+                self.name(longest.operation),
+                self.key
+            );
+            let operations = vec![read.operation, longest.operation];
+            violations.push(Violation { rule: Rule::IncompatibleOrder, operations, text });
+        }
+        if violations.is_empty() { Ok(()) } else { Err(violations) }
+    }
+
+    /// The versions of a list. The elements that one operation appends form one version.
     fn list(&self) -> Result<Vec<Version>, Vec<Violation>> {
         let reads = &self.object.reads;
         let longest = reads.iter().max_by_key(|read| read.found.len());
+        if let Some(longest) = longest {
+            self.check_prefixes(longest)?;
+        }
         let found = longest.map_or(&[][..], |longest| longest.found.as_slice());
-        let mut flaws = self.unexplained(found);
-        for read in reads {
-            if !found.starts_with(&read.found) {
-                let other = longest.expect("there is a read").operation;
-                let text = format!(
-                    "{} and {} show the elements of {} in incompatible orders",
-                    self.name(read.operation),
-                    self.name(other),
-                    self.key
-                );
-                let operations = vec![read.operation, other];
-                flaws.push(Violation { rule: Rule::IncompatibleOrder, operations, text });
-            }
-        }
-        if !flaws.is_empty() {
-            return Err(flaws);
-        }
+        let mut violations = Vec::new();
         let mut versions = vec![Version::default()];
         // How long the list is in each version.
         let mut lengths = vec![0];
         for (index, element) in found.iter().enumerate() {
-            let maker = self.object.added[element][0];
-            if versions.last().is_some_and(|last| last.writers == [maker]) {
+            let writer = self.object.added[element][0];
+            if versions.last().is_some_and(|last| last.writers == [writer]) {
                 lengths.pop();
             } else {
-                versions.push(Version::written_by(vec![maker]));
+                versions.push(Version::written_by(vec![writer]));
             }
             lengths.push(index + 1);
         }
@@ -198,34 +206,36 @@ impl Judge<'_> {
         for (version, span) in versions[1..].iter().zip(lengths.windows(2)) {
             let read = longest.expect("elements were read");
             let writer = version.writers[0];
-            flaws.extend(self.reordered(read, writer, &found[span[0]..span[1]]));
+            violations.extend(self.reordered(read, writer, &found[span[0]..span[1]]));
             if unread.contains(&writer) && writer != read.operation {
-                flaws.push(self.intermediate(read, writer));
+                violations.push(self.intermediate(read, writer));
             }
         }
-        let mut last = BTreeSet::new();
+        let mut readers_of_longest = BTreeSet::new();
         for read in reads {
             match lengths.binary_search(&read.found.len()) {
                 _ if self.shows_own(read) => {
                     let fact = "contains an element that the same transaction appends only later";
-                    flaws.push(internal(self.operations, read.operation, self.key, fact));
+                    violations.push(internal(self.operations, read.operation, self.key, fact));
                 }
                 Ok(version) => versions[version].readers.push(read.operation),
-                Err(version) => flaws.push(self.intermediate(read, versions[version].writers[0])),
+                Err(version) => {
+                    violations.push(self.intermediate(read, versions[version].writers[0]))
+                }
             }
             if read.found.len() == found.len() {
-                last.insert(read.operation);
+                readers_of_longest.insert(read.operation);
             }
         }
         // An operation that read the longest list and then appended must precede the other appends
         // that were never read.
         let (next, rest): (Vec<usize>, Vec<usize>) =
-            unread.into_iter().partition(|adder| last.contains(adder));
-        versions.extend(next.into_iter().map(|maker| Version::written_by(vec![maker])));
+            unread.into_iter().partition(|adder| readers_of_longest.contains(adder));
+        versions.extend(next.into_iter().map(|writer| Version::written_by(vec![writer])));
         if !rest.is_empty() {
             versions.push(Version::written_by(rest));
         }
-        if flaws.is_empty() { Ok(versions) } else { Err(flaws) }
+        if violations.is_empty() { Ok(versions) } else { Err(violations) }
     }
 
     /// The elements that an operation adds to this object, in order.
@@ -267,7 +277,7 @@ impl Judge<'_> {
     /// Reports elements that are duplicated, or that no operation can have added.
     fn unexplained(&self, found: &[&str]) -> Vec<Violation> {
         let mut seen = BTreeSet::new();
-        let mut flaws = Vec::new();
+        let mut violations = Vec::new();
         for element in found {
             let is_twice = !seen.insert(element);
             if !is_twice && self.object.added.contains_key(element) {
@@ -291,20 +301,20 @@ impl Judge<'_> {
                 None => (Rule::UnwrittenValue, format!("no operation added {element}")),
             };
             let text = format!("{}: {why}", self.name(reader));
-            flaws.push(Violation { rule, operations: vec![reader], text });
+            violations.push(Violation { rule, operations: vec![reader], text });
         }
-        flaws
+        violations
     }
 
     /// Reports a read that shows some elements of one operation, but not all.
-    fn intermediate(&self, read: &Read<'_>, maker: usize) -> Violation {
+    fn intermediate(&self, read: &Read<'_>, writer: usize) -> Violation {
         let text = format!(
             "{} shows only part of what {} added to {}",
             self.name(read.operation),
-            self.name(maker),
+            self.name(writer),
             self.key
         );
-        Violation { rule: Rule::IntermediateRead, operations: vec![maker, read.operation], text }
+        Violation { rule: Rule::IntermediateRead, operations: vec![writer, read.operation], text }
     }
 
     /// The versions of a set. Every read must contain all smaller reads. If several operations add
@@ -313,20 +323,21 @@ impl Judge<'_> {
     fn set(&self, intervals: &mut [Interval]) -> Result<Vec<Version>, Vec<Violation>> {
         let mut reads: Vec<&Read<'_>> = self.object.reads.iter().collect();
         reads.sort_by_key(|read| read.found.len());
-        let mut flaws: Vec<Violation> = Vec::new();
+        let mut violations: Vec<Violation> = Vec::new();
         let mut versions = vec![Version::default()];
         let mut last: &[&str] = &[];
         for read in &reads {
             if read.found != last {
                 let new = without(&read.found, last);
-                flaws.extend(self.unexplained(&new));
+                violations.extend(self.unexplained(&new));
                 if !without(last, &read.found).is_empty() {
-                    flaws.push(self.crossed(read));
+                    violations.push(self.crossed(read));
                 } else if new.len() + last.len() != read.found.len() {
                     // The two reads show some old element a different number of times.
-                    flaws.extend(self.unexplained(&read.found));
+                    violations.extend(self.unexplained(&read.found));
                 }
-                let writers = new.iter().filter_map(|element| self.maker(element, intervals));
+                let writers =
+                    new.iter().filter_map(|element| self.choose_writer(element, intervals));
                 versions.push(Version::written_by(writers.collect()));
                 last = &read.found;
             }
@@ -334,26 +345,29 @@ impl Judge<'_> {
             version.readers.push(read.operation);
         }
         let lost = self.lost();
-        if !lost.is_empty() || !flaws.is_empty() {
-            flaws.retain(|violation| lost.is_empty() || violation.rule != Rule::IncompatibleOrder);
-            flaws.extend(lost);
-            return Err(flaws);
+        if !lost.is_empty() {
+            // A lost element also makes reads incomparable, and is the clearer finding.
+            violations.retain(|violation| violation.rule != Rule::IncompatibleOrder);
+            violations.extend(lost);
+        }
+        if !violations.is_empty() {
+            return Err(violations);
         }
         let rest = self.object.added.iter().filter(|(element, adders)| {
             last.binary_search(element).is_err() && adders.iter().any(|it| self.has_effect[*it])
         });
         let writers: Vec<usize> =
-            rest.filter_map(|(element, _)| self.maker(element, intervals)).collect();
+            rest.filter_map(|(element, _)| self.choose_writer(element, intervals)).collect();
         versions.push(Version::written_by(writers));
         Ok(versions)
     }
 
     /// Picks a representative of the operations that added an element, and adjusts its interval.
-    fn maker(&self, element: &str, intervals: &mut [Interval]) -> Option<usize> {
+    fn choose_writer(&self, element: &str, intervals: &mut [Interval]) -> Option<usize> {
         let adders = self.object.added.get(element)?;
-        let maker = adders.iter().copied().min_by_key(|adder| intervals[*adder].latest)?;
-        intervals[maker].earliest = adders.iter().map(|adder| intervals[*adder].earliest).min()?;
-        Some(maker)
+        let writer = adders.iter().copied().min_by_key(|adder| intervals[*adder].latest)?;
+        intervals[writer].earliest = adders.iter().map(|adder| intervals[*adder].earliest).min()?;
+        Some(writer)
     }
 
     /// Reports a read that lacks an element of a smaller or equally large read, so that neither

@@ -57,7 +57,8 @@ pub struct Operation {
     pub invoked: u64,
     /// The latest time at which it can take effect; `u64::MAX` if unknown.
     pub returned: u64,
-    /// Invocation and return time in nanoseconds, for display.
+    /// Invocation and return time by the history's own clock, if it has one. They are displayed,
+    /// but `judge` does not read them.
     pub times: (u64, u64),
     /// How the operation ended.
     pub end: End,
@@ -115,7 +116,8 @@ pub enum Judgement {
     Undecided,
 }
 
-/// Checks a history. The search takes at most `steps` steps.
+/// Checks a history. `steps` limits each of the three phases of the search for registers and texts.
+/// Lists and sets need no search, so they are always decided.
 pub fn judge(history: &History, steps: u64) -> Judgement {
     match &history.effects {
         Effects::States(initial, accesses) => {

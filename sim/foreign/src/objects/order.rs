@@ -10,14 +10,15 @@ use detsim_record::Rule;
 
 use super::{Operation, Violation};
 
-/// An operation, or a barrier between groups of operations on one object.
+/// An operation, or a barrier between groups of operations on one object. A barrier holds the
+/// number of its object.
 #[derive(Clone, Copy, Debug)]
-enum Vertex {
+enum Node {
     Operation(usize),
     /// Follows all writers of a version and precedes all its readers.
-    Written(u32),
+    Written(usize),
     /// Follows all readers of a version and precedes all writers of the next.
-    Read(u32),
+    Read(usize),
 }
 
 /// The times between which an operation or a barrier can take effect, both included.
@@ -27,14 +28,14 @@ pub(super) struct Interval {
     pub latest: u64,
 }
 
-/// The dependency graph.
+/// The dependency graph. Its first nodes are the operations, so both have the same indexes.
 pub(super) struct Order {
-    nodes: Vec<Vertex>,
+    nodes: Vec<Node>,
     intervals: Vec<Interval>,
     /// The nodes that must follow each node.
-    after: Vec<Vec<u32>>,
+    after: Vec<Vec<usize>>,
     /// The number of objects that have been added.
-    objects: u32,
+    objects: usize,
 }
 
 /// The writers and readers of one version of an object.
@@ -57,7 +58,7 @@ impl Order {
     /// A graph of operations with these intervals, and no edges.
     pub fn new(intervals: Vec<Interval>) -> Order {
         Order {
-            nodes: (0..intervals.len()).map(Vertex::Operation).collect(),
+            nodes: (0..intervals.len()).map(Node::Operation).collect(),
             after: vec![Vec::new(); intervals.len()],
             intervals,
             objects: 0,
@@ -65,31 +66,31 @@ impl Order {
     }
 
     /// Adds a barrier, which can take effect at any time, and returns its node.
-    fn add_barrier(&mut self, node: Vertex) -> u32 {
+    fn add_barrier(&mut self, node: Node) -> usize {
         self.nodes.push(node);
         self.intervals.push(Interval { earliest: 0, latest: u64::MAX });
         self.after.push(Vec::new());
-        self.nodes.len() as u32 - 1
+        self.nodes.len() - 1
     }
 
     /// Adds the versions of an object, in order.
     pub fn add_object(&mut self, versions: &[Version]) {
         let object = self.objects;
         self.objects += 1;
-        let mut last: Option<u32> = None;
+        let mut last: Option<usize> = None;
         for (index, version) in versions.iter().enumerate() {
-            let written = self.add_barrier(Vertex::Written(object));
+            let written = self.add_barrier(Node::Written(object));
             for &writer in &version.writers {
                 self.after[writer].push(written);
                 if let Some(last) = last {
-                    self.after[last as usize].push(writer as u32);
+                    self.after[last].push(writer);
                 }
             }
-            let read = self.add_barrier(Vertex::Read(object));
-            self.after[written as usize].push(read);
+            let read = self.add_barrier(Node::Read(object));
+            self.after[written].push(read);
             let next = versions.get(index + 1).map_or(&[][..], |next| &next.writers);
             for &reader in &version.readers {
-                self.after[written as usize].push(reader as u32);
+                self.after[written].push(reader);
                 // The sole writer of the next version may also have read this one.
                 if next != [reader] {
                     self.after[reader].push(read);
@@ -101,52 +102,54 @@ impl Order {
 
     /// A cycle or a real-time violation, if there is one.
     pub fn violation(&self, operations: &[Operation]) -> Option<Violation> {
-        // This is Kahn's topological sort. `waits` counts the predecessors that are not sorted yet.
-        let mut waits = vec![0_u32; self.nodes.len()];
-        self.after.iter().flatten().for_each(|&after| waits[after as usize] += 1);
+        // This is Kahn's topological sort, which counts each node's unsorted predecessors.
+        let mut unsorted_before = vec![0; self.nodes.len()];
+        for &after in self.after.iter().flatten() {
+            unsorted_before[after] += 1;
+        }
         let mut earliest: Vec<u64> =
             self.intervals.iter().map(|interval| interval.earliest).collect();
         // The predecessor that has last delayed each node.
-        let mut cause: Vec<Option<u32>> = vec![None; self.nodes.len()];
-        let mut ready: VecDeque<u32> =
-            (0..waits.len() as u32).filter(|node| waits[*node as usize] == 0).collect();
-        let mut count = 0;
+        let mut cause: Vec<Option<usize>> = vec![None; self.nodes.len()];
+        let mut ready: VecDeque<usize> =
+            (0..unsorted_before.len()).filter(|node| unsorted_before[*node] == 0).collect();
+        let mut sorted = 0;
+        // The first node that its predecessors delay beyond its interval.
         let mut late = None;
         while let Some(node) = ready.pop_front() {
-            count += 1;
-            let at = earliest[node as usize];
-            if at > self.intervals[node as usize].latest {
+            sorted += 1;
+            let at = earliest[node];
+            if at > self.intervals[node].latest {
                 late = late.or(Some(node));
             }
-            for &after in &self.after[node as usize] {
-                if at > earliest[after as usize] {
-                    earliest[after as usize] = at;
-                    cause[after as usize] = Some(node);
+            for &after in &self.after[node] {
+                if at > earliest[after] {
+                    earliest[after] = at;
+                    cause[after] = Some(node);
                 }
-                waits[after as usize] -= 1;
-                if waits[after as usize] == 0 {
+                unsorted_before[after] -= 1;
+                if unsorted_before[after] == 0 {
                     ready.push_back(after);
                 }
             }
         }
-        if count < self.nodes.len() {
-            return Some(self.explain(operations, &self.cycle(&waits), Closed::ByOrder));
+        if sorted < self.nodes.len() {
+            return Some(self.explain(operations, &self.cycle(&unsorted_before), Closed::ByOrder));
         }
-        let path = std::iter::successors(late, |node| cause[*node as usize]);
-        let mut path: Vec<u32> = path.collect();
+        let path = std::iter::successors(late, |node| cause[*node]);
+        let mut path: Vec<usize> = path.collect();
         path.reverse();
         (!path.is_empty()).then(|| self.explain(operations, &path, Closed::ByTime))
     }
 
     /// A short cycle among the nodes that the topological sort left over.
-    fn cycle(&self, waits: &[u32]) -> Vec<u32> {
+    fn cycle(&self, unsorted_before: &[usize]) -> Vec<usize> {
         /// How many cycles to compare; enough to find a short one.
         const STARTS_MAX: usize = 64;
-        let is_left_over = |node: &u32| waits[*node as usize] > 0;
-        let starts = (0..self.nodes.len() as u32).filter(is_left_over);
-        let starts =
-            starts.filter(|&node| matches!(self.nodes[node as usize], Vertex::Operation(_)));
-        let cycles = starts.filter_map(|start| self.cycle_through(start, waits));
+        let is_left_over = |node: &usize| unsorted_before[*node] > 0;
+        let starts = (0..self.nodes.len()).filter(is_left_over);
+        let starts = starts.filter(|&node| matches!(self.nodes[node], Node::Operation(_)));
+        let cycles = starts.filter_map(|start| self.cycle_through(start, unsorted_before));
         cycles
             .take(STARTS_MAX)
             .min_by_key(Vec::len)
@@ -154,21 +157,21 @@ impl Order {
     }
 
     /// The shortest cycle through `start`, which appears at both ends of the result.
-    fn cycle_through(&self, start: u32, waits: &[u32]) -> Option<Vec<u32>> {
-        let mut cause: Vec<Option<u32>> = vec![None; self.nodes.len()];
+    fn cycle_through(&self, start: usize, unsorted_before: &[usize]) -> Option<Vec<usize>> {
+        let mut cause: Vec<Option<usize>> = vec![None; self.nodes.len()];
         let mut next = VecDeque::from([start]);
         while let Some(node) = next.pop_front() {
-            for &after in &self.after[node as usize] {
-                if waits[after as usize] == 0 || cause[after as usize].is_some() {
+            for &after in &self.after[node] {
+                if unsorted_before[after] == 0 || cause[after].is_some() {
                     continue;
                 }
-                cause[after as usize] = Some(node);
+                cause[after] = Some(node);
                 if after == start {
                     let mut path = vec![start];
                     let mut at = node;
                     while at != start {
                         path.push(at);
-                        at = cause[at as usize].expect("it was reached from the start");
+                        at = cause[at].expect("it was reached from the start");
                     }
                     path.push(start);
                     path.reverse();
@@ -182,45 +185,43 @@ impl Order {
 
     /// The operations along a path, merging consecutive edges on the same object, and the kinds of
     /// the edges between them.
-    fn steps(&self, path: &[u32]) -> (Vec<usize>, Vec<DependencyKind>) {
+    fn steps(&self, path: &[usize]) -> (Vec<usize>, Vec<DependencyKind>) {
         let mut operations: Vec<usize> = Vec::new();
         let mut kinds: Vec<DependencyKind> = Vec::new();
         let mut object = None;
         for pair in path.windows(2) {
-            let from = self.nodes[pair[0] as usize];
-            let to = self.nodes[pair[1] as usize];
+            let from = self.nodes[pair[0]];
+            let to = self.nodes[pair[1]];
             match (from, to) {
-                (Vertex::Operation(from), Vertex::Written(of) | Vertex::Read(of))
+                (Node::Operation(from), Node::Written(of) | Node::Read(of))
                     if object != Some(of) =>
                 {
                     object = Some(of);
                     operations.push(from);
-                    kinds.push(DependencyKind {
-                        misses: matches!(to, Vertex::Read(_)),
-                        finds: false,
-                    });
+                    kinds
+                        .push(DependencyKind { misses: matches!(to, Node::Read(_)), finds: false });
                 }
-                (Vertex::Written(_) | Vertex::Read(_), Vertex::Operation(_)) => {
+                (Node::Written(_) | Node::Read(_), Node::Operation(_)) => {
                     let last = kinds.last_mut().expect("an operation came before");
-                    last.finds = matches!(from, Vertex::Written(_));
+                    last.finds = matches!(from, Node::Written(_));
                 }
                 _ => {}
             }
         }
-        if let Some(Vertex::Operation(last)) = path.last().map(|last| self.nodes[*last as usize]) {
+        if let Some(Node::Operation(last)) = path.last().map(|last| self.nodes[*last]) {
             operations.push(last);
         }
         (operations, kinds)
     }
 
     /// Describes a path as a violation, and classifies it by Adya's phenomena, as Elle does.
-    fn explain(&self, operations: &[Operation], path: &[u32], closed: Closed) -> Violation {
+    fn explain(&self, operations: &[Operation], path: &[usize], closed: Closed) -> Violation {
         let (mut indices, kinds) = self.steps(path);
         let name = |index: &usize| operations[*index].name();
         let steps =
             indices.windows(2).map(|pair| format!("{} before {}", name(&pair[0]), name(&pair[1])));
         let mut text = format!("the reads require {}", Vec::from_iter(steps).join(", and "));
-        let misses = kinds.iter().filter(|kind| kind.misses).count();
+        let misses = kinds.iter().filter(|kind| kind.misses).sorted();
         let finds = kinds.iter().any(|kind| kind.finds);
         let [cyclic, real_time] = match (misses, finds) {
             (0, false) => [Rule::G0, Rule::G0Realtime],

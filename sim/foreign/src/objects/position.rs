@@ -147,7 +147,7 @@ impl<'a> Position<'a> {
     }
 
     /// What a cell holds after a step.
-    pub fn after(&mut self, step: &Step<Value>) -> Value {
+    pub fn value_after(&mut self, step: &Step<Value>) -> Value {
         let held = self.cells[step.cell];
         let Machine { values, texts, .. } = &mut *self.machine;
         match step.does {
@@ -162,17 +162,26 @@ impl<'a> Position<'a> {
     /// unplaced operation must still read it, if there is one.
     pub fn place(&mut self, what: Candidate) -> Option<Value> {
         self.path.push(Placed { what, changes: self.changes.len(), sum: self.sum });
-        self.count(what, -1);
-        if let Candidate::Required(item) = what {
-            self.left -= 1;
-            self.sum = self.sum.wrapping_add(mix(0, u64::from(item)));
-            self.calls.lift(item);
+        self.adjust_counts(what, -1);
+        match what {
+            Candidate::Required(item) => {
+                self.left -= 1;
+                self.sum = self.sum.wrapping_add(mix(0, u64::from(item)));
+                self.calls.lift(item);
+            }
+            Candidate::Optional(_) if self.supply == Supply::Endless => {}
+            Candidate::Optional(class) => {
+                self.used[class as usize] += 1;
+                if self.used[class as usize] == 1 {
+                    self.in_use.push(class);
+                }
+            }
         }
         let mut missed = None;
         for index in 0..self.steps(what).len() {
             let step = self.steps(what)[index];
             let held = self.cells[step.cell];
-            let after = self.after(&step);
+            let after = self.value_after(&step);
             if held != after {
                 self.set(step.cell, after);
                 missed = missed.or_else(|| self.missed(held, after));
@@ -198,33 +207,32 @@ impl<'a> Position<'a> {
     /// Undoes the last placement.
     pub fn undo(&mut self) {
         let Placed { what, changes, sum } = self.path.pop().expect("there is a placement to undo");
-        while self.changes.len() > changes {
-            let (cell, held) = self.changes.pop().expect("the placement made more changes");
+        for (cell, held) in self.changes.drain(changes..).rev() {
             self.cells[cell] = held;
         }
         self.sum = sum;
-        self.count(what, 1);
-        if let Candidate::Required(item) = what {
-            self.left += 1;
-            self.calls.put_back(item);
+        self.adjust_counts(what, 1);
+        match what {
+            Candidate::Required(item) => {
+                self.left += 1;
+                self.calls.put_back(item);
+            }
+            Candidate::Optional(_) if self.supply == Supply::Endless => {}
+            Candidate::Optional(class) => {
+                self.used[class as usize] -= 1;
+                if self.used[class as usize] == 0 {
+                    self.in_use.pop();
+                }
+            }
         }
     }
 
-    /// Updates `expected`, `given` and `used`; `change` is -1 for a placement and 1 for its undo.
-    fn count(&mut self, what: Candidate, change: i32) {
+    /// Updates `expected` and `given`; `change` is -1 for a placement and 1 for its undo.
+    fn adjust_counts(&mut self, what: Candidate, change: i32) {
         let steps = match what {
             Candidate::Required(item) => &self.machine.required[item as usize].steps,
             Candidate::Optional(_) if self.supply == Supply::Endless => return,
-            Candidate::Optional(class) => {
-                let used = &mut self.used[class as usize];
-                *used = used.wrapping_add_signed(-change);
-                match (*used, change) {
-                    (1, -1) => self.in_use.push(class),
-                    (0, _) => drop(self.in_use.pop()),
-                    _ => {}
-                }
-                &self.machine.optional[class as usize].steps
-            }
+            Candidate::Optional(class) => &self.machine.optional[class as usize].steps,
         };
         for step in steps {
             if let (Precondition::Is(value), Candidate::Required(_)) = (step.meets, what) {

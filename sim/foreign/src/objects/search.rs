@@ -154,16 +154,17 @@ impl<'a> Search<'a> {
 
     /// Searches for at most `steps` placements.
     fn run(&mut self, mut steps: u64) -> Found {
-        let mut is_alive = true;
+        // False while the last placement has destroyed a value that must still be read.
+        let mut is_viable = true;
         loop {
             let before = self.untried.len();
-            if is_alive {
+            if is_viable {
                 let until = self.place_reads();
                 if self.at.left == 0 {
                     return Found::Order;
                 }
-                if self.is_new() {
-                    self.continuations(until);
+                if self.record_visit() {
+                    self.push_continuations(until);
                 }
             }
             // No partial order is longer than one that lacks a single operation.
@@ -177,7 +178,7 @@ impl<'a> Search<'a> {
                 let placed = self.at.path.len();
                 self.choices.push(Choice { placed, first: before, detour: None });
             }
-            let Some(next) = self.next() else {
+            let Some(next) = self.backtrack() else {
                 if self.obstacle.is_none() {
                     // Optional operations were tried, and led only to states already visited.
                     self.note_stuck(self.callable[0]);
@@ -188,7 +189,7 @@ impl<'a> Search<'a> {
                 return Found::OutOfSteps;
             }
             steps -= 1;
-            is_alive = match next {
+            is_viable = match next {
                 Next::One(candidate) => self.place(candidate),
                 Next::Detour(detour) => detour.into_iter().all(|candidate| self.place(candidate)),
             };
@@ -196,7 +197,7 @@ impl<'a> Search<'a> {
     }
 
     /// Backtracks to the last choice and takes its next continuation.
-    fn next(&mut self) -> Option<Next> {
+    fn backtrack(&mut self) -> Option<Next> {
         let choice = self.choices.last_mut()?;
         let placed = choice.placed;
         let first = choice.first;
@@ -233,30 +234,31 @@ impl<'a> Search<'a> {
     fn place_reads(&mut self) -> u64 {
         loop {
             let until = self.at.calls.callable(&mut self.callable);
-            let mut progress = false;
+            let mut has_placed = false;
             for &item in &self.callable {
                 let read = Candidate::Required(item);
                 let writes = |step: &Step<Value>| step.does != CellEffect::Nothing;
                 if !self.at.steps(read).iter().any(writes) && self.at.fits(read) {
                     self.at.place(read);
-                    progress = true;
+                    has_placed = true;
                 }
             }
-            if !progress {
+            if !has_placed {
                 return until;
             }
         }
     }
 
-    /// Whether this state has not been reached before, or only by using more optional operations.
-    fn is_new(&mut self) -> bool {
+    /// Records the current state as visited. Returns whether it has not been reached before, or
+    /// only by using more optional operations.
+    fn record_visit(&mut self) -> bool {
         let at = &self.at;
         if !at.counts_optional() {
             return self.visited.insert(at.sum);
         }
-        let used = at.in_use.iter().filter(|alike| self.unknown.is_useful(at, **alike));
+        let used = at.in_use.iter().filter(|class| self.unknown.is_useful(at, **class));
         let mut used: Vec<(u32, u32)> =
-            used.map(|alike| (*alike, at.used[*alike as usize])).collect();
+            used.map(|class| (*class, at.used[*class as usize])).collect();
         used.sort_unstable();
         let known = self.visited_with.entry(at.sum).or_default();
         if known.iter().any(|known| is_within(known, &used)) {
@@ -268,9 +270,10 @@ impl<'a> Search<'a> {
     }
 
     /// Pushes the continuations onto `untried`, with the one that returns first on top.
-    fn continuations(&mut self, until: u64) {
+    fn push_continuations(&mut self, until: u64) {
         let helpers = self.unknown.helpers(&mut self.at, &self.callable, until);
-        let is_stuck = helpers.is_empty() || self.goal == Goal::Longest;
+        // The longest order may end here, even if an optional operation can follow.
+        let may_end_here = helpers.is_empty() || self.goal == Goal::Longest;
         self.defer(helpers);
         let first = self.untried.len();
         let callable = self.callable.iter().map(|item| Candidate::Required(*item));
@@ -281,7 +284,7 @@ impl<'a> Search<'a> {
             Candidate::Required(item) => Reverse(returned(*item)),
             Candidate::Optional(_) => unreachable!("optional operations are deferred"),
         });
-        if self.untried.len() == first && is_stuck {
+        if self.untried.len() == first && may_end_here {
             let urgent = self.callable.iter().copied().min_by_key(|item| returned(*item));
             self.note_stuck(urgent.expect("an unplaced operation is callable"));
         }
@@ -290,12 +293,12 @@ impl<'a> Search<'a> {
     /// Defers optional operations until the alternatives of the last few steps are exhausted.
     fn defer(&mut self, helpers: Vec<Candidate>) {
         /// How many steps back alternatives take priority.
-        const BEFORE: usize = 32;
+        const LOOKBACK: usize = 32;
         if helpers.is_empty() {
             return;
         }
         let here = self.at.path.len();
-        let horizon = here.saturating_sub(BEFORE);
+        let horizon = here.saturating_sub(LOOKBACK);
         let index = self.choices.partition_point(|choice| choice.placed < horizon);
         let (placed, first) = match self.choices.get(index) {
             Some(choice) => (choice.placed, choice.first),
@@ -316,7 +319,7 @@ impl<'a> Search<'a> {
         let cell = mismatching.map(|step| step.cell);
         let writes =
             |step: &Step<Value>| Some(step.cell) == cell && step.does != CellEffect::Nothing;
-        self.note(|at| {
+        self.note_obstacle(|at| {
             let mut path = at.path.iter().rev();
             let last = path.find(|placed| at.steps(placed.what).iter().any(writes));
             (item, last.map(|placed| at.operation(placed.what)))
@@ -326,7 +329,7 @@ impl<'a> Search<'a> {
     /// Records an obstacle: the last operation overwrote a value that another must read.
     fn note_missed(&mut self, value: Value) {
         let wants = |step: &Step<Value>| step.meets == Precondition::Is(value);
-        self.note(|at| {
+        self.note_obstacle(|at| {
             let mut left = at.calls.remaining();
             let item = left.find(|item| at.steps(Candidate::Required(*item)).iter().any(wants));
             let last = at.path.last().map(|placed| at.operation(placed.what));
@@ -336,7 +339,7 @@ impl<'a> Search<'a> {
 
     /// Records the blocked operation and the conflicting write, if this is the longest attempt so
     /// far.
-    fn note(&mut self, obstacle: impl FnOnce(&Position<'_>) -> (u32, Option<usize>)) {
+    fn note_obstacle(&mut self, obstacle: impl FnOnce(&Position<'_>) -> (u32, Option<usize>)) {
         let placed = self.at.placed();
         if self.obstacle.is_none_or(|known| known.placed < placed) {
             let (item, after) = obstacle(&self.at);
@@ -362,11 +365,12 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Whether the multiset `few` is contained in `total`. Both are sorted.
+/// Whether the multiset `few` is contained in `total`. Both list classes in ascending order, each
+/// with its count.
 fn is_within(few: &[(u32, u32)], total: &[(u32, u32)]) -> bool {
     let mut total = total.iter();
-    few.iter().all(|(alike, count)| {
-        let found = total.find(|(other, _)| other >= alike);
-        found.is_some_and(|(other, has)| other == alike && has >= count)
+    few.iter().all(|(class, count)| {
+        let found = total.find(|(other, _)| other >= class);
+        found.is_some_and(|(other, has)| other == class && has >= count)
     })
 }

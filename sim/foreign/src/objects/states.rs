@@ -118,7 +118,7 @@ pub(super) fn judge(
     initial: &str,
     steps: u64,
 ) -> Judgement {
-    let (mut machine, violations) = Draft::of(operations, accesses, initial).machine();
+    let (mut machine, violations) = Draft::of(operations, accesses, initial).into_machine();
     if !violations.is_empty() {
         return Judgement::NotLinearizable(violations);
     }
@@ -142,10 +142,11 @@ pub(super) fn longest_order(
     accesses: &[Vec<CellAccess>],
     initial: &str,
 ) -> Option<LongestOrder<usize>> {
-    let (mut machine, violations) = Draft::of(operations, accesses, initial).machine();
+    let (mut machine, violations) = Draft::of(operations, accesses, initial).into_machine();
     // An operation that contradicts itself fits nowhere.
-    for flaw in violations {
-        let item = machine.required.binary_search_by_key(&flaw.operations[0], |it| it.operation);
+    for violation in violations {
+        let item =
+            machine.required.binary_search_by_key(&violation.operations[0], |it| it.operation);
         if let Ok(item) = item {
             machine.required[item].steps[0].meets = Precondition::Is(UNOBSERVED);
         }
@@ -179,7 +180,7 @@ impl<'a> Draft<'a> {
         accesses: &'a [Vec<CellAccess>],
         initial: &'a str,
     ) -> Draft<'a> {
-        let has_versions = accesses.iter().flatten().any(|touch| touch.version.is_some());
+        let has_versions = accesses.iter().flatten().any(|access| access.version.is_some());
         let mut draft = Draft {
             operations,
             initial,
@@ -193,8 +194,8 @@ impl<'a> Draft<'a> {
                 continue;
             }
             let mut steps: Vec<Step<Content>> = Vec::with_capacity(accesses.len());
-            for touch in accesses {
-                if let Err(text) = draft.touch(&mut steps, touch, operation.end) {
+            for access in accesses {
+                if let Err(text) = draft.add_access(&mut steps, access, operation.end) {
                     let text = format!("{}: {text}", operation.name());
                     draft.violations.push(Violation {
                         rule: Rule::Internal,
@@ -203,7 +204,7 @@ impl<'a> Draft<'a> {
                     });
                 }
                 if has_versions {
-                    draft.count(&mut steps, touch);
+                    draft.add_version_step(&mut steps, access);
                 }
             }
             steps
@@ -222,21 +223,24 @@ impl<'a> Draft<'a> {
     }
 
     /// Merges an access into the operation's steps. Reads of unknown outcome returned nothing and
-    /// are ignored.
-    fn touch(
+    /// are ignored. An error says how a read contradicts the operation's earlier accesses.
+    ///
+    /// Only reads and writes can be merged. A swap or an append must be the operation's only access
+    /// to its key, as it is in all imported formats.
+    fn add_access(
         &mut self,
         steps: &mut Vec<Step<Content>>,
-        touch: &'a CellAccess,
+        access: &'a CellAccess,
         end: End,
     ) -> Result<(), String> {
-        let cell = self.cell(&touch.key, CellKind::Value);
+        let cell = self.cell(&access.key, CellKind::Value);
         let index = steps.iter().position(|step| step.cell == cell).unwrap_or_else(|| {
             steps.push(Step { cell, meets: Precondition::Any, does: CellEffect::Nothing });
             steps.len() - 1
         });
         let step = &mut steps[index];
         let text = |text: &str| Content::Text(text.to_owned());
-        match &touch.access {
+        match &access.access {
             Access::Read(_) if end == End::Unknown => {}
             Access::Read(found) => {
                 let own = match (&step.does, &step.meets) {
@@ -272,10 +276,10 @@ impl<'a> Draft<'a> {
 
     /// Adds the step for the version cell: a write increments it, and a recorded version must
     /// match.
-    fn count(&mut self, steps: &mut Vec<Step<Content>>, touch: &'a CellAccess) {
-        let cell = self.cell(&touch.key, CellKind::Version);
-        let is_read = matches!(touch.access, Access::Read(_) | Access::FailedCas(_));
-        let meets = match touch.version {
+    fn add_version_step(&mut self, steps: &mut Vec<Step<Content>>, access: &'a CellAccess) {
+        let cell = self.cell(&access.key, CellKind::Version);
+        let is_read = matches!(access.access, Access::Read(_) | Access::FailedCas(_));
+        let meets = match access.version {
             Some(version) if is_read => Precondition::Is(Content::Version(version)),
             // No write produces version 0, so such a write gets a precondition that never holds.
             Some(version) => Precondition::Is(Content::Version(version.wrapping_sub(1))),
@@ -289,33 +293,33 @@ impl<'a> Draft<'a> {
     }
 
     /// Numbers all values, and groups equivalent optional operations.
-    fn machine(self) -> (Machine, Vec<Violation>) {
+    fn into_machine(self) -> (Machine, Vec<Violation>) {
         let mut values = self.values();
         let mut initial = vec![UNOBSERVED; self.cells.len()];
         let mut keys = vec![String::new(); self.cells.len()];
         for (&(key, kind), &cell) in &self.cells {
             keys[cell] = key.to_owned();
             initial[cell] = match kind {
-                CellKind::Value => values.of(cell, &Content::Text(self.initial.to_owned())),
-                CellKind::Version => values.of(cell, &Content::Version(0)),
+                CellKind::Value => values.intern(cell, &Content::Text(self.initial.to_owned())),
+                CellKind::Version => values.intern(cell, &Content::Version(0)),
             };
         }
         let mut required = Vec::with_capacity(self.steps.len());
-        let mut alike: BTreeMap<Vec<Step<Value>>, Vec<Optional>> = BTreeMap::new();
+        let mut classes: BTreeMap<Vec<Step<Value>>, Vec<Optional>> = BTreeMap::new();
         for (operation, steps) in self.steps {
             let steps: Vec<Step<Value>> = steps.iter().map(|it| it.numbered(&mut values)).collect();
             let Operation { invoked, returned, end, .. } = self.operations[operation];
             if end == End::Done {
                 required.push(Required { operation, invoked, returned, steps });
             } else {
-                alike.entry(steps).or_default().push(Optional { invoked, operation });
+                classes.entry(steps).or_default().push(Optional { invoked, operation });
             }
         }
         let gather = |(steps, mut members): (Vec<Step<Value>>, Vec<Optional>)| {
             members.sort_unstable();
             EquivalentOps { steps, members }
         };
-        let optional = alike.into_iter().map(gather).collect();
+        let optional = classes.into_iter().map(gather).collect();
         (Machine { required, optional, initial, keys, values, texts: self.texts }, self.violations)
     }
 
@@ -349,12 +353,12 @@ impl Step<Content> {
         let cell = self.cell;
         let meets = match &self.meets {
             Precondition::Any => Precondition::Any,
-            Precondition::Is(content) => Precondition::Is(values.of(cell, content)),
-            Precondition::Not(content) => Precondition::Not(values.of(cell, content)),
+            Precondition::Is(content) => Precondition::Is(values.intern(cell, content)),
+            Precondition::Not(content) => Precondition::Not(values.intern(cell, content)),
         };
         let does = match &self.does {
             CellEffect::Nothing => CellEffect::Nothing,
-            CellEffect::Set(content) => CellEffect::Set(values.of(cell, content)),
+            CellEffect::Set(content) => CellEffect::Set(values.intern(cell, content)),
             CellEffect::Append(text) => CellEffect::Append(*text),
             CellEffect::Next => CellEffect::Next,
         };
@@ -382,9 +386,11 @@ fn unwritten(
         for step in &item.steps {
             if let Precondition::Is(Value(value)) = step.meets
                 && value != UNOBSERVED.0
-                && !std::mem::replace(&mut is_given[value as usize], true)
+                && !is_given[value as usize]
                 && let Content::Text(text) = values.content(value)
             {
+                // Each value is reported only once.
+                is_given[value as usize] = true;
                 found.push(no_writer(operations, accesses, item.operation, &keys[step.cell], text));
             }
         }
@@ -400,8 +406,8 @@ fn no_writer(
     key: &str,
     value: &str,
 ) -> Violation {
-    let writes = |touch: &CellAccess| match &touch.access {
-        Access::Write(new) | Access::Swap(_, new) => touch.key == key && new == value,
+    let writes = |access: &CellAccess| match &access.access {
+        Access::Write(new) | Access::Swap(_, new) => access.key == key && new == value,
         _ => false,
     };
     let writer = accesses.iter().position(|accesses| accesses.iter().any(writes));

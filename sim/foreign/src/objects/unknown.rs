@@ -7,14 +7,14 @@ use super::values::{UNOBSERVED, Value};
 
 /// Precomputed facts about the optional operations.
 pub(super) struct Unknown {
-    /// The classes of optional operations that write each value.
+    /// The classes of optional operations that write each value. It is filled only if `is_plain`.
     writers_of: Vec<Vec<u32>>,
     /// For each value, whether an optional operation has it as a precondition.
     is_needed_by_optional: Vec<bool>,
     /// Whether any required operation has a `Not` precondition.
     has_unequal: bool,
     /// For each observed version, whether a required operation created it.
-    is_made: Vec<bool>,
+    is_created: Vec<bool>,
     /// Whether every operation is a single step on a register. An optional operation is then useful
     /// only right before the one that needs its value.
     is_plain: bool,
@@ -40,19 +40,19 @@ impl Unknown {
                 }
             }
         }
-        let mut is_made = vec![false; count];
+        let mut is_created = vec![false; count];
         let mut has_unequal = false;
         for step in required.iter().flat_map(|item| &item.steps) {
             has_unequal |= matches!(step.meets, Precondition::Not(_));
             if let (Precondition::Is(version), CellEffect::Next) = (step.meets, step.does) {
-                is_made[values.next(version).0 as usize] = true;
+                is_created[values.next(version).0 as usize] = true;
             }
         }
-        Unknown { writers_of, is_needed_by_optional, has_unequal, is_made, is_plain }
+        Unknown { writers_of, is_needed_by_optional, has_unequal, is_created, is_plain }
     }
 
-    /// The optional operations worth trying here. `callable` are the required operations that can
-    /// come next, and `until` is their earliest return time.
+    /// The helpers, which are the optional operations worth trying here. `callable` are the
+    /// required operations that can come next, and `until` is their earliest return time.
     pub fn helpers(&self, at: &mut Position<'_>, callable: &[u32], until: u64) -> Vec<Candidate> {
         if at.used.is_empty() {
             return Vec::new();
@@ -61,20 +61,20 @@ impl Unknown {
             return self.plain_helpers(at, callable, until);
         }
         let all = 0..at.used.len() as u32;
-        let open: Vec<u32> = all.filter(|class| is_open(at, *class, until)).collect();
-        let open = open.into_iter().map(Candidate::Optional);
-        open.filter(|what| at.fits(*what) && self.is_selected(at, *what)).collect()
+        let available: Vec<u32> = all.filter(|class| is_available(at, *class, until)).collect();
+        let available = available.into_iter().map(Candidate::Optional);
+        available.filter(|what| at.fits(*what) && self.is_result_needed(at, *what)).collect()
     }
 
     /// Whether the operation's result still has to be read. An observed version is needed if no
     /// required operation created it.
-    fn is_selected(&self, at: &mut Position<'_>, what: Candidate) -> bool {
+    fn is_result_needed(&self, at: &mut Position<'_>, what: Candidate) -> bool {
         let steps = at.steps(what).to_vec();
         let version = steps.iter().find(|step| step.does == CellEffect::Next);
-        match version.map(|step| at.after(step)) {
-            Some(version) if version != UNOBSERVED => !self.is_made[version.0 as usize],
+        match version.map(|step| at.value_after(step)) {
+            Some(version) if version != UNOBSERVED => !self.is_created[version.0 as usize],
             _ => steps.iter().any(|step| {
-                let after = at.after(step);
+                let after = at.value_after(step);
                 after != at.cells[step.cell] && self.is_still_needed(at, after)
             }),
         }
@@ -89,12 +89,13 @@ impl Unknown {
         })
     }
 
-    /// Whether a value, or an extension of it, still has to be read.
+    /// Whether a value, or an extension of it, still has to be read. Any value may be needed if
+    /// some compare-and-swap has to fail.
     fn is_still_needed(&self, at: &Position<'_>, value: Value) -> bool {
-        let is_still_needed = |reached: u32| {
+        let is_read = |reached: u32| {
             at.expected[reached as usize] > 0 || self.is_needed_by_optional[reached as usize]
         };
-        self.has_unequal || at.machine.values.reach(value).any(is_still_needed)
+        self.has_unequal || at.machine.values.reach(value).any(is_read)
     }
 
     /// Selects the helpers if all operations are plain register accesses. These are the writes of a
@@ -103,12 +104,13 @@ impl Unknown {
     /// replace a swap later.
     fn plain_helpers(&self, at: &Position<'_>, callable: &[u32], until: u64) -> Vec<Candidate> {
         let next_steps = callable.iter().map(|item| at.steps(Candidate::Required(*item))[0]);
-        let mut expected: Vec<Step<Value>> = next_steps.filter(|step| !at.meets(step)).collect();
+        let mut unmet: Vec<Step<Value>> = next_steps.filter(|step| !at.meets(step)).collect();
         // Each item is a value, whether a plain write gives it, and the class. So swaps sort first.
         let mut helpers: Vec<(Value, bool, u32)> = Vec::new();
-        let mut done = 0;
-        while let Some(&Step { cell, meets, .. }) = expected.get(done) {
-            done += 1;
+        // `unmet` is a work list: a swap that does not fit yet adds its own precondition to it.
+        let mut next = 0;
+        while let Some(&Step { cell, meets, .. }) = unmet.get(next) {
+            next += 1;
             let values = match meets {
                 Precondition::Is(value) => value.0..value.0 + 1,
                 _ => 0..self.writers_of.len() as u32,
@@ -120,13 +122,13 @@ impl Unknown {
             for value in values.map(Value).filter(helps) {
                 for &class in &self.writers_of[value.0 as usize] {
                     let step = at.steps(Candidate::Optional(class))[0];
-                    if step.cell != cell || !is_open(at, class, until) {
+                    if step.cell != cell || !is_available(at, class, until) {
                         continue;
                     }
                     if at.meets(&step) {
                         helpers.push((value, step.meets == Precondition::Any, class));
-                    } else if !expected.contains(&step) {
-                        expected.push(step);
+                    } else if !unmet.contains(&step) {
+                        unmet.push(step);
                     }
                 }
             }
@@ -138,7 +140,7 @@ impl Unknown {
 }
 
 /// Whether the class has an unused operation that was invoked by `until`.
-fn is_open(at: &Position<'_>, class: u32, until: u64) -> bool {
+fn is_available(at: &Position<'_>, class: u32, until: u64) -> bool {
     let members = &at.machine.optional[class as usize].members;
     members.get(at.used[class as usize] as usize).is_some_and(|next| next.invoked <= until)
 }

@@ -27,33 +27,34 @@ pub(super) struct Values {
     /// The observed contents, sorted by cell and content. Values are numbered from 1 in this order.
     observed: Vec<(usize, Content)>,
     /// Unobserved prefixes of observed texts, numbered after the observed values.
-    between: Vec<(usize, String)>,
-    /// The number of each prefix in `between`.
-    known: BTreeMap<(usize, String), Value>,
+    prefixes: Vec<(usize, String)>,
+    /// The number of each prefix in `prefixes`.
+    prefix_numbers: BTreeMap<(usize, String), Value>,
     /// For each value, the half-open range of observed values reachable from it by appends alone.
     reach: Vec<Range<u32>>,
     /// The results of `append`, by its value and the number of its text.
     appended: BTreeMap<(Value, u32), Value>,
     /// Whether texts are appended to.
-    is_text: bool,
+    has_appends: bool,
 }
 
 impl Values {
-    /// Numbers the observed contents, given in any order.
-    pub fn new(mut observed: Vec<(usize, Content)>, is_text: bool) -> Values {
+    /// Numbers the observed contents, given in any order with their cells. Prefixes are told apart
+    /// only if the history `has_appends`.
+    pub fn new(mut observed: Vec<(usize, Content)>, has_appends: bool) -> Values {
         observed.sort_unstable();
         observed.dedup();
         let mut values = Values {
             observed,
-            between: Vec::new(),
-            known: BTreeMap::new(),
+            prefixes: Vec::new(),
+            prefix_numbers: BTreeMap::new(),
             reach: vec![Range::default()],
             appended: BTreeMap::new(),
-            is_text,
+            has_appends,
         };
         for index in 0..values.observed.len() {
             let reach = match &values.observed[index] {
-                (cell, Content::Text(text)) if is_text => values.beginning_with(*cell, text),
+                (cell, Content::Text(text)) if has_appends => values.beginning_with(*cell, text),
                 _ => index as u32 + 1..index as u32 + 2,
             };
             values.reach.push(reach);
@@ -80,31 +81,31 @@ impl Values {
         first as u32 + 1..(first + count) as u32 + 1
     }
 
-    /// The number of a cell's content.
-    pub fn of(&mut self, cell: usize, content: &Content) -> Value {
+    /// The number of a cell's content. A prefix of an observed text gets one at its first use.
+    pub fn intern(&mut self, cell: usize, content: &Content) -> Value {
         let found =
             self.observed.binary_search_by(|(of, observed)| (*of, observed).cmp(&(cell, content)));
         match (found, content) {
             (Ok(index), _) => Value(index as u32 + 1),
-            (Err(_), Content::Text(text)) if self.is_text => self.on_the_way(cell, text),
+            (Err(_), Content::Text(text)) if self.has_appends => self.intern_prefix(cell, text),
             _ => UNOBSERVED,
         }
     }
 
     /// The number of an unobserved text; `UNOBSERVED` unless it is a prefix of an observed one.
-    fn on_the_way(&mut self, cell: usize, text: &str) -> Value {
+    fn intern_prefix(&mut self, cell: usize, text: &str) -> Value {
         let reach = self.beginning_with(cell, text);
         if reach.is_empty() {
             return UNOBSERVED;
         }
         let key = (cell, text.to_owned());
-        if let Some(&known) = self.known.get(&key) {
+        if let Some(&known) = self.prefix_numbers.get(&key) {
             return known;
         }
         let value = Value(self.reach.len() as u32);
         self.reach.push(reach);
-        self.between.push(key.clone());
-        self.known.insert(key, value);
+        self.prefixes.push(key.clone());
+        self.prefix_numbers.insert(key, value);
         value
     }
 
@@ -119,9 +120,9 @@ impl Values {
         let longer = match self.observed.get(value.0 as usize - 1) {
             Some((_, Content::Text(before))) => format!("{before}{text}"),
             Some((_, Content::Version(_))) => return UNOBSERVED,
-            None => format!("{}{text}", self.between[value.0 as usize - self.count()].1),
+            None => format!("{}{text}", self.prefixes[value.0 as usize - self.count()].1),
         };
-        let longer = self.of(cell, &Content::Text(longer));
+        let longer = self.intern(cell, &Content::Text(longer));
         self.appended.insert((value, number), longer);
         longer
     }
@@ -141,7 +142,7 @@ impl Values {
         self.reach[value.0 as usize].clone()
     }
 
-    /// The content of an observed value.
+    /// The content of an observed value. Panics for any other value.
     pub fn content(&self, value: u32) -> &Content {
         let (_, content) = &self.observed[value as usize - 1];
         content

@@ -63,8 +63,8 @@ pub struct Health<'a> {
 
 impl<'a> Health<'a> {
     /// Computes the health from the history, and from the members' internal state if it was
-    /// recorded. The `withheld` exemptions get no windows. A method may still name one as a cause,
-    /// so a checker asks [`Health::grants`] before it waives an obligation.
+    /// recorded. The `withheld` exemptions get no windows. A method such as [`Health::no_leader`]
+    /// may still name one as a cause, and [`Health::grants`] says whether it is turned on.
     pub fn of(
         history: &'a History,
         internals: Option<&'a Internals>,

@@ -2,6 +2,7 @@
 
 use detsim_record::Verdict;
 use detsim_results::nights::*;
+use detsim_results::tally::GENERATED;
 
 use super::*;
 

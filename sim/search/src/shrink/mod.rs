@@ -405,8 +405,8 @@ impl Shrinker<'_> {
         let mut beliefs = Beliefs::new(edits.iter().map(|(_, prior)| *prior).collect());
         let mut current = base.clone();
         while self.judge.has_time() {
-            // A removed setting reverts to its default, which may ask for more requests. This chosen
-            // margin allows some growth, but not a much more expensive run.
+            // A removed setting reverts to its default, which may ask for more requests. This
+            // chosen margin allows some growth, but not a much more expensive run.
             let operations_max = 2 * current.record.operations + 100;
             let mut attempts = Vec::new();
             // For each attempt, the beliefs to return to if it fails, and its group of edits.

@@ -281,9 +281,9 @@ impl Swarm {
         all.find(|defect| !reproduced().any(|name| [defect.name, Options::ALL].contains(&name)))
     }
 
-    /// A put of a key that is never deleted, if the servers hash an empty store wrongly. A run needs
-    /// it if its members compare hashes. `converge` does not, because it puts a key of its own
-    /// first.
+    /// A put of a key that is never deleted, if the servers hash an empty store wrongly. A run
+    /// needs it if its members compare hashes. `converge` does not, because it puts a key of its
+    /// own first.
     pub(super) fn anchor(&self) -> Option<Statement> {
         let is_avoided = self.avoided_by(Workaround::Avoid(EMPTY_STORE)).is_some();
         let request = Request::Put {

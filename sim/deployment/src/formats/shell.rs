@@ -37,8 +37,7 @@ fn unit(text: &str) -> usize {
     let nested = |from: usize, close: char| {
         let mut at = from;
         while at < text.len() && !text[at..].starts_with(close) {
-            let is_literal = close == '"' && text[at..].starts_with(['\'', '(']);
-            at += if is_literal { 1 } else { unit(&text[at..]) };
+            at += if close == '"' { quoted_unit(&text[at..]) } else { unit(&text[at..]) };
         }
         text.len().min(at + 1)
     };
@@ -57,10 +56,18 @@ fn unit(text: &str) -> usize {
     }
 }
 
-fn units(mut text: &str) -> impl Iterator<Item = &str> {
+/// Like `unit`, within double quotes. There, a single quote or a parenthesis is a plain character.
+fn quoted_unit(text: &str) -> usize {
+    if text.starts_with(['\'', '(']) { 1 } else { unit(text) }
+}
+
+/// The function that finds the end of a lexical unit: `unit` or `quoted_unit`.
+type Lexer = fn(&str) -> usize;
+
+fn units(mut text: &str, lexer: Lexer) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let first;
-        (first, text) = text.split_at(unit(text));
+        (first, text) = text.split_at(lexer(text));
         (!first.is_empty()).then_some(first)
     })
 }
@@ -138,7 +145,7 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
     // `None` is a word that has not begun. It differs from the empty word that `""` yields.
     let mut words: Vec<Option<String>> = vec![None];
     let command = command.replace(" 2>", " >").replace(" 1>", " >");
-    for unit in units(&command).take_while(|unit| !["<", ">"].contains(unit)) {
+    for unit in units(&command, unit).take_while(|unit| !["<", ">"].contains(unit)) {
         // A shell does not split the value of an assignment into words.
         let is_assigned =
             words.iter().flatten().all(|word| assignment(word).is_some() || word == "export")
@@ -168,10 +175,11 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
 fn expand(unit: &str, variables: &[Setting]) -> String {
     let inside = |open: usize| unit.get(open..unit.len() - 1).unwrap_or_default();
     let value = match unit.as_bytes() {
+        [b'\'' | b'('] => Some(unit.to_owned()),
         [b'\\', b'\n'] => Some(String::new()),
         [b'\\', ..] => Some(unit[1..].to_owned()),
         [b'\'', ..] => Some(inside(1).to_owned()),
-        [b'"', ..] => Some(expand_all(inside(1), variables)),
+        [b'"', ..] => Some(expand_all(inside(1), quoted_unit, variables)),
         [b'`', ..] => output(inside(1), variables),
         [b'$', b'(', ..] => output(inside(2), variables),
         [b'$', b'{', ..] => parameter(inside(2), variables),
@@ -185,8 +193,8 @@ fn expand(unit: &str, variables: &[Setting]) -> String {
     })
 }
 
-fn expand_all(text: &str, variables: &[Setting]) -> String {
-    units(text).map(|unit| expand(unit, variables)).collect()
+fn expand_all(text: &str, lexer: Lexer, variables: &[Setting]) -> String {
+    units(text, lexer).map(|unit| expand(unit, variables)).collect()
 }
 
 /// The output of a command substitution, for the few commands whose output is known.
@@ -209,9 +217,9 @@ fn parameter(text: &str, variables: &[Setting]) -> Option<String> {
     if value.as_deref().and_then(unknown_in).is_some() || rest.is_empty() || rest.starts_with('?') {
         value
     } else if let Some(default) = rest.strip_prefix(['-', '=']) {
-        value.or_else(|| Some(expand_all(default, variables)))
+        value.or_else(|| Some(expand_all(default, unit, variables)))
     } else if let Some(other) = rest.strip_prefix('+') {
-        Some(value.map(|_| expand_all(other, variables)).unwrap_or_default())
+        Some(value.map(|_| expand_all(other, unit, variables)).unwrap_or_default())
     } else {
         let separator = rest.strip_prefix("##*").filter(|separator| separator.len() == 1)?;
         value?.rsplit(separator).next().map(str::to_owned)

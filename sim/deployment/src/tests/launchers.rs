@@ -79,6 +79,12 @@ fn a_stateful_set_is_read_with_its_service_also_as_kubectl_prints_them() {
 }
 
 #[test]
+fn single_quotes_and_parentheses_are_plain_within_double_quotes() {
+    let printed = read("N=x\netcd --name a --initial-cluster-token \"'$N'(y)\"");
+    assert_has(&printed, &["'x'(y)"]);
+}
+
+#[test]
 fn no_secret_reaches_a_scenario() {
     for text in [
         "ETCD_NAME=a\n# s3cr3t\nETCD_ROOT=s3cr3t\nETCDCTL_USER=a:s3cr3t\nGOPASS=s3cr3t",

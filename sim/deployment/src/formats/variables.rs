@@ -10,7 +10,7 @@ pub fn lookup(variables: &[Setting], name: &str) -> Option<String> {
 
 /// Whether `text` refers to the variable as `$NAME`, `${NAME}` or `$(NAME)`.
 pub fn is_referenced(name: &str, text: &str) -> bool {
-    ["$", "${", "$("].iter().any(|opening| text.contains(&format!("{opening}{name}")))
+    text.split('$').skip(1).any(|after| split_name(after.trim_start_matches(['{', '('])).0 == name)
 }
 
 /// Splits `NAME=value`, if it begins with a valid name.
@@ -109,4 +109,17 @@ pub fn expand(
         rest = after;
     }
     expanded + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reference_to_a_longer_name_does_not_count() {
+        for text in ["$NAME", "a=${NAME:-b}", "$(NAME).c"] {
+            assert!(is_referenced("NAME", text), "{text}");
+        }
+        assert!(!is_referenced("NAME", "NAME=$NAME_OF_HOST"));
+    }
 }

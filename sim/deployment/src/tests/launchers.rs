@@ -85,6 +85,12 @@ fn single_quotes_and_parentheses_are_plain_within_double_quotes() {
 }
 
 #[test]
+fn the_limits_and_the_user_of_docker_run_are_reported_in_any_spelling() {
+    let printed = read("docker run -m 1g -u 1000 --ulimit nofile=1024 etcd etcd --name a");
+    assert_has(&printed, &["not simulated: memory, ulimits, user."]);
+}
+
+#[test]
 fn no_secret_reaches_a_scenario() {
     for text in [
         "ETCD_NAME=a\n# s3cr3t\nETCD_ROOT=s3cr3t\nETCDCTL_USER=a:s3cr3t\nGOPASS=s3cr3t",

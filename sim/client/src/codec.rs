@@ -17,7 +17,7 @@ enum Inner {
 impl Codec {
     /// The codec of a new connection. With gRPC, each stream has a flow-control window of
     /// `window_bytes`.
-    pub fn new((protocol, dialect): Speech, window_bytes: u32) -> Codec {
+    pub fn new(Speech { protocol, dialect }: Speech, window_bytes: u32) -> Codec {
         Codec(match protocol {
             Protocol::Grpc => Inner::Grpc(Box::new(grpc::Codec::new(window_bytes, dialect))),
             Protocol::Http => Inner::Http(Box::new(http::Codec::new(dialect))),

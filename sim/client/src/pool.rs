@@ -17,10 +17,16 @@ pub enum Protocol {
     Http,
 }
 
-/// A connection's protocol, and its dialect if it has one.
-pub type Speech = (Protocol, Option<Dialect>);
+/// How a connection encodes its calls.
+#[derive(Debug)]
+pub struct Speech {
+    /// The connection's protocol.
+    pub protocol: Protocol,
+    /// The connection's variations of the protocol, or `None` for the plain form.
+    pub dialect: Option<Dialect>,
+}
 
-/// Where a connection leads, and what it speaks.
+/// Where a connection leads, and with which protocol.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Route {
     pub endpoint: usize,
@@ -63,6 +69,7 @@ pub(super) struct Pool {
     calls_max: usize,
     /// The number of connections to an endpoint that take turns, if calls share connections.
     pub width: usize,
+    /// The source from which each new connection's dialect is split, if dialects are in use.
     pub dialects: Option<Dialect>,
     connections: Vec<Connection>,
     /// The IDs of closed connections.
@@ -128,11 +135,8 @@ impl Pool {
         });
         self.connections[id] = Connection { route, ..Connection::default() };
         self.available(route).push(id);
-        sockets.connect(
-            id,
-            route.endpoint,
-            (route.protocol, self.dialects.as_mut().map(Dialect::split)),
-        );
+        let dialect = self.dialects.as_mut().map(Dialect::split);
+        sockets.connect(id, route.endpoint, Speech { protocol: route.protocol, dialect });
         id
     }
 
@@ -146,18 +150,20 @@ impl Pool {
         if let Some(at) = calls.iter().position(|other| *other == call) {
             calls.remove(at);
         }
-        self.close_if_over(sockets, id);
+        self.close_if_drained(sockets, id);
     }
 
     /// Stops giving calls to a connection, and closes it once it has none.
     pub fn retire(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
-        if !std::mem::replace(&mut self.connections[id].is_retired, true) {
+        if !self.is_retired(id) {
+            self.connections[id].is_retired = true;
             self.available(self.connections[id].route).retain(|other| *other != id);
-            self.close_if_over(sockets, id);
+            self.close_if_drained(sockets, id);
         }
     }
 
-    fn close_if_over(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
+    /// Closes a retired connection that has no calls left.
+    fn close_if_drained(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
         if self.connections[id].is_retired && self.connections[id].calls.is_empty() {
             sockets.close(id);
             self.free.push(id);

@@ -233,7 +233,7 @@ impl Sockets for KernelSockets<'_> {
         let name = server_names.get(&endpoint).map(String::as_str);
         let tls = tls.or(name.and(certificates.as_deref())).map(|connector| {
             let now = Duration::from_nanos(self.kernel.clocks(*host).wall.0.max(0) as u64);
-            let protocol = if matches!(speech.0, Protocol::Http) { "http/1.1" } else { "h2" };
+            let protocol = if speech.protocol == Protocol::Http { "http/1.1" } else { "h2" };
             connector.connect(name.unwrap_or_default(), now, protocol)
         });
         let Connections { endpoints, host, encoding, open, window_bytes, .. } = self.connections;

@@ -10,6 +10,7 @@ mod rpc;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry::{Occupied, Vacant};
 
 use detcd_wire::capture::{Capture, Captured, Events, Opaque};
 use detsim_record::{Call, MemberIndex, Outcome};
@@ -17,8 +18,8 @@ use detsim_world::{AppEvent, CallId};
 
 use self::rpc::Rpc;
 
-/// Applications' watch streams are numbered from here, above the streams of workloads.
-const FIRST_WATCH_STREAM: u32 = 1 << 16;
+/// Applications' watch streams have numbers above this one, and those of workloads do not.
+const WATCH_STREAM_BASE: u32 = 1 << 16;
 
 /// Records the connections of all applications of a run. `K` identifies a connection.
 #[derive(Debug)]
@@ -68,7 +69,7 @@ impl Recorder<'_> {
 
     fn new_stream(&mut self) -> u32 {
         self.counts.streams += 1;
-        FIRST_WATCH_STREAM + self.counts.streams
+        WATCH_STREAM_BASE + self.counts.streams
     }
 }
 
@@ -81,9 +82,14 @@ impl<K> Default for Taps<K> {
 impl<K: Ord> Taps<K> {
     /// Begins to read a new connection to a member's client port. The other methods ignore
     /// connections that were not opened.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a connection of this name is already open.
     pub fn open(&mut self, name: K, member: MemberIndex) {
         let connection = Connection { member, capture: Capture::default(), rpcs: BTreeMap::new() };
-        assert!(self.connections.insert(name, connection).is_none(), "names are distinct");
+        let replaced = self.connections.insert(name, connection);
+        assert!(replaced.is_none(), "names are distinct");
     }
 
     /// Reads bytes that the application has written. Call it before the member can receive them.
@@ -132,28 +138,7 @@ impl<K: Ord> Taps<K> {
         let fed = feed(capture, &mut captured).map_err(|opaque| opaque.to_string());
         let mut recorder =
             Recorder { member: *member, counts: &mut self.counts, events: Vec::new() };
-        let read = captured.into_iter().try_for_each(|(number, event)| {
-            // An RPC that stays open is put back.
-            match (event, rpcs.remove(&number)) {
-                (Captured::Began { method, requires_leader }, _) => {
-                    rpcs.extend(Rpc::new(method, requires_leader).map(|rpc| (number, rpc)));
-                }
-                (Captured::Request(message), Some(rpc)) => {
-                    rpcs.entry(number).or_insert(rpc).request(message, &mut recorder)?;
-                }
-                (Captured::Response(message), Some(rpc)) => {
-                    let rpc = rpcs.entry(number).or_insert(rpc);
-                    rpc.response(message, &mut recorder).map_err(rpc::undecodable)?;
-                }
-                (Captured::Cancelled, Some(rpc)) => rpc.cancel(&mut recorder),
-                (Captured::Ended(ending), Some(rpc)) => rpc.end(ending, &mut recorder),
-                (Captured::Page(..) | Captured::Last, Some(rpc)) => {
-                    rpcs.insert(number, rpc);
-                }
-                (_, None) => {}
-            }
-            Ok(())
-        });
+        let read = dispatch(captured, rpcs, &mut recorder);
         let mut events = recorder.events;
         if let Err(why) = read.and(fed) {
             events.extend(self.close(name));
@@ -161,4 +146,32 @@ impl<K: Ord> Taps<K> {
         }
         events
     }
+}
+
+/// Passes each captured event to its RPC. Stops at the first message that cannot be recorded, and
+/// returns the reason.
+fn dispatch(
+    captured: Events,
+    rpcs: &mut BTreeMap<u32, Rpc>,
+    recorder: &mut Recorder<'_>,
+) -> Result<(), String> {
+    for (number, event) in captured {
+        match (event, rpcs.entry(number)) {
+            (Captured::Began { method, requires_leader }, entry) => {
+                if let Some(rpc) = Rpc::new(method, requires_leader) {
+                    entry.insert_entry(rpc);
+                }
+            }
+            (Captured::Request(message), Occupied(rpc)) => {
+                rpc.into_mut().request(message, recorder)?;
+            }
+            (Captured::Response(message), Occupied(rpc)) => {
+                rpc.into_mut().response(message, recorder).map_err(rpc::undecodable)?;
+            }
+            (Captured::Cancelled, Occupied(rpc)) => rpc.remove().cancel(recorder),
+            (Captured::Ended(ending), Occupied(rpc)) => rpc.remove().end(ending, recorder),
+            (Captured::Page(..) | Captured::Last, _) | (_, Vacant(_)) => {}
+        }
+    }
+    Ok(())
 }

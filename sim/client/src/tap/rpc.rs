@@ -50,6 +50,7 @@ impl OpenWatch {
     }
 }
 
+/// The reason to report for a connection with a malformed message.
 pub(super) fn undecodable(error: DecodeError) -> String {
     Opaque::Message(error.to_string()).to_string()
 }
@@ -123,7 +124,11 @@ impl Rpc {
     }
 
     /// Handles a message from the member.
-    pub fn response(&mut self, message: Bytes, to: &mut Recorder<'_>) -> Result<(), DecodeError> {
+    pub fn response(
+        &mut self,
+        message: Bytes,
+        recorder: &mut Recorder<'_>,
+    ) -> Result<(), DecodeError> {
         let reply = match self.method {
             Method::Streaming(method) => match grpc::read_item(method.kind, message)? {
                 StreamItem::KeepAlive(response) => Some(convert::keep_alive(&response)),
@@ -132,7 +137,7 @@ impl Rpc {
                     None
                 }
                 StreamItem::Watch(response) => {
-                    self.watch_response(response, to);
+                    self.watch_response(response, recorder);
                     None
                 }
                 StreamItem::Snapshot(_) | StreamItem::Observe(_) => None,
@@ -143,7 +148,7 @@ impl Rpc {
         if let Some(reply) = reply
             && let Some(open) = self.waiting.pop_front()
         {
-            to.complete(open, Outcome::Ok(reply));
+            recorder.complete(open, Outcome::Ok(reply));
         }
         Ok(())
     }
@@ -151,13 +156,11 @@ impl Rpc {
     fn watch_response(&mut self, response: pb::WatchResponse, recorder: &mut Recorder<'_>) {
         let pb::WatchResponse { watch_id: id, created, canceled, header, .. } = response;
         // The member responds to create requests in order, and gives a rejected watch no ID.
-        let is_answered =
-            |watch: &OpenWatch| !watch.is_created && (id == TO_ALL || [0, id].contains(&watch.id));
-        let answered = self
+        let oldest_request = self
             .watches
             .iter()
-            .find(|watch| created && is_answered(watch))
-            .map(|watch| watch.open.id);
+            .find(|watch| !watch.is_created && (id == TO_ALL || watch.id == 0 || watch.id == id));
+        let answered = oldest_request.map(|watch| watch.open.id);
         let is_recipient = |watch: &OpenWatch| {
             if created {
                 Some(watch.open.id) == answered
@@ -186,7 +189,8 @@ impl Rpc {
                 if let Some(range) = range
                     && let Some(open) = self.waiting.pop_front()
                 {
-                    let reply = convert::reply(Response::Range(*range)).expect("it is a range");
+                    let reply = convert::reply(Response::Range(*range))
+                        .expect("every range response has a reply");
                     recorder.complete(open, Outcome::Ok(reply));
                 }
                 self.close(errors::STREAM_ENDED, recorder);
@@ -201,7 +205,7 @@ impl Rpc {
             }
             (Ending::Failed(code, text), None) => {
                 let error = error(code, text);
-                self.fail(recorder, |is_read| refused(is_read, &error));
+                self.fail(recorder, |open| refused(open.is_read, &error));
             }
         }
     }
@@ -213,7 +217,7 @@ impl Rpc {
 
     /// Handles the loss of the connection.
     pub fn lose(self, recorder: &mut Recorder<'_>) {
-        self.fail(recorder, |is_read| unanswered(is_read, errors::CONNECTION_LOST));
+        self.fail(recorder, |open| unanswered(open.is_read, errors::CONNECTION_LOST));
     }
 
     /// Closes the watches in good order, and leaves the other operations unanswered.
@@ -221,14 +225,14 @@ impl Rpc {
         for watch in self.watches.drain(..) {
             watch.close(recorder);
         }
-        self.fail(recorder, |is_read| unanswered(is_read, why));
+        self.fail(recorder, |open| unanswered(open.is_read, why));
     }
 
-    /// Completes all operations. `outcome` is told whether the operation is a read.
-    fn fail(self, recorder: &mut Recorder<'_>, outcome: impl Fn(bool) -> Outcome) {
+    /// Completes all open operations, each with the result of `outcome`.
+    fn fail(self, recorder: &mut Recorder<'_>, outcome: impl Fn(Open) -> Outcome) {
         for open in self.waiting.into_iter().chain(self.watches.into_iter().map(|watch| watch.open))
         {
-            recorder.complete(open, outcome(open.is_read));
+            recorder.complete(open, outcome(open));
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The client side of watches: streams that one or more of them share, slow readers, and requests
 //! for progress.
+//!
+//! The ID of a stream is that of the operation which opened it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -62,6 +64,7 @@ pub(super) struct WatchStream {
 }
 
 impl WatchState {
+    /// The outcome of the watch if it is closed now.
     pub fn closed(&self) -> Outcome {
         Outcome::Ok(Reply { header: self.last_header, body: Body::WatchClosed })
     }
@@ -98,27 +101,27 @@ impl WatchStream {
 
     /// The request that cancels one watch on a shared stream. `None` if the watch has no ID yet; it
     /// is then canceled when it gets one.
-    pub fn cancel(&self, name: OpId, op: OpId) -> Option<ClientFrame> {
-        self.id(op).map(|watch_id| cancel(name, watch_id))
+    pub fn cancel(&self, stream_id: OpId, op: OpId) -> Option<ClientFrame> {
+        self.id(op).map(|watch_id| cancel(stream_id, watch_id))
     }
 
-    /// Notes the response to a create request. Returns true if it has created a watch that the
-    /// client has abandoned, and must now cancel.
-    fn answered(&mut self, response: &pb::WatchResponse) -> bool {
+    /// Notes the response to a create request. If the member has assigned an ID to a watch that the
+    /// client has abandoned, this returns that ID, and the client must now cancel the watch.
+    fn note_creation(&mut self, response: &pb::WatchResponse) -> Option<i64> {
         let is_answered = |op: &OpId| {
             self.assigned_ids.is_some() || [TO_ALL, own_id(*op)].contains(&response.watch_id)
         };
-        let Some(at) = self.unanswered.iter().position(is_answered) else { return false };
+        let at = self.unanswered.iter().position(is_answered)?;
         let op = self.unanswered.remove(at).expect("the position was just found");
-        let Some(ids) = &mut self.assigned_ids else { return false };
+        let ids = self.assigned_ids.as_mut()?;
         if response.canceled {
-            return false;
+            return None;
         }
-        let is_abandoned = !self.watches.contains(&op);
-        if !is_abandoned {
-            ids.insert(op, response.watch_id);
+        if !self.watches.contains(&op) {
+            return Some(response.watch_id);
         }
-        is_abandoned
+        ids.insert(op, response.watch_id);
+        None
     }
 }
 
@@ -128,13 +131,13 @@ fn own_id(op: OpId) -> i64 {
     i64::from(op.0) + 1
 }
 
-fn request(stream: OpId, request: RequestUnion) -> ClientFrame {
+fn request(stream_id: OpId, request: RequestUnion) -> ClientFrame {
     let request = pb::WatchRequest { request_union: Some(request) };
-    ClientFrame::Message(stream, Box::new(StreamMessage::Watch(request)))
+    ClientFrame::Message(stream_id, Box::new(StreamMessage::Watch(request)))
 }
 
-fn cancel(stream: OpId, watch_id: i64) -> ClientFrame {
-    request(stream, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
+fn cancel(stream_id: OpId, watch_id: i64) -> ClientFrame {
+    request(stream_id, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
 }
 
 impl Clients {
@@ -149,7 +152,7 @@ impl Clients {
         watch: &Watch,
         shape: &mut Shape,
     ) -> (OpId, Awaited) {
-        let mut name = op;
+        let mut stream_id = op;
         let is_shared = watch.stream > 0;
         // With dialects, every other stream leaves the choice of IDs to the member.
         let server_assigns_ids = self.pool.dialects.is_some() && watch.stream % 2 == 1;
@@ -163,7 +166,7 @@ impl Clients {
             if self.calls.get(known).is_none_or(|call| self.pool.is_retired(call.connection)) {
                 *known = op;
             }
-            name = *known;
+            stream_id = *known;
             if let Shape::Stream(_, message) = shape
                 && !server_assigns_ids
                 && let StreamMessage::Watch(request) = &mut **message
@@ -172,7 +175,7 @@ impl Clients {
                 create.watch_id = own_id(op);
             }
         }
-        let stream = self.open_call(sockets, name, route).watches.get_or_insert_default();
+        let stream = self.open_call(sockets, stream_id, route).watches.get_or_insert_default();
         stream.is_shared = is_shared;
         stream.requires_leader = watch.require_leader;
         if server_assigns_ids {
@@ -187,7 +190,7 @@ impl Clients {
             last_at: Time::default(),
             last_header: Header::default(),
         };
-        (name, Awaited::Watch(Box::new(state)))
+        (stream_id, Awaited::Watch(Box::new(state)))
     }
 
     /// Closes a watch, if it is still open.
@@ -203,13 +206,14 @@ impl Clients {
         Some(watch)
     }
 
-    fn stream(&mut self, name: OpId) -> Option<&mut WatchStream> {
-        self.calls.get_mut(&name)?.watches.as_deref_mut()
+    fn stream(&mut self, stream_id: OpId) -> Option<&mut WatchStream> {
+        self.calls.get_mut(&stream_id)?.watches.as_deref_mut()
     }
 
     /// The watches of a stream that a response is for.
-    fn recipients(&self, name: OpId, response: &pb::WatchResponse) -> Vec<OpId> {
-        let stream = self.calls[&name].watches.as_ref().expect("it carries watches");
+    fn recipients(&self, stream_id: OpId, response: &pb::WatchResponse) -> Vec<OpId> {
+        let stream =
+            self.calls[&stream_id].watches.as_ref().expect("a watch response is on a watch stream");
         let watches = stream.watches.iter().copied();
         match response.watch_id {
             _ if !stream.is_shared => watches.collect(),
@@ -229,51 +233,55 @@ impl Clients {
     pub(super) fn watch_response(
         &mut self,
         sockets: &mut impl Sockets,
-        name: OpId,
+        stream_id: OpId,
         response: pb::WatchResponse,
         bytes: u64,
     ) {
-        let Some(stream) = self.stream(name) else { return };
+        let Some(stream) = self.stream(stream_id) else { return };
         if !stream.is_slow {
-            return self.consume(sockets, name, response, bytes);
+            return self.consume(sockets, stream_id, response, bytes);
         }
-        let watches = self.recipients(name, &response).into_iter().filter_map(|op| self.watch(op));
+        let watches =
+            self.recipients(stream_id, &response).into_iter().filter_map(|op| self.watch(op));
         let rate = watches.map(|watch| watch.drain_bytes_per_s).filter(|rate| *rate > 0).min();
         let takes_ns = rate.map_or(0, |rate| bytes.max(1) * 1_000_000_000 / rate);
-        let stream = self.stream(name).expect("it was found");
+        let stream =
+            self.stream(stream_id).expect("nothing has closed the stream since the check above");
         let at = stream.free_at.max(sockets.now()).after(Duration::from_nanos(takes_ns));
         stream.free_at = at;
         stream.unread.push_back((response, bytes));
-        self.timers.push(Reverse((at, name, Timer::Drain)));
+        self.timers.push(Reverse((at, stream_id, Timer::Drain)));
     }
 
     /// Lets a slow client consume the next response.
-    pub(super) fn drain(&mut self, sockets: &mut impl Sockets, name: OpId) {
+    pub(super) fn drain(&mut self, sockets: &mut impl Sockets, stream_id: OpId) {
         if let Some((response, bytes)) =
-            self.stream(name).and_then(|stream| stream.unread.pop_front())
+            self.stream(stream_id).and_then(|stream| stream.unread.pop_front())
         {
-            self.consume(sockets, name, response, bytes);
+            self.consume(sockets, stream_id, response, bytes);
         }
     }
 
+    /// Reports a response to its recipients, and closes them if the response cancels them.
     fn consume(
         &mut self,
         sockets: &mut impl Sockets,
-        name: OpId,
+        stream_id: OpId,
         response: pb::WatchResponse,
         bytes: u64,
     ) {
-        let watches = self.recipients(name, &response);
+        let watches = self.recipients(stream_id, &response);
         let now = sockets.now();
-        let stream = self.stream(name).expect("a stream that has received a response is open");
-        let late = stream.left.get(&response.watch_id).copied();
-        if response.created && stream.answered(&response) {
-            sockets.send(self.calls[&name].connection, cancel(name, response.watch_id));
+        let stream = self.stream(stream_id).expect("a stream that has received a response is open");
+        let departed = stream.left.get(&response.watch_id).copied();
+        let abandoned = if response.created { stream.note_creation(&response) } else { None };
+        if let Some(watch_id) = abandoned {
+            sockets.send(self.calls[&stream_id].connection, cancel(stream_id, watch_id));
         }
         for op in &watches {
             self.kept.add(*op, || response.encode_to_vec());
         }
-        if let Some(op) = late {
+        if let Some(op) = departed {
             self.events
                 .push_back(ClientEvent::Watched(op, convert::watch_message(response.clone())));
         }
@@ -282,15 +290,18 @@ impl Clients {
         let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());
         for (&op, message) in watches.iter().zip(messages) {
             let pending = self.pending.get_mut(&op).expect("a stream's watches are pending");
-            let Awaited::Watch(watch) = &mut pending.awaited else { unreachable!("it is a watch") };
+            let Awaited::Watch(watch) = &mut pending.awaited else {
+                unreachable!("a watch stream has only watches")
+            };
             watch.last_at = now;
             watch.last_header = header;
-            if !std::mem::replace(&mut watch.is_created, true) && !watch.progress_after.is_zero() {
+            if !watch.is_created && !watch.progress_after.is_zero() {
                 self.timers.push(Reverse((now.after(watch.progress_after), op, Timer::Progress)));
             }
+            watch.is_created = true;
             self.events.push_back(ClientEvent::Watched(op, message));
         }
-        self.consumed(sockets, name, bytes);
+        self.consumed(sockets, stream_id, bytes);
         if has_ended {
             for op in watches {
                 self.close_watch(sockets, op);
@@ -305,9 +316,9 @@ impl Clients {
         let mut due = watch.last_at.after(watch.progress_after);
         if due <= now {
             due = now.after(watch.progress_after);
-            let name = self.pending[&op].call;
+            let stream_id = self.pending[&op].call;
             let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-            sockets.send(self.calls[&name].connection, request(name, progress));
+            sockets.send(self.calls[&stream_id].connection, request(stream_id, progress));
         }
         self.timers.push(Reverse((due, op, Timer::Progress)));
     }

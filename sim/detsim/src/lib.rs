@@ -27,8 +27,12 @@
 //!
 //! * [`run::Registry`] takes workloads, nemeses and checkers of your own: see docs/extending.md.
 //! * [`loop_world::LoopWorld`] can be driven without a script, through the traits in [`world`].
-//! * The crate `detsim_campaign` runs many cases, `detsim_cli` has sweeps, nights, rehearsals and
-//!   crash enumerations, and `detsim_process` the world of real servers.
+//! * The crate `detsim_campaign` runs many cases, `detsim_jobs` has sweeps, nightly runs and
+//!   rehearsals, and `detsim_process` is the world of real servers.
+
+pub mod invariance;
+pub mod run;
+mod situations;
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};
@@ -38,10 +42,6 @@ pub use detsim_json::Json;
 pub use detsim_judge::{check, defects, judge};
 pub use detsim_kernel::{seed, trace};
 pub use detsim_language::{self as language, capability, fault};
-pub mod invariance;
-pub mod run;
-mod situations;
-
 #[cfg(feature = "allocator")]
 pub use detsim_loop::allocator;
 pub use detsim_loop::{self as loop_world, bench, loop_world};

@@ -16,7 +16,8 @@ use detsim_spec::watches::watches_of;
 /// A member is stale if it lacks a revision that a client has known for this long.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
-/// Records the situations that some application of a run has met, and who has met none.
+/// Records the situations that some application of a run has met, and the applications that
+/// have met none besides `AnyFault`.
 pub(crate) fn note_situations(record: &mut RunRecord) {
     let RunRecord { history, internals, .. } = &*record;
     if history.apps.is_empty() {
@@ -37,9 +38,9 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
             continue;
         }
         let subject = Subject { history, internals, app, host, election_lease };
-        let met = Vec::from_iter(
-            Situation::ALL.iter().copied().filter(|situation| subject.has_met(*situation)),
-        );
+        let met = Vec::from_iter(Situation::ALL.iter().copied().filter(|situation| {
+            subject.has_met_in_kubernetes(*situation) || subject.has_met(*situation)
+        }));
         if met.iter().all(|situation| *situation == Situation::AnyFault) {
             unreached.push(history.app_name(app).to_owned());
         }
@@ -69,6 +70,7 @@ struct Subject<'a> {
 }
 
 impl Subject<'_> {
+    /// Whether the faults and the calls to etcd show that the application has met a situation.
     fn has_met(&self, situation: Situation) -> bool {
         let Subject { history, app, host, .. } = *self;
         let facts = history.facts();
@@ -77,23 +79,17 @@ impl Subject<'_> {
             .faults
             .of_kind(FaultKind::Pause)
             .filter(|pause| pause.fault.members.contains(&host));
-        // Whether a call has completed while the process that made it was still running.
-        let is_outlived = |call: &Operation| {
-            let process_end = facts.processes.ends(host).find(|at| call.invoked <= *at);
-            call.completed < process_end.unwrap_or(Time::NEVER)
-        };
         match situation {
-            _ if self.has_met_in_kubernetes(situation) => true,
             Situation::AnyFault => self.has_met_fault() || self.has_met(Situation::OwnRestart),
             Situation::LostAnswer => {
                 let committed = BTreeSet::from_iter(
                     self.internals.committed.iter().filter_map(|entry| entry.op),
                 );
-                calls.any(|other| {
-                    other.call.is_mutation()
-                        && matches!(other.outcome, Some(Outcome::Unknown(_)))
-                        && committed.contains(&other.id)
-                        && is_outlived(other)
+                calls.any(|operation| {
+                    operation.call.is_mutation()
+                        && matches!(operation.outcome, Some(Outcome::Unknown(_)))
+                        && committed.contains(&operation.id)
+                        && self.outlives(operation)
                 })
             }
             Situation::ShortPartition => {
@@ -107,7 +103,7 @@ impl Subject<'_> {
             Situation::BrokenWatch => watches_of(history, app).iter().any(|watch| {
                 watch.operation.reply().is_none()
                     && watch.is_broken(history)
-                    && is_outlived(watch.operation)
+                    && self.outlives(watch.operation)
             }),
             Situation::CompactedWatch => self.has_compacted_watch(),
             Situation::LeaderlessMember => {
@@ -139,7 +135,7 @@ impl Subject<'_> {
                 .restored
                 .iter()
                 .flat_map(|restored| &restored.entered)
-                .any(|(_, at)| self.runs(*at)),
+                .any(|(_, at)| self.is_running(*at)),
         }
     }
 
@@ -167,6 +163,7 @@ impl Subject<'_> {
         }
     }
 
+    /// Whether a fault began, or a member went down, while the application was running.
     fn has_met_fault(&self) -> bool {
         let history = self.history;
         let facts = history.facts();
@@ -176,7 +173,7 @@ impl Subject<'_> {
             .downtimes
             .iter()
             .filter(|downtime| history.app_on(downtime.host).is_none());
-        faults.map(|(at, _)| at).chain(stops.map(|stop| stop.from)).any(|at| self.runs(at))
+        faults.map(|(at, _)| at).chain(stops.map(|stop| stop.from)).any(|at| self.is_running(at))
     }
 
     fn has_expired_token(&self) -> bool {
@@ -189,14 +186,22 @@ impl Subject<'_> {
             || cancelled.any(|watched| app.clients.contains(&history.operation(watched.op).client))
     }
 
-    fn runs(&self, at: Time) -> bool {
+    /// Whether the process that made a call was still running when the call completed.
+    fn outlives(&self, call: &Operation) -> bool {
+        let process_end =
+            self.history.facts().processes.ends(self.host).find(|at| call.invoked <= *at);
+        call.completed < process_end.unwrap_or(Time::NEVER)
+    }
+
+    fn is_running(&self, at: Time) -> bool {
         self.history.facts().processes.running(at).contains(&self.host)
     }
 
-    /// Whether its last call before a time went to a member, or one is open there.
+    /// Whether the application runs at a time, and has sent its latest call to a member or has a
+    /// call open there.
     fn uses(&self, member: MemberIndex, at: Time) -> bool {
         let earlier = self.history.calls_of(self.app).rev().filter(|call| call.invoked <= at);
-        self.runs(at)
+        self.is_running(at)
             && earlier
                 .enumerate()
                 .any(|(age, call)| call.member == member && (age == 0 || at <= call.completed))
@@ -216,7 +221,7 @@ impl Subject<'_> {
     fn length(&self, fault: &LastingFault) -> Length {
         let lasts = fault.to.since(fault.from);
         match self.history.ttl_of(self.app, fault.from).or(self.election_lease) {
-            _ if !self.runs(fault.from) => Length::Harmless,
+            _ if !self.is_running(fault.from) => Length::Harmless,
             Some(ttl) if lasts > ttl => Length::BeyondTtl,
             // Clients renew a lease after a third of its TTL.
             Some(ttl) if lasts >= ttl / 3 => Length::WithinTtl,
@@ -224,7 +229,9 @@ impl Subject<'_> {
         }
     }
 
-    /// An application that reads again, or gives up, never hears of the compaction.
+    /// Whether a watch was told of a compaction, or was open when the application was cut off
+    /// during one. The latter counts because an application that reads again, or gives up, never
+    /// hears of the compaction.
     fn has_compacted_watch(&self) -> bool {
         let compactions = self.history.operations.iter().filter(|operation| {
             matches!(operation.call, Call::Compact { .. }) && operation.reply().is_some()
@@ -267,7 +274,9 @@ impl Subject<'_> {
                         return true;
                     }
                 }
-                None => _ = highest.entry(revision).or_insert(at),
+                None => {
+                    highest.entry(revision).or_insert(at);
+                }
             }
         }
         false

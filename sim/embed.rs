@@ -1,7 +1,6 @@
 //! Embeds the shipped scenarios in the binary, so that it can run them anywhere. This is the build
 //! script of `campaign`, and of `search`, which embeds only the profiles.
 
-use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 fn main() -> std::io::Result<()> {
@@ -11,32 +10,28 @@ fn main() -> std::io::Result<()> {
         "detsim-search" => "../../scenarios/profiles",
         _ => "../../scenarios",
     });
+    // Cargo watches everything below a directory.
     println!("cargo::rerun-if-changed={}", root.display());
     let mut files = Vec::new();
     collect(&root, &mut files)?;
     files.sort();
     let mut table = String::from("&[\n");
     for path in files {
-        println!("cargo::rerun-if-changed={}", path.display());
-        let name = path.strip_prefix(&root).expect("it was found there").with_extension("");
+        let name =
+            path.strip_prefix(&root).expect("all files are below the root").with_extension("");
         let path = path.canonicalize()?;
-        // Writing to a string does not fail.
-        let _ =
-            writeln!(table, "    ({:?}, include_str!({:?})),", name.display().to_string(), path);
+        table += &format!("    ({name:?}, include_str!({path:?})),\n");
     }
     table.push_str("]\n");
     let out = std::env::var("OUT_DIR").expect("cargo sets it");
     std::fs::write(Path::new(&out).join("scenarios.rs"), table)
 }
 
+/// Appends the paths of all scenarios below a directory to `files`.
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    if !directory.is_dir() {
-        return Ok(());
-    }
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
-            println!("cargo::rerun-if-changed={}", path.display());
             collect(&path, files)?;
         } else if path.extension().is_some_and(|extension| extension == "scenario") {
             files.push(path);

@@ -32,34 +32,46 @@ pub enum Dissent {
     Note(String),
 }
 
-/// Finds the fewest conventions under which a history with a violation has none.
+/// Conventions that can only add a note get a shorter search than `STEPS_MAX`.
+const NOTE_STEPS_MAX: u64 = 500_000;
+
+/// Finds a set of conventions that disputes the violation in a history. Sets that only assume facts
+/// are tried first, and smaller sets before larger ones.
+///
+/// A set of facts makes the verdict undecided unless the violation is proven under it too, so also
+/// if the search runs out of steps. Any other set adds a note only if the history then passes.
 pub fn dissent(conventions: &[Convention], history: &History) -> Option<Dissent> {
-    /// A convention that can only add a note gets a shorter search.
-    const NOTE_STEPS_MAX: u64 = 500_000;
     let subset = |mask: usize| {
-        let chosen = conventions.iter().enumerate().filter(|(nth, _)| mask & 1 << nth != 0);
+        let chosen = conventions.iter().enumerate().filter(|(nth, _)| mask & (1 << nth) != 0);
         chosen.map(|(_, convention)| *convention).collect::<Vec<_>>()
     };
-    let is_doubt = |subset: &[Convention]| subset.iter().all(|it| it.is_about_facts());
     let mut subsets: Vec<Vec<Convention>> = (1..1 << conventions.len()).map(subset).collect();
-    subsets.sort_by_key(|subset| (!is_doubt(subset), subset.len()));
-    subsets.into_iter().find_map(|subset| {
-        let variant = subset.iter().try_fold(history.clone(), |history, it| it.apply(history))?;
-        let text = subset.iter().map(|it| it.text()).collect::<Vec<_>>().join("; also, ");
-        if is_doubt(&subset) {
-            let is_refuted = matches!(judge(&variant, STEPS_MAX), Judgement::NotLinearizable(_));
-            return (!is_refuted).then_some(Dissent::Undecided(text));
-        }
-        (judge(&variant, NOTE_STEPS_MAX) == Judgement::Linearizable).then_some(Dissent::Note(text))
+    subsets.sort_by_key(|subset| (!are_about_facts(subset), subset.len()));
+    subsets.iter().find_map(|subset| dissent_under(subset, history))
+}
+
+/// Judges a history under all of these conventions at once.
+fn dissent_under(conventions: &[Convention], history: &History) -> Option<Dissent> {
+    let variant = conventions.iter().try_fold(history.clone(), |history, it| it.apply(history))?;
+    let text = Vec::from_iter(conventions.iter().map(|it| it.text())).join("; also, ");
+    if are_about_facts(conventions) {
+        let is_refuted = matches!(judge(&variant, STEPS_MAX), Judgement::NotLinearizable(_));
+        return (!is_refuted).then_some(Dissent::Undecided(text));
+    }
+    (judge(&variant, NOTE_STEPS_MAX) == Judgement::Linearizable).then_some(Dissent::Note(text))
+}
+
+/// Whether each convention assumes a fact that the file omits, rather than a weaker property.
+fn are_about_facts(conventions: &[Convention]) -> bool {
+    conventions.iter().all(|convention| {
+        matches!(
+            convention,
+            Convention::Initially(_) | Convention::OrderedByTime | Convention::Unordered
+        )
     })
 }
 
 impl Convention {
-    /// Whether the convention assumes a fact that the file omits, rather than a weaker property.
-    fn is_about_facts(self) -> bool {
-        matches!(self, Convention::Initially(_) | Convention::OrderedByTime | Convention::Unordered)
-    }
-
     /// The explanation for the user.
     fn text(self) -> String {
         let text = match self {

@@ -12,7 +12,7 @@ pub struct Access {
     /// The directory against which relative paths are resolved. An empty path means `/`.
     pub working_dir: PathBuf,
     /// Directories, each with the setting that makes it read-only, or `None` if it is writable. For
-    /// a given path, the deepest enclosing directory applies.
+    /// a given path, the deepest enclosing directory applies, and of equal ones the last.
     pub directories: Vec<(PathBuf, Option<ReadOnly>)>,
 }
 
@@ -27,7 +27,7 @@ pub struct ReadOnly {
 impl Access {
     /// The access rules of a container. `root` is the setting that makes its root file system
     /// read-only, and `mount` returns the setting that does so for the mount at a directory.
-    pub fn of(
+    pub fn of_container(
         container: &Container,
         root: Option<ReadOnly>,
         mount: impl Fn(&str) -> Option<ReadOnly>,

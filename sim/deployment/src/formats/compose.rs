@@ -12,7 +12,8 @@ use crate::{
     Launcher, LauncherKind, Member, Place, Remedy, Restart, Setting, Unreadable, for_each_string,
 };
 
-/// The host port and the container port of an item of `ports`, or `None` if they are equal.
+/// The host port and the container port of an item of `ports`, or `None` if the item has
+/// no host port or the two are equal.
 fn published(port: &Value) -> Option<Published> {
     let text = port
         .get("published")
@@ -30,6 +31,7 @@ fn in_service_or_anchor(line: usize, find: impl Fn(usize) -> Place) -> Place {
     if place.line == line { find(1) } else { place }
 }
 
+/// The restart policy of a service, and the edit that would give it one.
 fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
     let restart = match service["restart"].as_str().unwrap_or_default() {
         "always" | "unless-stopped" => Some(Restart::Always),
@@ -42,7 +44,8 @@ fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
     Launcher { kind: LauncherKind::Container, restart, restarting, ..Launcher::default() }
 }
 
-fn of_service(service: &Value) -> Container {
+/// The volumes, the network and the ports of a service.
+fn container_of(service: &Value) -> Container {
     let host = |source: &str| Volume::Host(source.trim_start_matches("./").into());
     let mount = |volume: &Value| match volume.as_str() {
         Some(short) => match short.split(':').collect::<Vec<_>>()[..] {
@@ -53,12 +56,14 @@ fn of_service(service: &Value) -> Container {
         None => (plain(&volume["target"]), volume["source"].as_str().map_or(Volume::Scratch, host)),
     };
     let memory = strings(&service["tmpfs"]);
+    // An item is a directory, optionally followed by a colon and options.
     let memory = memory.map(|tmpfs| (tmpfs.split(':').take(1).collect(), Volume::Memory));
-    let others = ["secrets", "configs"].iter().flat_map(|key| items(&service[key]));
-    let others = others.map(|item| {
+    let provided = ["secrets", "configs"].iter().flat_map(|key| items(&service[key]));
+    let provided = provided.map(|item| {
         item["target"].as_str().filter(|target| target.starts_with('/')).unwrap_or("/run/secrets")
     });
     let network = match &service["networks"] {
+        // Every other mode counts as the host's network. `Reader::service` reports the mode `none`.
         _ if service["network_mode"].as_str().is_some_and(|mode| mode != "bridge") => Network::Host,
         Value::Object(named) => Network::Named(named.keys().cloned().collect()),
         Value::Null => Network::Named(vec!["default".to_owned()]),
@@ -66,7 +71,7 @@ fn of_service(service: &Value) -> Container {
     };
     let mounts = items(&service["volumes"]).iter().map(mount).chain(memory);
     Container {
-        mounts: mounts.chain(others.map(|target| (target.to_owned(), Volume::Other))).collect(),
+        mounts: mounts.chain(provided.map(|target| (target.to_owned(), Volume::Other))).collect(),
         root: if service["volumes_from"].is_null() { Volume::Scratch } else { Volume::Other },
         working_dir: service["working_dir"].as_str().unwrap_or("/").into(),
         network,
@@ -78,10 +83,11 @@ fn of_service(service: &Value) -> Container {
     }
 }
 
+/// The directories that a service makes read-only.
 fn access(place: &Place, service: &Value, container: &Container) -> Access {
     let root = (service["read_only"] == true)
         .then(|| ReadOnly { setting: "a read-only root", place: place.clone() });
-    Access::of(container, root, |directory| {
+    Access::of_container(container, root, |directory| {
         let is_read_only = |volume: &Value| match volume.as_str() {
             Some(short) => {
                 let mut parts = short.split([':', ',']);
@@ -115,6 +121,8 @@ fn project(text: &Text, keys: &Map<String, Value>, known: &[Setting]) -> String 
 }
 
 impl Reader<'_> {
+    /// Reads the members in a Compose file, whose top-level mapping is `keys`. Fails if there is
+    /// none.
     pub(super) fn compose(
         &mut self,
         text: &Text,
@@ -135,21 +143,22 @@ impl Reader<'_> {
             for_each_string(&mut service, &mut |text| {
                 *text = expand(text, Syntax::Shell, &known, &mut unset)
             });
-            if is_etcd(&service) {
-                let place = text.find(&format!(" {name}:"), text.find("services", 1).line);
-                // These two are usually set in the shell that runs Compose.
-                unset.retain(|name| !["PWD", "TZ"].contains(&&**name));
-                self.note_unset(&place, unset);
-                // Compose generates a container name, which the file may use as a host name.
-                // Version 1 joins its parts with underscores.
-                let generated = ["-", "_"].map(|gap| [&project, name, "1"].join(gap));
-                let used =
-                    generated.into_iter().find(|candidate| service.to_string().contains(candidate));
-                if service["container_name"].is_null() {
-                    service["container_name"] = used.into();
-                }
-                members.extend(self.service(text, place.line, name, &service, &known)?);
+            if !is_etcd(&service) {
+                continue;
             }
+            let place = text.find(&format!(" {name}:"), text.find("services", 1).line);
+            // These two are usually set in the shell that runs Compose.
+            unset.retain(|name| !["PWD", "TZ"].contains(&&**name));
+            self.note_unset(&place, unset);
+            // Compose generates a container name, which the file may use as a host name.
+            // Version 1 joins its parts with underscores.
+            let generated = ["-", "_"].map(|gap| [&project, name, "1"].join(gap));
+            let used =
+                generated.into_iter().find(|candidate| service.to_string().contains(candidate));
+            if service["container_name"].is_null() {
+                service["container_name"] = used.into();
+            }
+            members.extend(self.service(text, place.line, name, &service, &known)?);
         }
         if members.is_empty() {
             return text.find("services", 1).refuse("none of these services runs etcd");
@@ -192,7 +201,7 @@ impl Reader<'_> {
             self.reject(&text.at(line), "This container has no network.", remedy);
         }
         self.note_container(text, service, &Value::Null);
-        let container = of_service(service);
+        let container = container_of(service);
         Ok(Some(Member {
             place: text.at(line),
             access: access(&text.at(line), service, &container),

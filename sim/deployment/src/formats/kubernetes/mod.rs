@@ -33,6 +33,7 @@ impl Reader<'_> {
         let has_controller =
             all.iter().any(|object| object.is("StatefulSet") || object.is("Deployment"));
         for owner in all.iter().filter(|object| WORKLOADS.iter().any(|kind| object.is(kind))) {
+            // Take the first container that runs etcd, and prefer one that is named `etcd`.
             let containers = items(&owner.pod()["spec"]["containers"]).iter().rev();
             let container = containers
                 .filter(|container| is_etcd(container))
@@ -94,7 +95,7 @@ impl Reader<'_> {
         let mut member = Member {
             place,
             release: release(pod.container),
-            container: Some(pod.describe()),
+            container: Some(pod.to_container()),
             access: pod.access(),
             ..read
         };
@@ -102,6 +103,7 @@ impl Reader<'_> {
             self.mounted.contains_key(&path)
                 || crate::formats::locate(self.files, &member, &path).is_some()
         };
+        // A ConfigMap's file can be read only now. `read_all` reports a file that is missing.
         if member.file_path().is_some_and(is_found) {
             self.read_config_file(&mut member)?;
         }
@@ -130,6 +132,7 @@ impl Reader<'_> {
             member.aliases = has_services
                 .then(|| own.into_iter().chain(used).chain(pod.subdomain_name()).collect());
         }
+        // A patch must refer to the pod's name by a variable, because the replicas share one text.
         if pod.owner.is("StatefulSet") || replicas > 1 {
             let named = variables.iter().find(|variable| variable.value == pod.name);
             member.references = vec![(

@@ -16,6 +16,7 @@ pub struct Object {
 }
 
 impl Object {
+    /// The object's name. An object without one, as with `generateName`, is called `etcd`.
     pub fn name(&self) -> String {
         self.value["metadata"]["name"].as_str().unwrap_or("etcd").to_owned()
     }
@@ -24,7 +25,8 @@ impl Object {
         self.value["kind"] == kind
     }
 
-    /// The place of the object's first line that has this key.
+    /// The place of the object's first line that has this key. Without one, it is the line of
+    /// `kind` or `apiVersion`.
     pub fn at(&self, key: &str) -> Place {
         self.text.find(
             &format!("{key}:"),
@@ -44,11 +46,13 @@ impl Object {
     }
 }
 
+/// Finds the object of this kind and name. Namespaces are not compared.
 pub fn named<'a>(all: &'a [Object], kind: &str, name: &Value) -> Option<&'a Object> {
     all.iter().find(|object| object.is(kind) && object.value["metadata"]["name"] == *name)
 }
 
-/// Reads the objects in a file. Returns none if the file is not a Kubernetes manifest.
+/// Reads the objects in a file. Returns none if the file is not a Kubernetes manifest, and fails
+/// if a document with a `kind` is not YAML.
 pub fn read(text: &Text) -> Result<Vec<Object>, Unreadable> {
     let has_kind =
         |line: &str| line.starts_with("kind:") || line.trim_start().starts_with("\"kind\"");
@@ -65,6 +69,8 @@ pub fn read(text: &Text) -> Result<Vec<Object>, Unreadable> {
             all.push(Object { text: document, value });
             continue;
         };
+        // kubectl prints the items of a list unindented, after a header. In any other layout, each
+        // item gets the text of the whole document.
         let mut texts = parts(&document, |line| line.starts_with("- ")).into_iter().skip(1);
         for value in items(listed).iter().cloned() {
             all.push(Object { text: texts.next().unwrap_or_else(|| document.clone()), value });

@@ -86,12 +86,12 @@ impl Pod<'_> {
 
     /// The host names and the address that a shell in the pod can find out by itself.
     pub fn shell_variables(&self) -> Vec<Setting> {
-        let full = self
-            .subdomain_name()
-            .map(|name| format!("{name}.{}.svc.cluster.local", self.namespace()));
         if self.has_host_network() {
             return Vec::new();
         }
+        let full = self
+            .subdomain_name()
+            .map(|name| format!("{name}.{}.svc.cluster.local", self.namespace()));
         let known = [
             ("HOSTNAME", self.name.clone()),
             (shell::ADDRESS, self.address.to_string()),
@@ -101,7 +101,7 @@ impl Pod<'_> {
     }
 
     /// The container's environment variables. Values from Secrets are not read, and are marked as
-    /// unknown.
+    /// unknown. A source of `envFrom` that is not among the files adds a guess.
     pub fn variables(&self, guesses: &mut Vec<Guess>) -> Vec<Setting> {
         let mut all = Vec::new();
         for source in items(&self.container["envFrom"]) {
@@ -130,34 +130,37 @@ impl Pod<'_> {
                 all.push(Setting::variable(object.at(key), &name, &value));
             }
         }
-        for variable in items(&self.container["env"]) {
-            let name = plain(&variable["name"]);
-            let from = &variable["valueFrom"];
-            let mut place =
-                self.owner.text.find(&format!("name: {name}"), self.owner.at("containers").line);
-            let value = if let Some(reference) = from.get("configMapKeyRef") {
-                let map = named(self.all, "ConfigMap", &reference["name"]);
-                let key = plain(&reference["key"]);
-                place = map.map_or(place, |map| map.at(&key));
-                map.and_then(|map| map.value["data"].get(&key))
-                    .map(plain)
-                    .ok_or(format!("the ConfigMap {}", plain(&reference["name"])))
-            } else if let Some(path) = from["fieldRef"]["fieldPath"].as_str() {
-                self.field(path).ok_or(path.to_owned())
-            } else if from.is_null() {
-                let written = strings(&variable["value"]).next().unwrap_or_default();
-                Ok(expand(&written, Syntax::Kubernetes, &all, &mut Vec::new()))
-            } else {
-                Err("a Secret or a resource".to_owned())
-            };
-            all.retain(|earlier: &Setting| earlier.name != name);
-            all.push(Setting::variable(
-                place,
-                &name,
-                &value.unwrap_or_else(|what| shell::unknown(&what)),
-            ));
+        for item in items(&self.container["env"]) {
+            let variable = self.variable(item, &all);
+            all.retain(|earlier| earlier.name != variable.name);
+            all.push(variable);
         }
         all
+    }
+
+    /// Reads one item of `env`, whose value may refer to the `earlier` variables.
+    fn variable(&self, item: &Value, earlier: &[Setting]) -> Setting {
+        let name = plain(&item["name"]);
+        let from = &item["valueFrom"];
+        let mut place =
+            self.owner.text.find(&format!("name: {name}"), self.owner.at("containers").line);
+        let value = if let Some(reference) = from.get("configMapKeyRef") {
+            let map = named(self.all, "ConfigMap", &reference["name"]);
+            let key = plain(&reference["key"]);
+            place = map.map_or(place, |map| map.at(&key));
+            match map.and_then(|map| map.value["data"].get(&key)) {
+                Some(value) => plain(value),
+                None => shell::unknown(&format!("the ConfigMap {}", plain(&reference["name"]))),
+            }
+        } else if let Some(path) = from["fieldRef"]["fieldPath"].as_str() {
+            self.field(path).unwrap_or_else(|| shell::unknown(path))
+        } else if from.is_null() {
+            let written = strings(&item["value"]).next().unwrap_or_default();
+            expand(&written, Syntax::Kubernetes, earlier, &mut Vec::new())
+        } else {
+            shell::unknown("a Secret or a resource")
+        };
+        Setting::variable(place, &name, &value)
     }
 
     /// Pairs each volume mount with its volume or its volume claim template.
@@ -208,11 +211,12 @@ impl Pod<'_> {
         files
     }
 
+    /// The directories that the pod makes read-only for etcd.
     pub fn access(&self) -> Access {
         let key = "readOnlyRootFilesystem";
         let root = (self.container["securityContext"][key] == true)
             .then(|| ReadOnly { setting: key, place: self.owner.at(key) });
-        Access::of(&self.describe(), root, |directory| {
+        Access::of_container(&self.to_container(), root, |directory| {
             let (mount, volume) =
                 self.mounts().find(|(mount, _)| mount["mountPath"] == directory)?;
             let is_read_only = [mount, &volume["persistentVolumeClaim"]]
@@ -226,7 +230,7 @@ impl Pod<'_> {
     }
 
     /// The volumes and the network of the container that runs etcd.
-    pub fn describe(&self) -> Container {
+    pub fn to_container(&self) -> Container {
         let mounts = self.mounts().map(|(mount, spec)| {
             let volume = match (spec["hostPath"]["path"].as_str(), spec.get("emptyDir")) {
                 (Some(path), _) => Volume::Host(path.into()),

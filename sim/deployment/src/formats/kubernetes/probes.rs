@@ -42,23 +42,25 @@ impl Reader<'_> {
             .into_iter()
             .any(serves);
         // A sidecar, an unread configuration file or an image's script may open further ports.
-        let is_known = items(&pod.spec()["containers"]).len() == 1
+        let knows_all_ports = items(&pod.spec()["containers"]).len() == 1
             && member.file_path().is_some() == member.file.is_some()
-            && !pod.describe().has_scripts;
-        if request.is_object() && is_known && (!is_served || needs_certificate) {
+            && !pod.to_container().has_scripts;
+        if request.is_object() && knows_all_ports && (!is_served || needs_certificate) {
             let why = if is_served {
                 "the kubelet has no client certificate"
             } else {
                 "etcd does not serve it there"
             };
-            let remedy = plain_port(member, &dialed, request["host"].as_str().unwrap_or("0.0.0.0"));
+            let remedy =
+                plain_port_remedy(member, &dialed, request["host"].as_str().unwrap_or("0.0.0.0"));
             self.reject(
                 &place,
                 format!("The {key} on port {port} always fails, since {why}."),
                 remedy,
             );
             return None;
-        } else if !is_served && !is_command {
+        }
+        if !is_served && !is_command {
             let topic = if key == "readinessProbe" { Topic::FirstStart } else { Topic::Probes };
             self.guess(
                 &place,
@@ -68,8 +70,11 @@ impl Reader<'_> {
             );
             return None;
         }
-        let path =
-            path_of(request["path"].as_str().unwrap_or(if is_command { "health" } else { "" }));
+        let path = without_secrets(request["path"].as_str().unwrap_or(if is_command {
+            "health"
+        } else {
+            ""
+        }));
         if is_served && !ENDPOINTS.contains(&path.split(['/', '?']).nth(1).unwrap_or_default()) {
             let right = if key == "livenessProbe" { "/livez" } else { "/readyz" };
             let remedy = Remedy::new(
@@ -82,7 +87,7 @@ impl Reader<'_> {
         Some(Probe {
             is_command,
             is_on_metrics_port: serves("listen-metrics-urls"),
-            ..timed(probe, key, place, path)
+            ..http_probe(probe, key, place, path)
         })
     }
 }
@@ -99,7 +104,7 @@ fn reaches(request: &Value, dialed: &str, listening: &[String]) -> bool {
 
 /// The remedy for a probe that cannot reach etcd: serve metrics and health checks on the probe's
 /// port. It has no edit if the probe uses TLS or etcd already uses that port.
-fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
+fn plain_port_remedy(member: &Member, dialed: &str, host: &str) -> Remedy {
     let flag = "listen-metrics-urls";
     let port = format!(":{}", url::port(dialed));
     let is_free = dialed.starts_with("http:")
@@ -117,7 +122,7 @@ fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
 
 /// Builds an HTTP probe of the client port, with the timing of the manifest or Kubernetes'
 /// defaults.
-fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
+fn http_probe(probe: &Value, key: &str, place: Place, path: String) -> Probe {
     let number = |key: &str, default| {
         probe[key].as_u64().filter(|value| *value > 0).unwrap_or(default).min(NUMBER_MAX)
     };
@@ -136,7 +141,7 @@ fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
 }
 
 /// Removes the query parameters that etcd does not read from a path, because they may be secret.
-fn path_of(written: &str) -> String {
+fn without_secrets(written: &str) -> String {
     let (endpoint, query) = written.split_once('?').unwrap_or((written, ""));
     let known = query.split('&').filter(|parameter| {
         ["exclude=", "serializable=", "verbose"].iter().any(|name| parameter.starts_with(name))

@@ -5,6 +5,9 @@
 const USED_MIN: u64 = 256 << 20;
 
 /// Returns a message for the user if too little memory is left to check the current run.
+///
+/// Only this process's own memory is counted against a cgroup's limit, so a shortage that other
+/// processes of the cgroup cause goes unnoticed. Without Linux's `/proc`, the result is `None`.
 pub fn shortage() -> Option<String> {
     shortage_by(|path| std::fs::read_to_string(path).unwrap_or_default())
 }
@@ -15,22 +18,9 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     if used < USED_MIN {
         return None;
     }
-    let groups = read("/proc/self/cgroup");
-    // The limits of all ancestors apply. A container sees its own group as the root.
-    let own = groups.lines().filter_map(|line| line.rsplit(':').next());
-    let groups =
-        own.flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]));
-    // The first file belongs to version 2 of cgroups, and the second to version 1.
-    let files = groups.flat_map(|cgroup| {
-        [
-            format!("/sys/fs/cgroup{cgroup}/memory.max"),
-            format!("/sys/fs/cgroup/memory{cgroup}/memory.limit_in_bytes"),
-        ]
-    });
-    // A group without a limit has no such file, or has the word `max` in it.
-    let limits = files.filter_map(|file| read(&file).trim().parse::<u64>().ok());
     let available = field(&read("/proc/meminfo"), "MemAvailable:");
-    let free = limits.map(|limit| limit.saturating_sub(used)).chain(available).min()?;
+    let below_limit = cgroup_limit(read).map(|limit| limit.saturating_sub(used));
+    let free = below_limit.into_iter().chain(available).min()?;
     let used_mb = used >> 20;
     let free_mb = free >> 20;
     // The checkers need up to half of the history's size in addition.
@@ -40,6 +30,23 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
              scenario, lower its request rate, or use fewer --jobs"
         )
     })
+}
+
+/// The lowest memory limit, in bytes, of this process's cgroups and their ancestors.
+fn cgroup_limit(read: impl Fn(&str) -> String) -> Option<u64> {
+    let mut limits = Vec::new();
+    for path in read("/proc/self/cgroup").lines().filter_map(|line| line.rsplit(':').next()) {
+        // A container sees its own group as the root, which is the first of these ancestors.
+        let ancestors = path.match_indices('/').map(|(at, _)| &path[..at]);
+        for cgroup in ancestors.chain([path]) {
+            let of_version_2 = read(&format!("/sys/fs/cgroup{cgroup}/memory.max"));
+            let of_version_1 =
+                read(&format!("/sys/fs/cgroup/memory{cgroup}/memory.limit_in_bytes"));
+            limits.extend([of_version_2, of_version_1]);
+        }
+    }
+    // A group without a limit has no such file, or has the word `max` in it.
+    limits.iter().filter_map(|text| text.trim().parse().ok()).min()
 }
 
 /// Reads a field in kB from the text of a file in `/proc`, and returns it in bytes.

@@ -9,7 +9,7 @@ use detcd_wire::grpc::{Channel, ChannelEvent, Ending};
 
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
-/// The read and write timeout. After a timeout the next export reconnects.
+/// The timeout of each read and write. Connecting has only the timeout of the operating system.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The receive window for the collector's responses.
@@ -31,8 +31,8 @@ impl Collector {
     ///
     /// # Errors
     ///
-    /// If the collector is unreachable, breaks the connection or refuses the call; the next call
-    /// connects anew.
+    /// If the collector is unreachable, times out, refuses the call, or has closed the connection
+    /// since the last export. The spans are not sent again, and the next export connects anew.
     pub fn send(&mut self, spans: &[u8]) -> io::Result<()> {
         let result = self.try_export(spans);
         if result.is_err() {
@@ -42,17 +42,18 @@ impl Collector {
     }
 
     fn try_export(&mut self, spans: &[u8]) -> io::Result<()> {
-        let (stream, channel) = match &mut self.connection {
+        let (socket, channel) = match &mut self.connection {
             Some(connection) => connection,
             none => none.insert(connect(&self.address)?),
         };
         while !channel.is_ready() {
-            exchange(stream, channel)?;
+            exchange(socket, channel)?;
         }
         let call = channel.call(EXPORT, Vec::new());
-        channel.send(call, spans, true);
+        let ends_request = true;
+        channel.send(call, spans, ends_request);
         loop {
-            for event in exchange(stream, channel)? {
+            for event in exchange(socket, channel)? {
                 if let ChannelEvent::Ended { stream, ending } = event
                     && stream == call
                 {
@@ -70,18 +71,18 @@ impl Collector {
 }
 
 fn connect(address: &str) -> io::Result<(TcpStream, Channel)> {
-    let stream = TcpStream::connect(address)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    Ok((stream, Channel::new(WINDOW_BYTES)))
+    let socket = TcpStream::connect(address)?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.set_write_timeout(Some(TIMEOUT))?;
+    Ok((socket, Channel::new(WINDOW_BYTES)))
 }
 
 /// Writes pending output, then reads once and returns the resulting events.
-fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> io::Result<Vec<ChannelEvent>> {
+fn exchange(socket: &mut TcpStream, channel: &mut Channel) -> io::Result<Vec<ChannelEvent>> {
     let mut buffer = [0; 4096];
-    stream.write_all(&channel.take_output())?;
-    let size = stream.read(&mut buffer)?;
+    socket.write_all(&channel.take_output())?;
+    let size = socket.read(&mut buffer)?;
     if size == 0 {
         return Err(io::Error::other("the collector closed the connection"));
     }

@@ -57,6 +57,6 @@ pub use named::Named;
 pub use output_directory::OutputDirectory;
 pub use paths::shown;
 pub use progress::Goal;
-pub use reporting::{evidence, output_directory};
+pub use reporting::{evidence, files, output_directory};
 pub use seeds::Seeds;
 pub use worlds::Choice;

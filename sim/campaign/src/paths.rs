@@ -34,7 +34,8 @@ pub fn destination(path: &Path) -> PathBuf {
     resolved
 }
 
-/// Whether two paths name one file or directory, or would if it existed.
+/// Whether two paths name one file or directory, or would if it existed. Paths that do not exist
+/// are compared as absolute paths, without following symlinks.
 pub fn is_same(one: &Path, other: &Path) -> bool {
     let one = destination(one);
     let other = destination(other);
@@ -42,6 +43,11 @@ pub fn is_same(one: &Path, other: &Path) -> bool {
         (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
         _ => absolute(one).ok() == absolute(other).ok(),
     }
+}
+
+/// Whether a path names a file that the shell has opened for this process, such as `/dev/stdout`.
+pub fn is_inherited(path: &Path) -> bool {
+    ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|device| path.starts_with(device))
 }
 
 /// Whether a file is meant to be a bundle: its name ends in `.bundle`, or it begins with gzip's

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use detsim_campaign::paths::{destination, is_same};
+use detsim_campaign::paths::{destination, is_inherited, is_same};
 use detsim_campaign::{Context, Usage, shown};
 
 /// An option that names an output file.
@@ -27,6 +27,8 @@ const JUNIT: &str = "junit";
 /// The text that precedes the title in every HTML report of detsim.
 const BEFORE_TITLE: &str = r#"<meta name="color-scheme" content="light dark"><title>"#;
 
+/// A file that an option does not recognize is never overwritten. So if a format changes, and its
+/// entry here does not, the command refuses to replace its own earlier output.
 const OUTPUTS: [Output; 6] = [
     Output {
         id: JUNIT,
@@ -85,33 +87,22 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     if let Some((_, inner)) = matches.subcommand() {
         return prepare(context, inner);
     }
+    // The result is `None` if this command has no such option, or the user has not given it.
     let file_of = |id| Some(destination(matches.try_get_one::<PathBuf>(id).ok()??));
-    for Output { id, option, kind, is_of_this_kind } in OUTPUTS {
-        let Some(file) = &file_of(id) else { continue };
+    for output in OUTPUTS {
+        let Some(file) = &file_of(output.id) else { continue };
         // A terminal or a pipe has nothing to lose.
         if file.exists() && !file.is_file() {
             continue;
         }
-        let others = Vec::from_iter(other_arguments(context, matches, id));
-        let is_of_kind = |file: &PathBuf| head(file).is_some_and(|text| is_of_this_kind(&text));
-        let why = if others.iter().any(|other| is_same(file, other)) {
-            "the command also uses that file for something else".to_owned()
-        } else if is_stream(file) || !has_content(file) {
-            continue;
-        } else if !is_of_kind(file) {
-            format!("the file exists, and is not a {kind}")
-        } else if others.iter().any(is_of_kind) {
-            format!(
-                "the file is a {kind}, like the command's input, so you may have meant it as an \
-                 input too"
-            )
-        } else {
-            continue;
-        };
-        let file = shown(file);
-        return Err(Usage(format!(
-            "{option} will not overwrite {file}: {why}. Name another file."
-        )));
+        let others = Vec::from_iter(other_arguments(context, matches, output.id));
+        if let Some(why) = output.objection(file, &others) {
+            return Err(Usage(format!(
+                "{} will not overwrite {}: {why}. Name another file.",
+                output.option,
+                shown(file)
+            )));
+        }
     }
     let is_dry = matches!(matches.try_get_one("dry_run"), Ok(Some(&true)));
     if !is_dry
@@ -125,10 +116,31 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     Ok(())
 }
 
-/// Whether this names a file that the shell has opened for the command.
-fn is_stream(file: &Path) -> bool {
-    let streams = ["/dev/stdout", "/dev/stderr"].map(Path::new);
-    streams.contains(&file) || file.parent() == Some(Path::new("/dev/fd"))
+impl Output {
+    fn recognizes(&self, file: &Path) -> bool {
+        head(file).is_some_and(|text| (self.is_of_this_kind)(&text))
+    }
+
+    /// Why this option must not write to `file`, or `None` if it may. `others` are the files that
+    /// the other arguments name.
+    fn objection(&self, file: &Path, others: &[PathBuf]) -> Option<String> {
+        let kind = self.kind;
+        if others.iter().any(|other| is_same(file, other)) {
+            return Some("the command also uses that file for something else".to_owned());
+        }
+        if is_inherited(file) || !has_content(file) {
+            return None;
+        }
+        if !self.recognizes(file) {
+            return Some(format!("the file exists, and is not a {kind}"));
+        }
+        others.iter().any(|other| self.recognizes(other)).then(|| {
+            format!(
+                "the file is a {kind}, like the command's input, so you may have meant it as an \
+                 input too"
+            )
+        })
+    }
 }
 
 /// The files that the other arguments may name: by their paths, or as scenarios.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use detsim_campaign::output_directory::copy_tree;
+use detsim_campaign::files::copy_tree;
 use detsim_campaign::{About, Campaign, Context, Demands, Gate, OutputDirectory, Usage, shown};
 
 use crate::nightly::{self, ArchiveOptions, Nights};

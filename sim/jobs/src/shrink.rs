@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
-use detsim_campaign::output_directory::write;
+use detsim_campaign::files::write;
 use detsim_campaign::shrink::{scenario_text, shrink_run};
 use detsim_campaign::{
     Campaign, Choice, Context, Loaded, Named, OutputDirectory, Usage, interrupt, run_in,
@@ -147,7 +147,7 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
         }
         None => {
             let directory = OutputDirectory::open(context.out.as_deref(), "shrink")?;
-            let name = directory.name(&RunRecord::of(&loaded.name, seed));
+            let name = directory.reserve_for(&RunRecord::of(&loaded.name, seed));
             directory.put(&format!("{name}.scenario"), &text)?
         }
     };

@@ -9,8 +9,9 @@ use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_direct
 use detsim_reports::run_report;
 use detsim_results::run_summary::RunSummary;
 
-use super::output_directory::{OutputDirectory, write};
-use crate::paths::{is_same, shown};
+use super::files::write;
+use super::output_directory::OutputDirectory;
+use crate::paths::{is_inherited, is_same, shown};
 use crate::{About, Usage};
 
 /// Writes the report of a run to `file`, and the members' files beside it. `command` replays the
@@ -21,13 +22,11 @@ use crate::{About, Usage};
 /// If a file cannot be written.
 pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> Result<(), Usage> {
     // No directory can be created beside a pipe or a terminal.
-    let is_device =
-        ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|device| file.starts_with(device));
-    let is_stream = is_device || file.metadata().is_ok_and(|found| !found.is_file());
+    let is_stream = is_inherited(file) || file.metadata().is_ok_and(|found| !found.is_file());
     if is_stream || record.evidence.logs.is_empty() {
         return write(file, run_report::html(record, command, None));
     }
-    let target = destination(file, record);
+    let target = free_members_directory(file, record);
     let name = target.file_name().unwrap_or_default().to_string_lossy();
     write(file, run_report::html(record, command, Some(&name)))?;
     match &record.evidence.directory {
@@ -50,7 +49,8 @@ pub fn write_logs(target: &Path, record: &RunRecord) -> Result<(), Usage> {
     for (member, (name, log)) in MemberIndex::enumerate(members) {
         let name = format!("{}.log", file_stem(name, member));
         let own = record.evidence.directory.as_ref().map(|directory| directory.path().join(&name));
-        // A member that never started has no log file.
+        // A member that never started has no log file. If the file cannot be read for another
+        // reason, the lines in the record are still the best evidence.
         let text = own.and_then(|own| std::fs::read(own).ok());
         write(&target.join(name), text.unwrap_or_else(|| log.to_json_lines().into_bytes()))?;
     }
@@ -68,7 +68,7 @@ pub fn keep_run(
     record: &RunRecord,
     summary: &mut RunSummary,
 ) -> Result<String, Usage> {
-    let name = target.name(record);
+    let name = target.reserve_for(record);
     target.keep(&name, record, summary)?;
     Ok(format!("{}/{name}.html", shown(target.path())))
 }
@@ -90,7 +90,7 @@ pub fn beside(html_report: &Path) -> PathBuf {
 /// Chooses the directory for the members' files: the default one, or a numbered one if that is
 /// taken. When a report is replaced, its logs are replaced too. Data directories of another run are
 /// never replaced, because they cannot be recreated.
-fn destination(html_report: &Path, record: &RunRecord) -> PathBuf {
+fn free_members_directory(html_report: &Path, record: &RunRecord) -> PathBuf {
     let usual = beside(html_report);
     let own = record.evidence.directory.as_ref();
     let is_free = |path: &PathBuf| {

@@ -18,6 +18,7 @@ use detsim_record::RunRecord;
 use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
+use super::files::write;
 use crate::paths::shown;
 use crate::workers::lock;
 use crate::{About, Usage};
@@ -77,7 +78,7 @@ impl OutputDirectory {
     ///
     /// # Errors
     ///
-    /// If the directory cannot be created, or is not empty.
+    /// If the directory cannot be created, is not empty, or is locked by another command.
     pub fn open(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
         let location = named.map_or_else(|| default_parent(command), Path::to_owned);
         let fail = |error: io::Error| {
@@ -87,11 +88,14 @@ impl OutputDirectory {
             ))
         };
         if named.is_none() {
-            return OutputDirectory::of(numbered(&location).map_err(fail)?, Origin::Numbered);
+            return OutputDirectory::locked(
+                create_numbered(&location).map_err(fail)?,
+                Origin::Numbered,
+            );
         }
         let origin = if location.exists() { Origin::Found } else { Origin::Named };
         fs::create_dir_all(&location).map_err(fail)?;
-        let output = OutputDirectory::of(location.clone(), origin)?;
+        let output = OutputDirectory::locked(location.clone(), origin)?;
         if fs::read_dir(&location).map_err(fail)?.next().is_some() {
             return Err(Usage(format!(
                 "--out: {} already contains files: remove them, or name another directory",
@@ -105,12 +109,12 @@ impl OutputDirectory {
     ///
     /// # Errors
     ///
-    /// If there is no such directory.
+    /// If there is no such directory, or another command has locked it.
     pub fn resume(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
         let location = default_parent(command);
-        let newest = || Some(location.join(newest(&location)?.to_string()));
-        match named.map(Path::to_owned).or_else(newest) {
-            Some(directory) => OutputDirectory::of(directory, Origin::Found),
+        let latest = || Some(location.join(newest_number(&location)?.to_string()));
+        match named.map(Path::to_owned).or_else(latest) {
+            Some(directory) => OutputDirectory::locked(directory, Origin::Found),
             None => Err(Usage(format!(
                 "--resume: nothing to resume in {}; use `--out` to name the directory of the \
                  sweep",
@@ -120,7 +124,7 @@ impl OutputDirectory {
     }
 
     /// Locks the directory; fails if another command holds it.
-    fn of(directory: PathBuf, origin: Origin) -> Result<OutputDirectory, Usage> {
+    fn locked(directory: PathBuf, origin: Origin) -> Result<OutputDirectory, Usage> {
         let lock = File::open(&directory).in_file(&directory)?;
         // Any other error means that the file system has no locks, so the command goes on without
         // one.
@@ -174,7 +178,7 @@ impl OutputDirectory {
     pub fn put(&self, name: &str, contents: impl AsRef<[u8]>) -> Result<PathBuf, Usage> {
         let path = self.directory.join(name);
         write(&path, contents)?;
-        self.link();
+        self.link_latest();
         Ok(path)
     }
 
@@ -186,18 +190,18 @@ impl OutputDirectory {
     pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> Result<PathBuf, Usage> {
         let path = self.directory.join(name);
         evidence::write_report(&path, record, command)?;
-        self.link();
+        self.link_latest();
         Ok(path)
     }
 
-    /// Reads a file in the directory, if it exists.
+    /// Reads a text file in the directory. Returns `None` if it is missing or cannot be read.
     pub fn read(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.directory.join(name)).ok()
     }
 
     /// Points the symlink `latest` to this directory. Errors are ignored, because the link is only
     /// a convenience, and the file system may have no symlinks.
-    fn link(&self) {
+    fn link_latest(&self) {
         let link = self.directory.with_file_name(LATEST);
         let name = self.directory.file_name().unwrap_or_default();
         // If `latest` is not a symlink, the user has created it.
@@ -213,16 +217,19 @@ impl OutputDirectory {
         }
     }
 
-    /// A unique base name for a run's files, in the subdirectory of its scenario's group.
-    pub fn name(&self, record: &RunRecord) -> String {
-        self.free(file_name(record))
+    /// Reserves a unique base name for a run's files, in the subdirectory of its scenario's group.
+    pub fn reserve_for(&self, record: &RunRecord) -> String {
+        self.reserve(file_name(record))
     }
 
     /// Reserves `name`, adding a numeric suffix if it is taken.
-    pub fn free(&self, name: String) -> String {
+    pub fn reserve(&self, name: String) -> String {
+        let mut taken = lock(&self.names);
         let numbered = (2..).map(|number| format!("{name}-{number}"));
         let mut names = std::iter::once(name.clone()).chain(numbered);
-        names.find(|name| lock(&self.names).insert(name.clone())).expect("numbers do not end")
+        let free = names.find(|name| !taken.contains(name)).expect("numbers do not end");
+        taken.insert(free.clone());
+        free
     }
 
     /// Saves a failed run under `name`. If a report is written, its path is stored in `summary`.
@@ -277,15 +284,15 @@ fn repository_root(here: &Path) -> Option<&Path> {
 }
 
 /// The highest number among a command's directories.
-fn newest(location: &Path) -> Option<u64> {
+fn newest_number(location: &Path) -> Option<u64> {
     let entries = fs::read_dir(location).ok()?.flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max()
 }
 
 /// Creates the next numbered directory. Concurrent commands each get their own.
-fn numbered(location: &Path) -> io::Result<PathBuf> {
+fn create_numbered(location: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(location)?;
-    let mut number = newest(location).map_or(1, |newest| newest + 1);
+    let mut number = newest_number(location).map_or(1, |newest| newest + 1);
     loop {
         let directory = location.join(number.to_string());
         match fs::create_dir(&directory) {
@@ -293,64 +300,6 @@ fn numbered(location: &Path) -> io::Result<PathBuf> {
             made => return made.map(|()| directory),
         }
     }
-}
-
-/// Copies a directory recursively, except for the top-level entries that are named in `left_out`.
-///
-/// # Errors
-///
-/// If a file cannot be read or written.
-pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let kind = entry.file_type()?;
-        if left_out.iter().any(|other| name == *other) {
-            continue;
-        }
-        if kind.is_dir() {
-            copy_tree(&entry.path(), &to.join(name), &[])?;
-        } else if kind.is_file() {
-            fs::copy(entry.path(), to.join(name))?;
-        }
-    }
-    Ok(())
-}
-
-/// Writes a file atomically, creating its parent directories.
-///
-/// # Errors
-///
-/// If a file cannot be written.
-pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
-    write_atomically(path, contents.as_ref()).in_file(path)
-}
-
-fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
-    // Write through a symlink instead of replacing it.
-    let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let before = fs::metadata(path).ok();
-    if before.as_ref().is_some_and(|found| !found.is_file()) {
-        // A pipe or a terminal cannot be replaced by a rename.
-        return fs::write(path, contents);
-    }
-    if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".{}.part", std::process::id()));
-    let written = fs::write(&beside, contents)
-        .and_then(|()| match &before {
-            Some(before) => fs::set_permissions(&beside, before.permissions()),
-            None => Ok(()),
-        })
-        .and_then(|()| fs::rename(&beside, path));
-    if written.is_err() {
-        // The first error is the one to report, and the partial file may not exist.
-        let _ = fs::remove_file(&beside);
-    }
-    written
 }
 
 /// The base name of a run's files: `SCENARIO-SEED`.
@@ -389,7 +338,9 @@ mod tests {
     #[test]
     fn each_command_gets_its_own_number_and_latest_points_to_the_newest() {
         let location = scratch("numbers");
-        let open = || OutputDirectory::of(numbered(&location).unwrap(), Origin::Numbered).unwrap();
+        let open = || {
+            OutputDirectory::locked(create_numbered(&location).unwrap(), Origin::Numbered).unwrap()
+        };
         let one = open();
         let other = open();
         one.put("index.html", "one").unwrap();
@@ -397,9 +348,9 @@ mod tests {
         assert_eq!(fs::read_to_string(location.join("1/index.html")).unwrap(), "one");
         assert_eq!(fs::read_to_string(location.join("latest/a/b-1.plan")).unwrap(), "other");
         let empty = open();
-        assert_eq!(newest(&location), Some(3));
+        assert_eq!(newest_number(&location), Some(3));
         drop(empty);
-        assert_eq!(newest(&location), Some(2));
+        assert_eq!(newest_number(&location), Some(2));
         fs::remove_dir_all(location).unwrap();
     }
 
@@ -414,21 +365,6 @@ mod tests {
         drop(output);
         assert!(refusal().ends_with("remove them, or name another directory"), "{}", refusal());
         assert!(OutputDirectory::resume(Some(&out), "run").is_ok());
-        fs::remove_dir_all(location).unwrap();
-    }
-
-    #[test]
-    fn writes_are_atomic_and_preserve_the_file_mode() {
-        use std::os::unix::fs::PermissionsExt;
-        let location = scratch("whole");
-        let file = location.join("script");
-        write(&file, "one").unwrap();
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o750)).unwrap();
-        write(&file, "two").unwrap();
-        assert_eq!(fs::read_to_string(&file).unwrap(), "two");
-        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o750);
-        assert!(write(&file.join("below"), "three").is_err());
-        assert_eq!(fs::read_dir(&location).unwrap().count(), 1);
         fs::remove_dir_all(location).unwrap();
     }
 }

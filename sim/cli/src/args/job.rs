@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_campaign::criteria::Criteria;
-use detsim_campaign::output_directory::write;
+use detsim_campaign::files::write;
 use detsim_campaign::{Conclusion, Context, Usage};
 use detsim_record::Verdict;
 

@@ -8,7 +8,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand, value_parser};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::disk::FIO_OPTIONS;
-use detsim_campaign::output_directory::write;
+use detsim_campaign::files::write;
 use detsim_campaign::{Context, Seeds, Usage, interrupt, seeds};
 use detsim_jobs::bench::{
     self, ClusterOptions, Distance, Measured, Options, OutageOptions, Preload, Processor,

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use detsim_campaign::files::write;
 use detsim_campaign::library::{Library, canonical};
-use detsim_campaign::output_directory::write;
 use detsim_campaign::{About, Context, USAGE, Usage, shown};
 
 #[derive(Args, Debug)]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use detsim_campaign::output_directory::write;
+use detsim_campaign::files::write;
 use detsim_campaign::{About, Context, OutputDirectory, Usage, inside, interrupt, shown};
 use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
 use detsim_record::words::{counted, seconds};

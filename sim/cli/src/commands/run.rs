@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use detsim_campaign::output_directory::write;
+use detsim_campaign::files::write;
 use detsim_campaign::{Conclusion, Context, Seeds, Usage, interrupt, shown};
 use detsim_jobs::planted;
 use detsim_jobs::run::{self, Compared, Demonstration, Options, Repeated, Runs};

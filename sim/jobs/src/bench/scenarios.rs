@@ -258,7 +258,7 @@ fn save(
     if record.operations > REPORT_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
         return Ok(None);
     }
-    let name = directory.free(format!("{}-{}", stem(&record.scenario), record.seed));
+    let name = directory.reserve(format!("{}-{}", stem(&record.scenario), record.seed));
     if summary.has_failed() {
         return directory.keep(&name, record, summary).map(|()| summary.html_report.clone());
     }
@@ -270,7 +270,7 @@ fn save(
 /// replay commands use.
 fn saved(directory: &OutputDirectory, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
     let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
-    let file = directory.free(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
+    let file = directory.reserve(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
     let path = directory.put(&file, scenario.text())?;
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
 }

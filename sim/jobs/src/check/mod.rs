@@ -163,7 +163,7 @@ impl Results<'_> {
             Some(directory) => directory,
             none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
-        let name = format!("{}.html", directory.free(report_name(record)));
+        let name = format!("{}.html", directory.reserve(report_name(record)));
         directory.put(&name, run_report::html(record, repeat_command, None))
     }
 }

@@ -261,7 +261,7 @@ fn save(
     record: &RunRecord,
     summary: &mut RunSummary,
 ) {
-    let name = directory.name(record);
+    let name = directory.reserve_for(record);
     if record.findings.iter().any(|finding| finding.checker != check::UNINTERRUPTED) {
         let plan = directory.path().join(format!("{name}.plan"));
         summary.command = context.command(&["replay", &shown(&plan)], &[]);

@@ -10,7 +10,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::output_directory::write;
+use detsim_campaign::files::write;
 use detsim_campaign::paths::tidy_path;
 use detsim_campaign::progress::Monitor;
 use detsim_campaign::{Usage, shown};

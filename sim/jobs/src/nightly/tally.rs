@@ -117,7 +117,7 @@ pub fn keep(
     record: &RunRecord,
 ) -> BTreeMap<String, Failure> {
     let directory = &recorder.directory;
-    let name = directory.name(record);
+    let name = directory.reserve_for(record);
     let plan = shown(&directory.path().join(format!("{name}.plan")));
     let mut summary = sweep::summary(scenario, record);
     summary.command = context.command(&["replay", &plan], &record.world_arguments());

@@ -47,7 +47,11 @@ pub fn explain(
         }
         None => {
             let directory = OutputDirectory::open(context.out.as_deref(), "explain")?;
-            directory.put_run(&format!("{}.html", directory.name(&record)), &record, &command)?
+            directory.put_run(
+                &format!("{}.html", directory.reserve_for(&record)),
+                &record,
+                &command,
+            )?
         }
     };
     Ok(Explained { record, file })

@@ -97,7 +97,7 @@ impl<'a> Collector<'a> {
         let command = self.context.replay_command(scenario, record, self.choice);
         let mut summary = RunSummary { command: command.clone(), ..RunSummary::of(record) };
         if summary.has_failed() {
-            directory.note(directory.keep(&directory.name(record), record, &mut summary));
+            directory.note(directory.keep(&directory.reserve_for(record), record, &mut summary));
             if self.noted.insert((summary.scenario.clone(), summary.failure().to_owned())) {
                 self.context.monitor.note(&failure_line(&summary));
             }
@@ -108,7 +108,7 @@ impl<'a> Collector<'a> {
         let is_lowest = shown.is_none_or(|shown| seed < shown.seed);
         let violation = if is_lowest { violation(scenario, record) } else { None };
         if summary.html_report.is_none() && (violation.is_some() || self.options.is_tour) {
-            let file = format!("{}.html", directory.name(record));
+            let file = format!("{}.html", directory.reserve_for(record));
             summary.html_report =
                 directory.note(directory.put_run(&file, record, &command)).map(|_| file);
         }

@@ -155,7 +155,7 @@ impl SweepRecorder {
         if is_dropped && !needs_file {
             return Ok(());
         }
-        let name = self.directory.name(record);
+        let name = self.directory.reserve_for(record);
         if is_generated {
             let script = header::of_run(&swept.script, record);
             let file = self.directory.put(&format!("{name}.scenario"), script)?;

@@ -17,9 +17,10 @@ use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
 use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, damaged, sha256};
+use crate::files::write;
 use crate::job::run_in;
 use crate::library::{Loaded, load};
-use crate::output_directory::{self, OutputDirectory};
+use crate::output_directory::OutputDirectory;
 use crate::paths::shown;
 use crate::worlds::Choice;
 use crate::{About, Context, Named, Usage, header, interrupt};
@@ -97,7 +98,7 @@ pub fn save(
         manifest.inputs.push(Entry { name, input });
     }
     let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
-    output_directory::write(file, archive.to_bytes().in_file(file)?)
+    write(file, archive.to_bytes().in_file(file)?)
 }
 
 /// A bundle that has been read into memory. No file has been unpacked, and no program started.
@@ -209,7 +210,7 @@ fn with_carried_files(
 ) -> Result<Choice, Usage> {
     let put = |name: &Path, sum: &String| {
         let path = directory.path().join(name);
-        output_directory::write(&path, &files[sum])?;
+        write(&path, &files[sum])?;
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)).in_file(&path)?;
         Ok(path)
     };

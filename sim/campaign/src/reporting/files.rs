@@ -1,0 +1,87 @@
+//! Writes files atomically, and copies directories.
+
+use std::path::Path;
+use std::{fs, io};
+
+use crate::{About, Usage};
+
+/// Copies a directory recursively, except for the top-level entries that are named in `left_out`.
+/// Symlinks and special files are not copied.
+///
+/// # Errors
+///
+/// If a file cannot be read or written.
+pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let kind = entry.file_type()?;
+        if left_out.iter().any(|other| name == *other) {
+            continue;
+        }
+        if kind.is_dir() {
+            copy_tree(&entry.path(), &to.join(name), &[])?;
+        } else if kind.is_file() {
+            fs::copy(entry.path(), to.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a file atomically, creating its parent directories. Readers see the old or the new
+/// content, but the file is not synced. A pipe or a device is written in place.
+///
+/// # Errors
+///
+/// If a file cannot be written.
+pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
+    write_atomically(path, contents.as_ref()).in_file(path)
+}
+
+fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
+    // Write through a symlink instead of replacing it.
+    let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let before = fs::metadata(path).ok();
+    if before.as_ref().is_some_and(|found| !found.is_file()) {
+        // A pipe or a terminal cannot be replaced by a rename.
+        return fs::write(path, contents);
+    }
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    let mut partial = path.as_os_str().to_owned();
+    partial.push(format!(".{}.part", std::process::id()));
+    let written = fs::write(&partial, contents)
+        .and_then(|()| match &before {
+            Some(before) => fs::set_permissions(&partial, before.permissions()),
+            None => Ok(()),
+        })
+        .and_then(|()| fs::rename(&partial, path));
+    if written.is_err() {
+        // The first error is the one to report, and the partial file may not exist.
+        let _ = fs::remove_file(&partial);
+    }
+    written
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_are_atomic_and_preserve_the_file_mode() {
+        use std::os::unix::fs::PermissionsExt;
+        let location = std::env::temp_dir().join(format!("detsim-files-{}", std::process::id()));
+        let _ = fs::remove_dir_all(&location);
+        let file = location.join("script");
+        write(&file, "one").unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o750)).unwrap();
+        write(&file, "two").unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "two");
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o750);
+        assert!(write(&file.join("below"), "three").is_err());
+        assert_eq!(fs::read_dir(&location).unwrap().count(), 1);
+        fs::remove_dir_all(location).unwrap();
+    }
+}

@@ -13,7 +13,7 @@ use crate::{Deployment, Guess, Member, Topic, Unreadable, distinct, url};
 const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
 
 /// The flags from which the URLs of Unix sockets and of IPv6 are dropped.
-const LISTENING: [&str; 5] = [
+const URL_FLAGS: [&str; 5] = [
     "listen-peer-urls",
     "listen-client-urls",
     "listen-client-http-urls",
@@ -42,15 +42,19 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
         }
     }
     replace_ipv6(deployment);
-    let is_tcp =
+    let is_tcp_over_ipv4 =
         |url: &&String| !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err();
     for member in &mut deployment.members {
-        for flag in LISTENING {
+        for flag in URL_FLAGS {
             let given = member.list(flag);
-            let kept = distinct(given.iter().filter(is_tcp).cloned());
+            let kept = distinct(given.iter().filter(is_tcp_over_ipv4).cloned());
             if kept.len() < given.len() {
-                let what =
-                    change(member, flag, &kept.join(","), "the sandbox has only TCP over IPv4");
+                let what = set_and_report(
+                    member,
+                    flag,
+                    &kept.join(","),
+                    "the sandbox has only TCP over IPv4",
+                );
                 deployment.changes.push(what.to_string());
             }
         }
@@ -60,7 +64,8 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     Ok(())
 }
 
-/// Makes a member log JSON at the level `info` to a standard stream.
+/// Makes a member log JSON at the level `info` to a standard stream. An invalid format or level is
+/// kept, so that etcd refuses it in the run.
 fn make_log_readable(member: &mut Member, changes: &mut Vec<String>) {
     for flag in ["log-outputs", "enable-log-rotation", "log-format", "log-level"] {
         let Some(value) = member.get(flag) else { continue };
@@ -73,7 +78,8 @@ fn make_log_readable(member: &mut Member, changes: &mut Vec<String>) {
             _ => continue,
         };
         changes.push(
-            change(member, flag, replacement, "detsim must be able to read the log").to_string(),
+            set_and_report(member, flag, replacement, "detsim must be able to read the log")
+                .to_string(),
         );
     }
 }
@@ -82,7 +88,7 @@ fn make_log_readable(member: &mut Member, changes: &mut Vec<String>) {
 fn use_stand_in_keys(member: &mut Member) -> Vec<Located> {
     let mut reports = Vec::new();
     if member.get("auth-token").is_some_and(|kind| kind.starts_with("jwt")) {
-        reports.push(change(
+        reports.push(set_and_report(
             member,
             "auth-token",
             "simple",
@@ -91,7 +97,7 @@ fn use_stand_in_keys(member: &mut Member) -> Vec<Located> {
     }
     for flag in ["client-crl-file", "peer-crl-file"] {
         if member.get(flag).is_some() {
-            reports.push(change(
+            reports.push(set_and_report(
                 member,
                 flag,
                 "",
@@ -103,7 +109,7 @@ fn use_stand_in_keys(member: &mut Member) -> Vec<Located> {
         && !suites.contains("ECDSA")
     {
         let extended = format!("{suites},{SUITE}");
-        reports.push(change(
+        reports.push(set_and_report(
             member,
             "cipher-suites",
             &extended,
@@ -147,7 +153,8 @@ fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
                     member.list(flag).join(",")
                 );
                 changes.push(
-                    change(member, flag, &both, "the container publishes that port").to_string(),
+                    set_and_report(member, flag, &both, "the container publishes that port")
+                        .to_string(),
                 );
             }
         }
@@ -155,7 +162,7 @@ fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
 }
 
 /// Sets a flag, or removes it if `value` is empty. Returns a sentence that reports the change.
-fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> Located {
+fn set_and_report(member: &mut Member, flag: &str, value: &str, why: &str) -> Located {
     let place = member.place_of(flag);
     let name = member.setting(flag).map_or(flag.to_owned(), |setting| setting.spelled());
     if value.is_empty() {
@@ -166,7 +173,7 @@ fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> Located {
     place.locate(format!("{name} is changed to {value}, because {why}."))
 }
 
-/// The first address of `10.0.0.0/16` that no member has.
+/// The first address from `10.0.0.1` on that no member has.
 fn free_address(deployment: &Deployment) -> Ipv4Addr {
     let is_taken = |address: &Ipv4Addr| {
         deployment.members.iter().any(|member| {
@@ -224,9 +231,9 @@ fn share_loopback(deployment: &mut Deployment) {
 impl Deployment {
     /// The names and addresses that several members have in their URLs.
     pub fn shared_hosts(&self) -> BTreeSet<String> {
-        let all = self.members.iter().flat_map(Member::hosts);
-        let mut seen = BTreeSet::new();
-        all.filter(|host| url::is_routable(host) && !seen.insert(host.clone())).collect()
+        let all = Vec::from_iter(self.members.iter().flat_map(Member::hosts));
+        let is_repeated = |host: &String| all.iter().filter(|other| *other == host).count() > 1;
+        all.iter().filter(|host| url::is_routable(host) && is_repeated(host)).cloned().collect()
     }
 }
 

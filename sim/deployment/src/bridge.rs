@@ -3,7 +3,7 @@
 use crate::{Member, Side};
 
 /// The section of a configuration file that has the flags which begin with `peer-`.
-const SECTION: &str = "peer-transport-security";
+const PEER_TLS_SECTION: &str = "peer-transport-security";
 
 impl Member {
     /// Returns this member with the TLS settings or certificate authorities that it needs in order
@@ -14,6 +14,7 @@ impl Member {
             return None;
         }
         let mut member = self.clone();
+        // A member that already verifies its peers only needs their authorities.
         if let Some(path) = self.get("peer-trusted-ca-file") {
             let own = member.trusted.iter_mut().find(|trusted| trusted.path == path)?;
             let mut missing = other.trusted_by(Side::Peer)?.authorities.clone();
@@ -27,10 +28,11 @@ impl Member {
         if self.has_tls(Side::Peer) || self.is_on("peer-auto-tls") {
             return None;
         }
+        // A member without TLS for peers takes the other's settings and files, so that it can dial.
         if let Some((_, own)) = &mut member.file
             && let Some((_, keys)) = &other.file
         {
-            own.insert(SECTION.to_owned(), keys.get(SECTION)?.clone());
+            own.insert(PEER_TLS_SECTION.to_owned(), keys.get(PEER_TLS_SECTION)?.clone());
         }
         member.given.extend(
             other.given.iter().filter(|setting| setting.flag().starts_with("peer-")).cloned(),

@@ -131,7 +131,7 @@ fn describe(x509: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
 }
 
 /// Parses the certificates in the file that a flag names. Returns none if the file is not found, or
-/// is also named as a key file.
+/// is also named as a key file. Fails if the file is unreadable, malformed or empty.
 fn parse(
     files: &mut Files,
     member: &Member,
@@ -171,7 +171,7 @@ fn parse(
 }
 
 /// Returns the index of an authority in `all`, and adds the authority if it is new.
-fn authority(all: &mut Vec<Authority>, identity: &Identity) -> usize {
+fn find_or_add_authority(all: &mut Vec<Authority>, identity: &Identity) -> usize {
     if let Some(index) = all.iter().position(|known| known.identity.is(identity)) {
         return index;
     }
@@ -193,7 +193,7 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
             let Some(path) = member.get(flag) else { continue };
             let mut trusted = Trusted { path, authorities: Vec::new() };
             for Parsed { subject, certificate, .. } in parse(files, member, flag, now_s)? {
-                let index = authority(authorities, &subject);
+                let index = find_or_add_authority(authorities, &subject);
                 authorities[index].expiry = certificate.expiry;
                 trusted.authorities.push(index);
             }
@@ -214,8 +214,9 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
             let mut ancestors = chain.iter().flat_map(|parsed| [&parsed.subject, &parsed.issuer]);
             let known = ancestors
                 .find(|ancestor| authorities.iter().any(|known| known.identity.is(ancestor)));
-            let issuer = authority(authorities, known.unwrap_or(&leaf.issuer));
+            let issuer = find_or_add_authority(authorities, known.unwrap_or(&leaf.issuer));
             let expiries = chain.iter().filter_map(|parsed| parsed.certificate.expiry.clone());
+            // A scenario must name a file for the stand-in's key, even if no flag refers to it.
             let key_path = member.get(key).unwrap_or_else(|| "/unused.key".to_owned());
             let is_reversed = chain[1..]
                 .iter()
@@ -248,7 +249,7 @@ pub fn assume_missing(deployment: &mut Deployment) {
             };
             let issuer = match member.trusted_by(side) {
                 Some(trusted) => trusted.authorities[0],
-                None => authority(
+                None => find_or_add_authority(
                     authorities,
                     &Identity { common_name: "assumed-ca".into(), ..Identity::default() },
                 ),
@@ -286,16 +287,20 @@ pub fn assume_missing(deployment: &mut Deployment) {
         }
     }
     if members.len() > 1 {
-        guesses.extend(members.iter().find_map(Member::reverse_lookup));
+        guesses.extend(members.iter().find_map(Member::reverse_dns_guess));
     }
-    if members.iter().any(|member| !member.in_use().is_empty()) && !assumed.is_empty() {
+    if deployment.has_certificates() && !assumed.is_empty() {
         let files = Vec::from_iter(assumed).join(", ");
         let what = format!(
             "These certificate files were not found, and are assumed to be valid: {files}."
         );
         let settled_by =
             "Put the certificates, without their keys, beside the configuration or below --root.";
-        guesses.push(members[0].place.guess(Topic::Certificates, &what, settled_by));
+        deployment.guesses.push(deployment.members[0].place.guess(
+            Topic::Certificates,
+            &what,
+            settled_by,
+        ));
     }
 }
 
@@ -352,7 +357,7 @@ impl Deployment {
                 match certificate.flaw {
                     Some(flaw) => problems.push(place.reject(said(flaw), reissue(file))),
                     None => problems.extend(
-                        self.problems(member, side, certificate)
+                        self.mismatches(member, side, certificate)
                             .iter()
                             .map(|flaw| place.warn(said(flaw), reissue(file))),
                     ),
@@ -367,9 +372,9 @@ impl Deployment {
         problems
     }
 
-    /// Finds the flaws of a certificate that a member presents as a server. Each is the predicate
-    /// of a sentence about the certificate.
-    fn problems(&self, member: &Member, side: Side, certificate: &Certificate) -> Vec<String> {
+    /// Finds where a member's server certificate does not fit the configuration. Each result is the
+    /// predicate of a sentence about the certificate.
+    fn mismatches(&self, member: &Member, side: Side, certificate: &Certificate) -> Vec<String> {
         let (advertised, connects) = match side {
             Side::Peer => (member.peer_urls(), self.members.len() > 1),
             // etcd's JSON gateway connects to its own member.
@@ -424,7 +429,7 @@ impl Member {
     /// Returns a guess if the member's peer certificate is valid only through a wildcard. etcd then
     /// accepts a connection only if the member's address has a matching PTR record. The sandbox
     /// always has such a record, but the real network may not.
-    fn reverse_lookup(&self) -> Option<Guess> {
+    fn reverse_dns_guess(&self) -> Option<Guess> {
         let certificate =
             self.certificate("peer-client-cert-file").or(self.certificate("peer-cert-file"))?;
         let mut own = self.hosts().into_iter().filter(|host| url::is_routable(host));

@@ -10,7 +10,8 @@ pub enum Volume {
     /// Disk space that is deleted when the container is replaced: an `emptyDir` or an anonymous
     /// volume.
     Scratch,
-    /// A `tmpfs`.
+    /// Storage that survives no end of the member's process: a `tmpfs`, or the files of a container
+    /// that is replaced at each start.
     Memory,
     /// Persistent storage whose contents detsim cannot see, such as a volume claim or a secret.
     Other,
@@ -34,6 +35,7 @@ pub struct Container {
     pub mounts: Vec<(String, Volume)>,
     /// The storage of the files outside all volumes.
     pub root: Volume,
+    /// The directory against which relative paths are resolved.
     pub working_dir: PathBuf,
     pub network: Network,
     /// Whether the container shares its machine with the other containers of its file.
@@ -119,7 +121,7 @@ impl Container {
 }
 
 /// Says when the files at a path on a host are lost, or returns `None` if they are persistent.
-/// Source: file-hierarchy(7).
+/// Source: file-hierarchy(7). `/tmp` counts as temporary, although some systems keep it.
 pub fn on_host(path: &Path) -> Option<Volatile> {
     let is_temporary = ["/dev/shm", "/run", "/var/run", "/tmp"]
         .iter()
@@ -130,7 +132,8 @@ pub fn on_host(path: &Path) -> Option<Volatile> {
 
 /// Parses a Kubernetes quantity or a similar size into bytes: `8Gi`, `2GB`, `8.5e+09`. As in
 /// Kubernetes, `G` is decimal and `Gi` is binary. `GB` is taken as binary too, because etcd's
-/// documentation calls its quota of 2 GiB "2GB". Returns `None` for any other text.
+/// documentation calls its quota of 2 GiB "2GB". The case of a unit is ignored. Returns `None` for
+/// a negative number, a unit above `T`, and any other text.
 pub fn bytes(quantity: &str) -> Option<u64> {
     let number = quantity.trim_end_matches(char::is_alphabetic);
     let unit = quantity[number.len()..].to_ascii_uppercase();

@@ -16,7 +16,7 @@ pub const KEY_BEGINS: &str = "PRIVATE KEY-----";
 
 /// The directories, relative to a host's root, that contain configuration. A path that includes one
 /// of them reveals which local directory stands for that root.
-const SYSTEM: [&str; 6] =
+const SYSTEM_DIRECTORIES: [&str; 6] =
     ["etc", "usr/lib/systemd", "usr/local/lib/systemd", "lib/systemd", "run/systemd", "var/lib"];
 
 /// A file's text.
@@ -76,18 +76,18 @@ pub struct Files {
     /// Whether only the files in `texts` exist, so that the real file system is never used.
     is_simulated: bool,
     /// The paths that `read` or `read_public` was called with.
-    read: Vec<PathBuf>,
+    requested: Vec<PathBuf>,
 }
 
 impl Files {
     /// Reads the real file system. `texts` overrides the contents of some paths.
     pub fn new(root: Option<PathBuf>, texts: BTreeMap<String, String>) -> Files {
-        Files { root, texts, is_simulated: false, read: Vec::new() }
+        Files { root, texts, is_simulated: false, requested: Vec::new() }
     }
 
     /// Reads a simulated host, which has only the files in `texts`.
     pub fn simulated(texts: BTreeMap<String, String>) -> Files {
-        Files { root: Some("/".into()), texts, is_simulated: true, read: Vec::new() }
+        Files { root: Some("/".into()), texts, is_simulated: true, requested: Vec::new() }
     }
 
     pub fn into_texts(self) -> BTreeMap<String, String> {
@@ -95,7 +95,7 @@ impl Files {
     }
 
     pub fn has_read(&self, path: &Path) -> bool {
-        self.read.iter().any(|read| read == path)
+        self.requested.iter().any(|requested| requested == path)
     }
 
     pub fn exists(&self, path: &Path) -> bool {
@@ -127,10 +127,11 @@ impl Files {
         Ok(text)
     }
 
-    /// Reads a regular file, up to the end of the line that announces its first private key.
+    /// Reads a regular file, up to the header of its first private key. The text then ends with
+    /// `KEY_BEGINS`. Fails if the file is unreadable or larger than `SIZE_MAX`.
     pub fn read_public(&mut self, path: &Path) -> Result<Text, Unreadable> {
         let mut text = Text { path: path.to_owned(), text: String::new() };
-        self.read.push(path.to_owned());
+        self.requested.push(path.to_owned());
         if let Some(known) = self.texts.get(&text.at(0).file) {
             return Ok(Text { text: known.clone(), ..text });
         }
@@ -147,9 +148,10 @@ impl Files {
     /// The local directory that stands for `/` on the host that the file `owner` configures, if it
     /// is known.
     pub fn root_of(&self, owner: &Path) -> Option<PathBuf> {
-        let above =
-            |ancestor: &&Path| SYSTEM.iter().any(|dir| owner.starts_with(ancestor.join(dir)));
-        self.root.clone().or_else(|| owner.ancestors().find(above).map(Path::to_owned))
+        let is_root = |ancestor: &&Path| {
+            SYSTEM_DIRECTORIES.iter().any(|dir| owner.starts_with(ancestor.join(dir)))
+        };
+        self.root.clone().or_else(|| owner.ancestors().find(is_root).map(Path::to_owned))
     }
 
     /// Finds the local copy of a file that `owner` refers to by its path on the host. It looks
@@ -159,19 +161,19 @@ impl Files {
         let parts =
             Path::new(named).components().filter(|part| matches!(part, Component::Normal(_)));
         let parts: Vec<Component<'_>> = parts.collect();
-        let end = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
+        let suffix = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
         let directory = owner.parent()?;
         let above = match directory.parent() {
             Some(parent) if directory.file_name().is_some() => parent.to_owned(),
             _ => directory.join(".."),
         };
-        let mut candidates = Vec::from_iter(self.root_of(owner).map(|root| root.join(end(0))));
+        let mut candidates = Vec::from_iter(self.root_of(owner).map(|root| root.join(suffix(0))));
         for skipped in 0..parts.len() {
-            candidates.push(directory.join(end(skipped)));
+            candidates.push(directory.join(suffix(skipped)));
             // In the parent directory, a match of the file name alone is too likely to be a
             // coincidence.
             if skipped + 1 < parts.len() {
-                candidates.push(above.join(end(skipped)));
+                candidates.push(above.join(suffix(skipped)));
             }
         }
         candidates.into_iter().find(|path| self.exists(path))

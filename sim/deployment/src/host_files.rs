@@ -35,6 +35,7 @@ impl Member {
         } else {
             self.unit_files()
         };
+        // The supervisor starts etcd from these files only, and not from the stubs.
         let own_paths = Vec::from_iter(files.iter().map(|(path, _)| path.clone()));
         if is_static_pod {
             for name in CONTROL_PLANE {

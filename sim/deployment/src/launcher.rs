@@ -57,14 +57,15 @@ pub struct Launcher {
     pub restart_delay: Option<Duration>,
     /// How long the unit sleeps before each start.
     pub start_delay: Duration,
-    /// The edit that turns restarts on.
-    pub restarting: Option<Edit>,
+    /// The edit that turns restarts on, if one can be derived.
+    pub enable_restart: Option<Edit>,
     /// The liveness and startup probes of the member's container.
     pub probes: Vec<Probe>,
     /// The place of the unit's `ExecStart`.
     pub exec_start: Option<Place>,
     /// How long systemd lets a start take, if the unit says so.
     pub start_timeout: Option<Duration>,
+    /// How long the launcher lets a stop take, if the files say so.
     pub(crate) stop_timeout: Option<Duration>,
     /// Whether the unit lacks `Type=notify`, so that systemd does not wait for etcd to become
     /// ready.
@@ -94,7 +95,9 @@ pub struct Probe {
     pub has_threshold: bool,
     /// The time from the member's start to the first request.
     pub delay: Duration,
+    /// How long the kubelet waits for a response.
     pub(crate) timeout: Duration,
+    /// Whether the request goes to a port of `listen-metrics-urls`, instead of the client port.
     pub(crate) is_on_metrics_port: bool,
 }
 
@@ -125,7 +128,7 @@ impl Probe {
 
 impl Launcher {
     /// Names the launcher, to complete the phrase "started by".
-    pub fn words(&self) -> &'static str {
+    pub fn description(&self) -> &'static str {
         match self.kind {
             LauncherKind::Unknown => "something that the files do not name",
             LauncherKind::Systemd => "systemd",
@@ -145,7 +148,8 @@ impl Launcher {
     }
 
     /// The scenario statements that supervise the member on `host`. If `files` is not empty, the
-    /// supervisor starts the member from those files.
+    /// supervisor starts the member from those files. systemd stands in for k3s, for RKE2 and for
+    /// an unknown launcher.
     pub fn statements(&self, host: &str, files: &[String]) -> Vec<String> {
         let by = match self.kind {
             LauncherKind::StaticPod | LauncherKind::Pod => "kubelet",

@@ -7,7 +7,8 @@
 //! the result. Every such change and every [`Guess`] is reported to the user. `patch` applies
 //! [`Edit`]s to copies of the files.
 //!
-//! This crate only reads files. It executes no command, resolves no name, and opens no private key.
+//! This crate only reads files. It executes no command, resolves no name, and stops reading a
+//! file where a private key begins.
 
 mod access;
 mod adapt;
@@ -48,6 +49,7 @@ pub use self::launcher::{Launcher, LauncherKind, Probe, Restart};
 pub use self::member::{Listed, Member};
 pub use self::setting::{Origin, Setting, Source};
 pub use self::stand_ins::Side;
+pub use self::statements::OneStart;
 
 /// The size of the cluster if the user gives neither a file nor a size.
 const DEFAULT_MEMBERS: usize = 3;
@@ -135,7 +137,8 @@ impl Deployment {
     /// # Errors
     ///
     /// Fails if a file is missing or malformed, or if a setting depends on a command that would
-    /// have to be run.
+    /// have to be run. It also fails if the members use discovery, or cannot be made into one
+    /// cluster of the requested size.
     pub fn read(request: &Request) -> Result<Deployment, Unreadable> {
         Deployment::default().read_with(request, BTreeMap::new())
     }
@@ -191,10 +194,10 @@ impl Deployment {
     /// The longest election timeout of a member.
     pub fn election(&self) -> Duration {
         // A member with a malformed value never starts, so the default serves as well as any other.
-        let own = |member: &Member| member.number("election-timeout", DEFAULT_ELECTION_MS);
-        let longest =
-            self.members.iter().map(|member| own(member).unwrap_or(DEFAULT_ELECTION_MS)).max();
-        Duration::from_millis(longest.expect("there is a member").min(ELECTION_MAX_MS))
+        let timeouts = self.members.iter().map(|member| {
+            member.number("election-timeout", DEFAULT_ELECTION_MS).unwrap_or(DEFAULT_ELECTION_MS)
+        });
+        Duration::from_millis(timeouts.max().expect("there is a member").min(ELECTION_MAX_MS))
     }
 
     /// How long a member with little data may need after its start until it serves clients.
@@ -259,7 +262,8 @@ pub fn initial_cluster(members: &[Member]) -> String {
 ///
 /// # Errors
 ///
-/// Fails for the same reasons as [`Deployment::read`].
+/// Returns the message of an [`Unreadable`] if a file is missing or malformed, or if a setting
+/// depends on a command that would have to be run.
 pub fn read_launcher(
     path: &str,
     texts: &BTreeMap<String, String>,

@@ -140,12 +140,12 @@ impl Member {
 
     /// Whether the member still finds its data after a restart with the settings of `next`.
     pub fn passes_data_to(&self, next: &Member) -> bool {
-        let place = |member: &Member, flag| (member.get(flag), member.on_host(flag));
+        let paths = |member: &Member, flag| (member.get(flag), member.on_host(flag));
         self.volatile == next.volatile
             && self.volatile.as_ref().is_none_or(|volatile| !volatile.at_restart)
             && ["data-dir", "wal-dir"]
                 .into_iter()
-                .all(|flag| place(self, flag) == place(next, flag))
+                .all(|flag| paths(self, flag) == paths(next, flag))
     }
 
     /// The host path of the subdirectory `member`, which etcd creates in an empty data directory.
@@ -323,7 +323,8 @@ impl Member {
         distinct(urls.map(|url| url::host(&url).to_owned()))
     }
 
-    /// Sets a flag in the source from which etcd would read it.
+    /// Sets a flag in the source from which etcd would read it. In a configuration file, this sets
+    /// a top-level key, so it does not suit the flags of the TLS sections.
     pub fn set(&mut self, flag: &str, value: &str) {
         if let Some((_, keys)) = &mut self.file {
             keys.insert(flag.to_owned(), typed(flag, value));
@@ -336,7 +337,8 @@ impl Member {
         }
     }
 
-    /// Removes a flag from all sources.
+    /// Removes a flag from the command line, the environment and the top level of the
+    /// configuration file.
     pub fn remove(&mut self, flag: &str) {
         self.given.retain(|setting| flags::setting(&setting.name) != flag);
         if let Some((_, keys)) = &mut self.file {
@@ -378,6 +380,7 @@ pub(crate) fn typed(flag: &str, value: &str) -> Value {
     parsed.unwrap_or_else(|| value.into())
 }
 
+/// Renders a mapping as YAML, with `indent` before each line.
 fn yaml(keys: &Map<String, Value>, indent: &str) -> String {
     let line = |(key, value): (&String, &Value)| match value {
         Value::Object(section) if !section.is_empty() => {

@@ -16,16 +16,18 @@ const PORT_STEP: usize = 111;
 
 /// Adds the members that `initial-cluster` lists but that have no file, and then further members
 /// until there are `size`. If a single file lists no peer, the cluster keeps the members that it
-/// had `before`.
+/// had `before`. Fails if two files describe one member, if a member cannot be derived, or if
+/// `size` does not fit the files.
 pub fn complete(
     deployment: &mut Deployment,
     size: Option<usize>,
     before: &[Member],
 ) -> Result<(), Unreadable> {
     name_hosts(deployment);
+    // The member that lists the most peers comes last, and becomes the pattern.
     deployment.members.sort_by_key(|member| member.listed().len());
     refuse_duplicates(&deployment.members)?;
-    join(deployment)?;
+    combine_lone_members(deployment)?;
     let pattern = deployment.members.last().expect("a file has a member").clone();
     let listed = if !pattern.needs_data() {
         pattern.listed()
@@ -79,8 +81,8 @@ fn grow(deployment: &mut Deployment, pattern: &Member, size: usize) -> Result<()
                 "--members needs a peer URL that other hosts can reach, not {own}"
             ));
         }
-        let host =
-            unused(deployment, own_host).unwrap_or_else(|| format!("member{number}.{own_host}"));
+        let host = unused_address(deployment, own_host)
+            .unwrap_or_else(|| format!("member{number}.{own_host}"));
         derive(deployment, pattern, &name, &own.replacen(own_host, &host, 1))?;
     }
     // Further members join one at a time, so each lists only itself and the earlier ones.
@@ -121,7 +123,7 @@ fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
 
 /// Combines members whose files each list only themselves into one cluster. A member that has data
 /// ignores `initial-cluster`, so the files of a running cluster may omit the other members.
-fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
+fn combine_lone_members(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, guesses, .. } = deployment;
     let is_alone =
         |member: &Member| member.listed().len() == 1 && member.launcher.kind != LauncherKind::Pod;
@@ -200,8 +202,9 @@ fn stem(name: &str) -> &str {
     name.trim_end_matches(|character: char| character.is_ascii_digit())
 }
 
-/// The next IPv4 address after `host` that no member has.
-fn unused(deployment: &Deployment, host: &str) -> Option<String> {
+/// The next IPv4 address after `host` that no member has, or `None` if `host` is not an IPv4
+/// address.
+fn unused_address(deployment: &Deployment, host: &str) -> Option<String> {
     let taken: Vec<String> = deployment.members.iter().flat_map(Member::hosts).collect();
     let listed: Vec<Listed> = deployment.members.iter().flat_map(Member::listed).collect();
     let after = (host.parse::<Ipv4Addr>().ok()?.to_bits()..u32::MAX)
@@ -221,8 +224,8 @@ fn derive(
     url: &str,
 ) -> Result<(), Unreadable> {
     let own = pattern.peer_url();
-    let is_beside = url::host(&own) == url::host(url);
-    if !is_beside && !url::has_routable_host(&own) {
+    let shares_host = url::host(&own) == url::host(url);
+    if !shares_host && !url::has_routable_host(&own) {
         return pattern.place.refuse(format!(
             "initial-cluster lists {name} at {url}, which cannot be derived from this member's \
              peer URL {own}: pass a file for each member"
@@ -230,18 +233,18 @@ fn derive(
     }
     let mut pairs =
         vec![(pattern.name(), name.to_owned()), (url::host(&own).into(), url::host(url).into())];
-    if is_beside {
+    if shares_host {
         pairs.extend(other_ports(pattern, url, deployment.members.len()));
     }
     pairs.retain(|(old, new)| old != new);
     for other in pattern.hosts().into_iter().skip(1).filter(|host| url::is_routable(host)) {
-        pairs.extend(unused(deployment, &other).map(|address| (other, address)));
+        pairs.extend(unused_address(deployment, &other).map(|address| (other, address)));
     }
     let mut member =
         Member { addresses: Vec::new(), aliases: None, is_derived: true, ..pattern.clone() };
     // A member that needs data lists only itself, so its `initial-cluster` is not shared.
     member.replace(&pairs, if pattern.needs_data() { Scope::All } else { Scope::Own });
-    if is_beside && let Some(container) = &mut member.container {
+    if shares_host && let Some(container) = &mut member.container {
         container.published.clear();
     }
     // A certificate that also names other members is shared by all of them, so the derived member

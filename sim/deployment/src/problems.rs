@@ -15,8 +15,9 @@ use crate::{
     initial_cluster, url,
 };
 
-/// The settings that `adapt` replaces, so that etcd never sees an invalid value of them in a run.
-const REPLACED: [&str; 3] = ["log-outputs", "enable-log-rotation", "log-rotation-config-json"];
+/// The log settings that `adapt` replaces or disables, so that a run would not reveal an invalid
+/// value of them.
+const LOG_FLAGS: [&str; 3] = ["log-outputs", "enable-log-rotation", "log-rotation-config-json"];
 
 /// etcd's default for `heartbeat-interval`.
 const DEFAULT_HEARTBEAT_MS: u64 = 100;
@@ -46,6 +47,7 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
         all.extend(members[..index].iter().find_map(|other| conflict_between(member, other)));
     }
     all.sort_by_key(|problem| (problem.place.clone(), problem.remedy.title.clone()));
+    // Line 0 stands for a whole file, which can have several problems with one remedy.
     all.dedup_by(|later, first| {
         let is_same = later.place == first.place
             && later.remedy.title == first.remedy.title
@@ -142,7 +144,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
         let has_name = !is_address(entry) || !is_address(&own);
         url::has_loopback_host(entry) || has_name && url::is_alike(entry, &own)
     };
-    let all = Remedy::new(
+    let list_all = Remedy::new(
         "List each member in initial-cluster, with its name and peer URL.",
         [member.edit(FLAG, &initial_cluster(members))],
     );
@@ -156,7 +158,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
                 );
                 member.place_of("name").warn(format!("{FLAG} lists {name} as {meant}."), remedy)
             }
-            None => place.warn(format!("{FLAG} does not list {name}."), all),
+            None => place.warn(format!("{FLAG} does not list {name}."), list_all),
         },
         Some(entry) if !url::has_routable_host(&own) && url::has_routable_host(entry) => {
             let edit = member.edit("initial-advertise-peer-urls", entry);
@@ -167,12 +169,12 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
             place.warn(format!("{name} is listed as {entry}, but advertises {own}."), remedy)
         }
         Some(entry) if !member.peer_urls().contains(entry) && !may_match(entry) => {
-            place.warn(format!("{name} is listed as {entry}, but advertises {own}."), all)
+            place.warn(format!("{name} is listed as {entry}, but advertises {own}."), list_all)
         }
         _ if members.len() > 1
             && members.iter().all(|other| other.listed().len() == 1 && !other.joins()) =>
         {
-            place.reject("Each member lists only itself, and so is a cluster of its own.", all)
+            place.reject("Each member lists only itself, and so is a cluster of its own.", list_all)
         }
         _ => return None,
     })
@@ -238,9 +240,9 @@ fn peers_cannot_connect(member: &Member) -> Option<Problem> {
 
 /// Reports log settings that etcd refuses, and that a run would replace.
 fn invalid_log_settings(member: &Member) -> Option<Problem> {
-    let given = REPLACED.iter().filter_map(|flag| Some((flag.to_string(), member.get(flag)?)));
+    let given = LOG_FLAGS.iter().filter_map(|flag| Some((flag.to_string(), member.get(flag)?)));
     let error = detcd_config::flags::parse(&given.collect::<Vec<(String, String)>>()).err()?;
-    let place = REPLACED.iter().find_map(|flag| member.setting(flag))?.place;
+    let place = LOG_FLAGS.iter().find_map(|flag| member.setting(flag))?.place;
     Some(place.reject(
         format!("etcd exits, because it refuses its log settings: {error}."),
         Remedy::new("Correct the log settings.", []),
@@ -250,6 +252,9 @@ fn invalid_log_settings(member: &Member) -> Option<Problem> {
 /// Reports an advertised client URL that other hosts cannot reach. Clients that sync their
 /// endpoints dial every advertised URL.
 fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem> {
+    if member.is_local() {
+        return None;
+    }
     let flag = "advertise-client-urls";
     let listen = "listen-client-urls";
     let is_of_other = |host: &str| {
@@ -269,9 +274,6 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
     };
     let (mut right, wrong): (Vec<String>, Vec<String>) =
         member.list(flag).into_iter().partition(fits);
-    if member.is_local() {
-        return None;
-    }
     let wrong = wrong.first()?;
     let what = format!(
         "Clients on other hosts do not reach {} at {wrong}, which it advertises.",

@@ -46,7 +46,7 @@ pub struct Setting {
     pub place: Place,
     /// Whether the setting is a flag, a variable or a key.
     pub source: Source,
-    /// The name without dashes, such as `data-dir`, `ETCD_DATA_DIR` or
+    /// The name without leading dashes, such as `data-dir`, `ETCD_DATA_DIR` or
     /// `peer-transport-security.key-file`.
     pub name: String,
     /// The value, without quotes.

@@ -37,7 +37,8 @@ pub struct Certificate {
     pub common_name: String,
     /// The DNS names and IP addresses among the subject alternative names.
     pub names: Vec<String>,
-    /// The extended key usages, as a scenario spells them. An empty list allows every usage.
+    /// The extended key usages, as a scenario spells them. An empty list allows every usage. A
+    /// certificate that lists only usages other than those of TLS is treated the same way.
     pub usages: Vec<&'static str>,
     /// This is `None` if the certificate was not found, and is assumed.
     pub expiry: Option<Expiry>,

@@ -25,7 +25,7 @@ const LIFETIME_MAX_S: i64 = 200 * 365 * DAY_S;
 const HOST_NAME_MAX: usize = 64;
 
 /// Formats the argument `expires=` of a certificate that was read. The remaining time is rounded
-/// down to whole days, or to whole hours if it is less than a day.
+/// down to whole days, or to whole hours if it is less than a day. Less than an hour is kept exact.
 fn expires(expiry: Option<&Expiry>) -> String {
     let Some(expiry) = expiry else { return String::new() };
     let left = expiry.left_s.clamp(0, LIFETIME_MAX_S);
@@ -43,6 +43,15 @@ fn flag_lines(host: &str, flags: impl IntoIterator<Item = (String, String)>) -> 
         }
     }
     lines
+}
+
+/// The statements that start a member once with other settings.
+#[derive(Debug)]
+pub struct OneStart {
+    /// The statements that change the settings and start the member.
+    pub start: Vec<String>,
+    /// The statements that restore the settings. They must run after the member is ready.
+    pub afterwards: Vec<String>,
 }
 
 impl Member {
@@ -69,19 +78,21 @@ impl Member {
     }
 
     /// Starts the member once with other values for some flags. `start` is the statement that
-    /// starts it. Returns the statements to run first, and those that restore the settings once the
-    /// member is ready.
-    pub fn start_with(&self, host: &str, start: &str, flags: &[(&str, &str)]) -> [Vec<String>; 2] {
+    /// starts it.
+    pub fn start_with(&self, host: &str, start: &str, flags: &[(&str, &str)]) -> OneStart {
         if self.file.is_none() {
             let flags = flags.iter().map(|(name, value)| Flag::new(name, value).to_string());
-            return [vec![format!("{start}{}", String::from_iter(flags))], Vec::new()];
+            return OneStart {
+                start: vec![format!("{start}{}", String::from_iter(flags))],
+                afterwards: Vec::new(),
+            };
         }
         let mut changed = self.clone();
         flags.iter().for_each(|(flag, value)| changed.set(flag, value));
-        [
-            [self.change_to(host, &changed), vec![start.to_owned()]].concat(),
-            changed.change_to(host, self),
-        ]
+        OneStart {
+            start: [self.change_to(host, &changed), vec![start.to_owned()]].concat(),
+            afterwards: changed.change_to(host, self),
+        }
     }
 }
 
@@ -107,7 +118,7 @@ impl Deployment {
 
     /// The number of members that bootstrap the cluster. The others are added one by one, as
     /// kubeadm does.
-    fn founders(&self) -> usize {
+    fn founder_count(&self) -> usize {
         let founders: Vec<&Member> = self.members.iter().filter(|member| !member.joins()).collect();
         let grows = !founders.is_empty()
             && founders.iter().all(|member| member.listed().len() == founders.len());
@@ -118,7 +129,7 @@ impl Deployment {
     /// `option exact-flags`.
     pub fn configuration(&self) -> Vec<String> {
         let names = self.names();
-        let (founders, joiners) = names.split_at(self.founders());
+        let (founders, joiners) = names.split_at(self.founder_count());
         let mut lines = vec![format!("cluster {}", founders.join(" "))];
         lines.extend(joiners.iter().map(|host| format!("member {host}")));
         lines.extend(self.authorities());
@@ -192,14 +203,14 @@ impl Deployment {
         }
         for trusted in &member.trusted {
             let path = quoted_if_needed(&trusted.path);
-            let names = self.named(&trusted.authorities);
+            let names = self.authority_names(&trusted.authorities);
             lines.push(format!("trust {host} file={path} authorities={names}"));
         }
         lines
     }
 
     /// The distinct names of the authorities with these indices, separated by commas.
-    fn named(&self, authorities: &[usize]) -> String {
+    fn authority_names(&self, authorities: &[usize]) -> String {
         let names = BTreeSet::from_iter(authorities)
             .into_iter()
             .map(|index| &*self.authorities[*index].name);
@@ -227,7 +238,7 @@ impl Deployment {
         let issuers: Option<Vec<usize>> =
             secured.iter().map(|member| Some(member.certificate("cert-file")?.issuer)).collect();
         if let Some(issuers) = issuers {
-            lines.push(format!("trust clients authorities={}", self.named(&issuers)));
+            lines.push(format!("trust clients authorities={}", self.authority_names(&issuers)));
         }
         lines
     }
@@ -235,7 +246,7 @@ impl Deployment {
     /// A member as it must be configured for its first start.
     fn at_first(&self, index: usize) -> Member {
         let mut member = self.members[index].clone();
-        let founders = self.founders();
+        let founders = self.founder_count();
         let size = founders.max(index + 1);
         if member.joins() && member.listed().len() != size {
             member.set("initial-cluster", &initial_cluster(&self.members[..size]));
@@ -259,7 +270,7 @@ impl Deployment {
     /// file. Each member must become ready within the time `within`.
     pub fn first_start(&self, within: Duration) -> Vec<String> {
         let within = show_duration(within);
-        let founders = self.founders();
+        let founders = self.founder_count();
         let mut lines = Vec::new();
         let mut undone = Vec::new();
         let mut started = Vec::new();

@@ -129,7 +129,8 @@ impl Reader<'_> {
         mut variables: Vec<Setting>,
     ) -> Result<Member, Unreadable> {
         let mut member = Member { place: text.at(line), ..Member::default() };
-        let (mut flags, unknown) = flags(text, line, arguments)?;
+        let (mut flags, unknown) = parse_flags(text, line, arguments)?;
+        // A wrapper script passes on its own arguments with `$@`, and is assumed to get none.
         for what in unknown.iter().filter(|what| *what != "$@") {
             self.guess(
                 &member.place,
@@ -175,6 +176,7 @@ impl Reader<'_> {
         let name = setting.name.clone();
         let place = &setting.place;
         if setting.source == Source::Variable && !is_for_etcd(&name) {
+            // An operator's script may rely on these variables of `etcdctl`.
             let of_tools = ["API", "ENDPOINTS", "CACERT", "CERT", "KEY"];
             if name.strip_prefix("ETCDCTL_").is_some_and(|name| of_tools.contains(&name))
                 && !setting.value.contains(['@', '$'])
@@ -208,6 +210,7 @@ impl Reader<'_> {
             }
             return Ok(());
         }
+        // The variables of Go's runtime are not flags, so `is_secret` would withhold them.
         if !name.starts_with("GO") && is_secret(&setting.flag(), &setting.value) {
             REPLACED.clone_into(&mut setting.value);
         }
@@ -233,9 +236,10 @@ impl Reader<'_> {
     }
 }
 
-/// Parses arguments as Go's `flag` package does. It also returns the shell expansions of unknown
-/// value that stand in place of flags.
-fn flags(
+/// Parses arguments like Go's `flag` package, but gives a flag without a value the value `true`. It
+/// also returns the shell expansions of unknown value that stand in place of flags. Fails at an
+/// argument that is not a flag.
+fn parse_flags(
     text: &Text,
     mut line: usize,
     words: &[String],

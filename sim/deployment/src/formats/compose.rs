@@ -39,9 +39,9 @@ fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
         _ => service["deploy"].get("restart_policy").map(|_| Restart::Always),
     };
     let image = in_service_or_anchor(line, |from| text.find_key("image", from));
-    let restarting =
+    let enable_restart =
         service["restart"].is_null().then(|| image.insert("image", "restart: unless-stopped"));
-    Launcher { kind: LauncherKind::Container, restart, restarting, ..Launcher::default() }
+    Launcher { kind: LauncherKind::Container, restart, enable_restart, ..Launcher::default() }
 }
 
 /// The volumes, the network and the ports of a service.

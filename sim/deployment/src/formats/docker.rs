@@ -9,7 +9,7 @@ use super::images::is_etcd;
 use crate::files::Text;
 use crate::{Member, Setting, Unreadable};
 
-/// The long options that take no value.
+/// The common long options that take no value. Any other option is assumed to take one.
 const SWITCHES: [&str; 9] = [
     "detach",
     "init",
@@ -57,6 +57,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
             "p" | "publish" => "ports",
             "net" | "network" if ["host", "none"].contains(&value) => "network_mode",
             "net" | "network" => "networks",
+            // Like an alias, the name of a container resolves to its address.
             "network-alias" => "container_name",
             "h" => "hostname",
             "m" => "memory",
@@ -118,7 +119,7 @@ impl Reader<'_> {
             member.aliases = None;
         }
         let may_restart = service["restart"].is_null() && !text.text.contains("--rm");
-        member.launcher.restarting =
+        member.launcher.enable_restart =
             may_restart.then(|| text.at(line).replace(" run ", " run --restart unless-stopped "));
         Ok(Some(member))
     }

@@ -72,16 +72,17 @@ pub fn read_all(
     }
     let mut members = reader.launchers(paths)?;
     members.iter_mut().try_for_each(|member| reader.read_config_file(member))?;
-    // All of these files have just been read, so their paths resolve.
-    let is_same = |one: &str, other: &str| {
+    // These files have just been read, so their paths resolve.
+    let is_same_file = |one: &str, other: &str| {
         std::fs::canonicalize(one).ok() == std::fs::canonicalize(other).ok()
     };
-    let names = |owner: &Member, file: &str| {
-        !is_same(&owner.place.file, file)
-            && owner.written().iter().any(|setting| is_same(&setting.place.file, file))
+    let includes = |owner: &Member, file: &str| {
+        !is_same_file(&owner.place.file, file)
+            && owner.written().iter().any(|setting| is_same_file(&setting.place.file, file))
     };
-    let is_own = |member: &&Member| !members.iter().any(|owner| names(owner, &member.place.file));
-    let mut members = Vec::from_iter(members.iter().filter(is_own).cloned());
+    let is_standalone =
+        |member: &&Member| !members.iter().any(|owner| includes(owner, &member.place.file));
+    let mut members = Vec::from_iter(members.iter().filter(is_standalone).cloned());
     members.iter_mut().try_for_each(|member| reader.finish(member))?;
     found.members = members;
     Ok(())
@@ -173,6 +174,7 @@ impl Reader<'_> {
         let mut member = self.member(text, 0, &["etcd".to_owned()], variables::of_file(&plain)?)?;
         let below_root =
             self.files.root_of(&text.path).and_then(|root| text.path.strip_prefix(root).ok());
+        // Without a root, the file gets the path that is customary for its name.
         let on_host =
             match (below_root, text.path.file_name().unwrap_or_default().to_string_lossy()) {
                 (Some(path), _) => format!("/{}", path.display()),
@@ -191,7 +193,7 @@ impl Reader<'_> {
             return self.compose(text, &keys);
         }
         if !keys.keys().any(|key| flags::is_flag(key)) {
-            return text.at(0).refuse(UNKNOWN);
+            return text.at(0).refuse(UNKNOWN_FORMAT);
         }
         let given = vec![Setting::flag_at(text.at(0), CONFIG_FILE, "/etc/etcd/etcd.yaml")];
         let file = Some((text.clone(), keys));
@@ -340,6 +342,7 @@ impl Reader<'_> {
         self.found.problems.push(place.reject(what, remedy));
     }
 
+    /// Records a difference between the files and the simulated cluster.
     fn change(&mut self, place: &Place, what: &str) {
         self.found.changes.push(format!("{place}: {what}"));
     }
@@ -356,7 +359,7 @@ const BITNAMI_DEFAULTS: [(&str, &str); 3] = [
     ("advertise-client-urls", "http://127.0.0.1:2379"),
 ];
 
-const UNKNOWN: &str = "expected a systemd unit, manifests of Kubernetes, a Compose file, a command \
+const UNKNOWN_FORMAT: &str = "expected a systemd unit, manifests of Kubernetes, a Compose file, a command \
                        that starts etcd, etcd's configuration file, or a file of ETCD_ variables";
 
 fn not_found(named: &str) -> String {
@@ -375,10 +378,11 @@ pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
     }
 }
 
+/// Parses a YAML file whose top level is a mapping.
 fn map_of(text: &Text) -> Result<Map<String, Value>, Unreadable> {
     match yaml(&text.text) {
         Ok(Value::Object(keys)) => Ok(keys),
-        Ok(_) => text.at(0).refuse(UNKNOWN),
+        Ok(_) => text.at(0).refuse(UNKNOWN_FORMAT),
         Err((line, reason)) => text.at(line).refuse(format!("this is not YAML: {reason}")),
     }
 }

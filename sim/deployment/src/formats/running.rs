@@ -106,9 +106,10 @@ impl Reader<'_> {
                 .find(STARTING, 1)
                 .refuse("this log line is truncated: pass the whole line");
         };
-        let first = entries[..at].iter().rposition(|entry| entry.line.contains(STARTING));
+        let previous_start = entries[..at].iter().rposition(|entry| entry.line.contains(STARTING));
         let Entry { number: line, fields: settings, .. } = &entries[at];
-        let entries = &entries[first.map_or(0, |first| first + 1)..];
+        // etcd logs its arguments and variables before `STARTING`, so keep the lines before it too.
+        let entries = &entries[previous_start.map_or(0, |previous| previous + 1)..];
         let variables =
             Vec::from_iter(entries.iter().filter_map(|Entry { number, fields, .. }| {
                 Some(Setting::variable(
@@ -195,6 +196,7 @@ fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
     let nanos = |name: &str| parse_duration(&value(name)).ok().filter(|nanos| *nanos > 0);
     let mut flags = Vec::from_iter(LOGGED.split(' ').map(|name| (name.to_owned(), value(name))));
     let mut add = |name: &str, value: String| flags.push((name.to_owned(), value));
+    // Some releases log the quota under this name.
     add("quota-backend-bytes", value("quota-size-bytes"));
     for name in ["heartbeat-interval", "election-timeout"] {
         add(name, nanos(name).map(|nanos| (nanos / 1_000_000).to_string()).unwrap_or_default());
@@ -203,6 +205,7 @@ fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
     let retention = "auto-compaction-retention";
     if let Some(number) = nanos(retention) {
         add(mode, value(mode));
+        // etcd logs a number of revisions as that many nanoseconds.
         add(
             retention,
             if value(mode) == "revision" { number.to_string() } else { value(retention) },

@@ -15,7 +15,8 @@ use crate::{Member, Setting, Topic, Unreadable};
 pub const WITHOUT_SCRIPT: &str =
     "To test etcd without the script, pass the command line and environment of a running etcd.";
 
-/// Scripts that source each other more deeply than this are assumed to form a cycle.
+/// Scripts that source each other more deeply than this are assumed to form a cycle. The next file
+/// is then reported as not found.
 const DEPTH_MAX: usize = 4;
 
 /// The variables of a shell.
@@ -23,22 +24,15 @@ const DEPTH_MAX: usize = 4;
 struct Scope {
     variables: Vec<Setting>,
     exported: BTreeSet<String>,
+    /// Whether `set -a` has been run.
     exports_all: bool,
 }
 
 impl Scope {
-    /// Applies a command if it only assigns or exports variables, and returns whether it did.
-    fn assign(&mut self, text: &Text, line: usize, command: &Command, words: &[String]) -> bool {
+    /// Applies a command for which `only_assigns` is true.
+    fn assign(&mut self, text: &Text, line: usize, command: &Command, words: &[String]) {
         let exports = words.first().is_some_and(|word| word == "export");
-        let is_declared =
-            exports || words.first().is_some_and(|first| ["local", "readonly"].contains(&&**first));
-        self.exports_all |= words == ["set", "-a"];
-        if !is_declared
-            && !words.iter().all(|word| assignment(&word.replacen("+=", "=", 1)).is_some())
-        {
-            return false;
-        }
-        for word in &words[usize::from(is_declared)..] {
+        for word in &words[usize::from(is_declaration(words))..] {
             let name = word.split(['=', '+']).next().unwrap_or_default();
             if exports || self.exports_all {
                 self.exported.insert(name.to_owned());
@@ -46,6 +40,7 @@ impl Scope {
             let value = match word.split_once('=') {
                 None => continue,
                 Some(_) if command.is_conditional => shell::unknown(&format!("${name}")),
+                // `NAME+=value` appends.
                 Some((left, value)) if left != name => {
                     lookup(&self.variables, name).unwrap_or_default() + value
                 }
@@ -54,7 +49,6 @@ impl Scope {
             self.variables.retain(|variable| variable.name != name);
             self.variables.push(Setting::variable(text.find(name, line), name, &value));
         }
-        true
     }
 
     fn environment(&self) -> Vec<Setting> {
@@ -72,6 +66,17 @@ struct Start {
     words: Vec<String>,
     environment: Vec<Setting>,
     is_conditional: bool,
+}
+
+/// Whether a command begins with a keyword that declares variables.
+fn is_declaration(words: &[String]) -> bool {
+    words.first().is_some_and(|first| ["export", "local", "readonly"].contains(&&**first))
+}
+
+/// Whether a command does nothing but declare or assign variables.
+fn only_assigns(words: &[String]) -> bool {
+    is_declaration(words)
+        || words.iter().all(|word| assignment(&word.replacen("+=", "=", 1)).is_some())
 }
 
 fn starts_etcd(words: &[String]) -> bool {
@@ -106,7 +111,7 @@ impl Reader<'_> {
     ) -> Result<Vec<Member>, Unreadable> {
         let exported = variables.iter().map(|variable| variable.name.clone()).collect();
         let mut scope = Scope { variables, exported, exports_all: false };
-        let known = self.found.guesses.len();
+        let guesses_before = self.found.guesses.len();
         let mut starts = self.follow(text, line, script, &mut scope, 0)?;
         let has_branches = starts.iter().any(|start| start.is_conditional);
         if starts.iter().any(|start| !start.is_conditional) {
@@ -114,14 +119,14 @@ impl Reader<'_> {
         } else {
             // Of several branches, prefer the one that creates a new cluster, because it has the
             // most settings.
-            let creates = |start: &Start| {
+            let preference = |start: &Start| {
                 (!start.words.iter().any(|word| word.ends_with("existing")), start.words.len())
             };
-            starts = Vec::from_iter(starts.into_iter().max_by_key(creates));
+            starts = Vec::from_iter(starts.into_iter().max_by_key(preference));
         }
         if starts.is_empty() {
             // What is unknown about a script does not matter unless the script starts etcd.
-            self.found.guesses.truncate(known);
+            self.found.guesses.truncate(guesses_before);
         } else if has_branches || manages_members(script) {
             let what = "This script decides how a member starts, but detsim does not run it.";
             self.guess(&text.at(line), Topic::Starts, what, WITHOUT_SCRIPT);
@@ -154,8 +159,9 @@ impl Reader<'_> {
         for command in shell::commands(&script.replace("\r\n", "\n")) {
             let line = begins + command.offset;
             let words = shell::words(&command.text, &scope.variables);
+            scope.exports_all |= words == ["set", "-a"];
             match &words[..] {
-                _ if scope.assign(text, line, &command, &words) => {}
+                _ if only_assigns(&words) => scope.assign(text, line, &command, &words),
                 [verb, named, ..] if verb == "source" || verb == "." => {
                     match self.named_file(text, named)?.filter(|_| depth < DEPTH_MAX) {
                         // Only the variables of a sourced file count, and not its commands.

@@ -33,7 +33,8 @@ pub fn split_name(text: &str) -> (&str, &str) {
 }
 
 /// The variables in a file, by the rules of `EnvironmentFile=` in systemd.exec(5). Unlike in a
-/// shell, a value may have spaces and `#` without quotes, and `$` has no meaning.
+/// shell, a value may have spaces and `#` without quotes, and `$` has no meaning. Fails if a
+/// value is still open at the end of the file.
 pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
     let mut variables = Vec::new();
     let mut lines = (1..).zip(text.text.lines());
@@ -67,14 +68,15 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
 pub enum Syntax {
     /// `${NAME}`.
     Systemd,
-    /// `$NAME`, `${NAME}`, and `${NAME:-default}` with its relatives.
+    /// `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME-default}`. Any other operator is ignored,
+    /// and a default is not expanded.
     Shell,
     /// `$(NAME)`.
     Kubernetes,
 }
 
 /// Expands references to variables, and replaces `$$` with `$`. Appends the names that have no
-/// value to `unset`.
+/// value to `unset`. Such a reference becomes empty, except that Kubernetes keeps it as written.
 pub fn expand(
     text: &str,
     syntax: Syntax,

@@ -16,7 +16,7 @@ use crate::{Deployment, Edit, LauncherKind, Member, Setting, Source, url};
 impl Deployment {
     /// The edits that set a flag to `value` for all members. An empty value removes the flag.
     pub fn set(&self, flag: &str, value: &str) -> Vec<Edit> {
-        let differs = |member: &&Member| !member.has(flag, value);
+        let differs = |member: &&Member| !member.has_value(flag, value);
         self.understood.iter().filter(differs).map(|member| member.edit(flag, value)).collect()
     }
 
@@ -27,11 +27,12 @@ impl Deployment {
     pub fn patched(&self, edits: &[Edit]) -> Deployment {
         let mut made = edits.to_vec();
         let mut by_hand = self.by_hand.clone();
+        // Each round moves the edits that failed to `by_hand`, and tries the others again.
         loop {
             let (texts, missed) = self.splice(&made);
             let read = self.read_with(&self.request, texts);
             let has_failed = |edit: &mut Edit| {
-                missed.contains(edit) || !read.as_ref().is_ok_and(|read| read.has(edit))
+                missed.contains(edit) || !read.as_ref().is_ok_and(|read| read.reflects(edit))
             };
             let failed = Vec::from_iter(made.extract_if(.., has_failed));
             if failed.is_empty() {
@@ -49,7 +50,7 @@ impl Deployment {
 
     /// Whether an edit of a setting has taken effect. Other edits cannot be verified, and count as
     /// done.
-    fn has(&self, edit: &Edit) -> bool {
+    fn reflects(&self, edit: &Edit) -> bool {
         if let Edit::Remove(removed) = edit {
             let is_same = |given: &Setting| {
                 given.name == removed.name
@@ -59,8 +60,9 @@ impl Deployment {
             return !self.understood.iter().flat_map(|member| &member.given).any(is_same);
         }
         let Edit::Set { member, flag, value } = edit else { return true };
+        // An edit of the name renames its member, so any member may be the one that is meant.
         let is_meant = |candidate: &&Member| candidate.name() == *member || flag == "name";
-        self.understood.iter().filter(is_meant).any(|candidate| candidate.has(flag, value))
+        self.understood.iter().filter(is_meant).any(|candidate| candidate.has_value(flag, value))
     }
 
     /// Applies edits to the texts of the files. Returns the new texts, and the edits whose places
@@ -74,7 +76,8 @@ impl Deployment {
                 Edit::Set { member, flag, value } => {
                     let Some(member) = self.member_with_file(member) else { continue };
                     // The replicas of a StatefulSet share one text, so edit each place only once.
-                    if !done.insert((&member.place, flag)) {
+                    let is_first = done.insert((&member.place, flag));
+                    if !is_first {
                         continue;
                     }
                     self.splice_flag(member, flag, value, edits)
@@ -96,7 +99,10 @@ impl Deployment {
         });
         let mut texts = self.texts.clone();
         for Splice { file, range, new } in splices.into_iter().rev() {
-            texts.entry(file).and_modify(|text| text.replace_range(range, &new));
+            texts
+                .get_mut(&file)
+                .expect("a splice is in a file that was read")
+                .replace_range(range, &new);
         }
         (texts, missed)
     }
@@ -175,8 +181,8 @@ impl Deployment {
     }
 
     /// Returns the directory in which `patch -p1` must run, and the unified diff from this
-    /// deployment's files to those of `after`. Returns `None` if no file differs. The diff has no
-    /// context lines, because they might contain secrets.
+    /// deployment's files to those of `after`. Returns `None` if no file differs. A file that no longer
+    /// exists is left out. The diff has no context lines, because they might contain secrets.
     pub fn diff(&self, after: &Deployment) -> Option<(PathBuf, String)> {
         let changed = Vec::from_iter(self.texts.iter().filter_map(|(file, old)| {
             let new = after.texts.get(file).filter(|new| *new != old)?;
@@ -203,7 +209,7 @@ impl Deployment {
 
 impl Member {
     /// Whether a flag has this value. An empty value means that the flag is not set.
-    fn has(&self, flag: &str, value: &str) -> bool {
+    fn has_value(&self, flag: &str, value: &str) -> bool {
         match value {
             "" => self.setting(flag).is_none(),
             _ => self.get(flag).as_deref() == Some(value),

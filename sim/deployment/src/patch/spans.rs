@@ -114,7 +114,8 @@ impl<'a> Span<'a> {
         }
     }
 
-    /// Formats a value with the same quoting as this setting's value.
+    /// Formats a value with the same quoting as this setting's value. Outside etcd's configuration
+    /// file, the value is not escaped. `Deployment::patched` finds out if it is then read otherwise.
     fn spell(&self, flag: &str, value: &str) -> String {
         let is_quoted = self.text[self.value.clone()].starts_with(['"', '\'']);
         match self.source {
@@ -137,6 +138,7 @@ impl<'a> Span<'a> {
         let before = &self.text[self.whole.start..self.name.start];
         let after = &self.text[self.value.end..self.whole.end];
         let item = match self.source {
+            // `before` is an optional opening quote and the dashes, so it also has the closing quote.
             Source::Flag => format!("{before}{flag}={value}{}", before.trim_end_matches('-')),
             source => format!(
                 "{before}{}{}{}{after}",
@@ -159,12 +161,13 @@ impl<'a> Span<'a> {
         let rest = self.text[self.whole.end..].split_inclusive('\n').next().unwrap_or_default();
         let first = self.whole.start - self.lead().len();
         let last = self.whole.end + rest.len();
-        let has_line = LEADS.contains(&self.lead().trim());
+        let begins_line = LEADS.contains(&self.lead().trim());
         let removed = match rest.split(" #").next().unwrap_or_default().trim() {
-            "" if has_line && self.continuation() == " \\" => {
+            // The last line of a continued command takes the previous line's `\` with it.
+            "" if begins_line && self.continuation() == " \\" => {
                 self.text[..first].trim_end_matches(['\\', ' ', '\n']).len()..self.whole.end
             }
-            "" | "\\" | "," if has_line => first..last,
+            "" | "\\" | "," if begins_line => first..last,
             _ => self.whole.start..last - rest.trim_start_matches([',', ' ']).len(),
         };
         self.splice(removed, String::new())

@@ -283,7 +283,7 @@ impl Subject<'_> {
                 let idle = members.iter().filter(|member| member.launcher.restart.is_none());
                 Remedy::new(
                     "Have etcd restarted when it fails.",
-                    idle.filter_map(|member| member.launcher.restarting.clone()),
+                    idle.filter_map(|member| member.launcher.enable_restart.clone()),
                 )
             }
             Step::Crash

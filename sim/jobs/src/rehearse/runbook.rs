@@ -53,7 +53,7 @@ impl Runbook {
         );
         let what = format!(
             "In the rehearsal, your scripts find a systemd unit in place of {}.",
-            launcher.words()
+            launcher.description()
         );
         (is_foreign && self.restore_script.is_some())
             .then(|| Guess::new(Topic::Scripts, what, "Try your scripts on a test cluster."))

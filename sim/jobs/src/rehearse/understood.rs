@@ -29,7 +29,7 @@ pub fn cluster(deployment: &Deployment, conditions: &Conditions) -> Cluster {
             "{} ({}), started by {}",
             counted(members.len(), "members"),
             Vec::from_iter(members.iter().map(Member::name)).join(", "),
-            members[0].launcher.words()
+            members[0].launcher.description()
         ),
         members: members.iter().map(settings).collect(),
         notes,

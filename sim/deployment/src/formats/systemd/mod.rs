@@ -42,7 +42,7 @@ const READ: [&str; 11] = [
 ];
 
 /// The programs that a hook can run without affecting how etcd starts. The exception is `rm`, whose
-/// arguments `removed` interprets.
+/// arguments `removed_paths` interprets.
 const UNDERSTOOD: [&str; 9] =
     ["chmod", "chown", "docker", "install", "kill", "mkdir", "podman", "rm", "sleep"];
 
@@ -87,6 +87,8 @@ fn listed<'a>(all: &'a [Directive], key: &str) -> Vec<&'a Directive> {
 }
 
 impl Reader<'_> {
+    /// Reads the member that a unit starts. Fails if the unit is malformed, if a required
+    /// environment file is missing, or unless exactly one `ExecStart` starts etcd.
     pub(super) fn unit(&mut self, unit: &Text) -> Result<Member, Unreadable> {
         let name = unit.path.file_name().unwrap_or_default().to_string_lossy();
         let specifiers = specifiers(&name);
@@ -96,8 +98,8 @@ impl Reader<'_> {
         }
         let of = |key: &str| listed(&all, key);
         self.note_unread(unit, &all);
-        for other in HOOKS.into_iter().flat_map(of) {
-            self.note_hook(other);
+        for hook in HOOKS.into_iter().flat_map(of) {
+            self.note_hook(hook);
         }
         let (variables, environment_files) =
             self.environment(unit, &of("Environment"), &of("EnvironmentFile"))?;
@@ -134,14 +136,15 @@ impl Reader<'_> {
         let expanded =
             |hook: &Directive| expand(&hook.value, Syntax::Systemd, &variables, &mut Vec::new());
         let hooks = HOOKS.into_iter().flat_map(of).map(expanded);
-        let tested = of("ExecStartPre").into_iter().map(expanded).filter_map(|hook| tested(&hook));
+        let tested =
+            of("ExecStartPre").into_iter().map(expanded).filter_map(|hook| tested_path(&hook));
         let conditions = all
             .iter()
             .filter(|directive| is_condition(&directive.key))
             .map(|directive| directive.value.clone());
         Ok(Member {
             place: unit.at(0),
-            removed: hooks.flat_map(|hook| removed(&hook)).collect(),
+            removed: hooks.flat_map(|hook| removed_paths(&hook)).collect(),
             required: tested.chain(conditions).collect(),
             ..member
         })
@@ -159,11 +162,13 @@ impl Reader<'_> {
         self.note_unsimulated(&unit.at(0), settings.filter(|(key, _)| !is_read(key)));
     }
 
+    /// Records that a hook is not run: as a change if its effect is understood, and otherwise as a
+    /// guess. A test for a path needs neither, because `Member::required` models it.
     fn note_hook(&mut self, hook: &Directive) {
         let place = hook.place();
         let what = format!("{} is not run.", hook.key);
         match hook.value.trim_start_matches(['-', '+', '!']).split(' ').next().map(program) {
-            _ if tested(&hook.value).is_some() => {}
+            _ if tested_path(&hook.value).is_some() => {}
             Some(name) if UNDERSTOOD.contains(&name) => self.change(&place, &what),
             _ => self.guess(&place, Topic::Starts, &what, WITHOUT_SCRIPT),
         }
@@ -207,7 +212,7 @@ impl Reader<'_> {
                 Some(path) => {
                     let file = self.files.read(&path)?;
                     all.extend(variables::of_file(&file)?);
-                    self.found.problems.extend(exports(&file));
+                    self.found.problems.extend(ignored_exports(&file));
                     paths.push(EnvironmentFile {
                         local: file.at(0).file,
                         on_host: named.to_owned(),
@@ -274,8 +279,8 @@ fn specifiers(name: &str) -> SpecifierContext {
     specifiers
 }
 
-/// Reports each line of an environment file that begins with `export`.
-fn exports(file: &Text) -> impl Iterator<Item = Problem> {
+/// Reports each line of an environment file that exports an `ETCD_` variable.
+fn ignored_exports(file: &Text) -> impl Iterator<Item = Problem> {
     let lines = (1..).zip(file.text.lines()).filter(|(_, line)| line.starts_with("export ETCD_"));
     lines.map(|(number, _)| file.at(number)).map(|place| {
         let remedy = Remedy::new(
@@ -326,10 +331,12 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
         kind: LauncherKind::Systemd,
         restart: policy.and_then(|policy| match &*policy.value {
             "always" => Some(Restart::Always),
+            // A scenario has no narrower policy than `on-failure`, so the other two restart more
+            // often than on a real host.
             "on-failure" | "on-abnormal" | "on-abort" => Some(Restart::OnFailure),
             _ => None,
         }),
-        restarting: Some(match policy {
+        enable_restart: Some(match policy {
             Some(policy) => policy.place().replace(&policy.value, "on-failure"),
             None => start.place().insert("ExecStart", "Restart=on-failure\nRestartSec=5"),
         }),
@@ -365,14 +372,14 @@ fn is_condition(key: &str) -> bool {
 }
 
 /// If a command only tests that a path exists, as `test -d PATH` does, returns that path.
-fn tested(command: &str) -> Option<String> {
+fn tested_path(command: &str) -> Option<String> {
     let [test, option, path] = &shlex::split(command)?[..] else { return None };
     let is_test = program(test) == "test" && !test.starts_with('-');
     (is_test && ["-d", "-e", "-f", "-s"].contains(&&**option)).then(|| path.clone())
 }
 
 /// The absolute paths that a command line passes to `rm`.
-fn removed(command: &str) -> Vec<String> {
+fn removed_paths(command: &str) -> Vec<String> {
     let arguments = command.split([';', '&', '|']).flat_map(|simple| {
         simple.split([' ', '"', '\'']).skip_while(|word| program(word) != "rm").skip(1)
     });

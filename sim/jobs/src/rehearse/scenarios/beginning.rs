@@ -117,9 +117,9 @@ impl Writer<'_> {
             member.start_with(&host, &format!("start {host}"), &[("snapshot-count", "10")])
         });
         let starts = Vec::from_iter(starts);
-        self.lines.extend(starts.iter().flat_map(|[start, _]| start.clone()));
+        self.lines.extend(starts.iter().flat_map(|once| once.start.clone()));
         self.expect_soon("all ready");
-        self.lines.extend(starts.into_iter().flat_map(|[_, afterwards]| afterwards));
+        self.lines.extend(starts.into_iter().flat_map(|once| once.afterwards));
         if data.is_some_and(|backup| !backup.held.alarms.is_empty()) {
             lines!(self: "alarm-disarm");
         }

@@ -147,10 +147,10 @@ impl<'a> Writer<'a> {
 
     /// Runs a `start` statement with other values of some flags, until the member is ready.
     fn start_once(&mut self, host: &str, member: &Member, start: &str, flags: &[(&str, &str)]) {
-        let [start, afterwards] = member.start_with(host, start, flags);
-        self.lines.extend(start);
+        let once = member.start_with(host, start, flags);
+        self.lines.extend(once.start);
         self.expect_soon(&format!("{host} ready"));
-        self.lines.extend(afterwards);
+        self.lines.extend(once.afterwards);
     }
 
     fn await_connections(&mut self) {

@@ -13,7 +13,7 @@ use crate::Usage;
 pub struct Seeds {
     /// The first seed.
     pub first: u64,
-    /// The last seed, or `None` if the range has no end.
+    /// The last seed, which must not be less than `first`, or `None` if the range has no end.
     pub last: Option<u64>,
 }
 
@@ -21,7 +21,7 @@ impl Seeds {
     /// All seeds from 1 on.
     pub const ALL: Seeds = Seeds { first: 1, last: None };
 
-    /// The seeds from 1 to `last`.
+    /// The seeds from 1 to `last`, which must be at least 1.
     pub const fn up_to(last: u64) -> Seeds {
         Seeds { first: 1, last: Some(last) }
     }
@@ -36,7 +36,7 @@ impl Seeds {
         self.first..=self.last.unwrap_or(u64::MAX)
     }
 
-    /// The seed at a 0-based offset.
+    /// The seed at a 0-based offset, or `None` beyond the end.
     pub fn at(self, offset: u64) -> Option<u64> {
         let seed = self.first.checked_add(offset)?;
         self.last.is_none_or(|last| seed <= last).then_some(seed)
@@ -51,7 +51,10 @@ impl Seeds {
 impl fmt::Display for Seeds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}..", self.first)?;
-        self.last.map_or(Ok(()), |last| write!(f, "{last}"))
+        if let Some(last) = self.last {
+            write!(f, "{last}")?;
+        }
+        Ok(())
     }
 }
 
@@ -78,7 +81,7 @@ impl FromStr for Seeds {
 /// # Errors
 ///
 /// If the text is not a range, or the range has no end.
-pub fn ending(text: &str) -> Result<Seeds, Usage> {
+pub fn bounded(text: &str) -> Result<Seeds, Usage> {
     let seeds: Seeds = text.parse()?;
     if seeds.last.is_none() {
         return Err(Usage("give a bounded range, such as `1..50`".into()));
@@ -97,7 +100,7 @@ mod tests {
         for wrong in ["3", "9..3", "..9", "a..b"] {
             assert!(wrong.parse::<Seeds>().is_err(), "{wrong}");
         }
-        assert!(ending("3..").is_err() && ending("3..9").is_ok());
+        assert!(bounded("3..").is_err() && bounded("3..9").is_ok());
     }
 
     #[test]

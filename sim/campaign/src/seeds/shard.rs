@@ -49,29 +49,23 @@ impl Shard {
         Some((below(last) - below(seeds.first)).saturating_add(self.has(last).into()))
     }
 
-    /// Parses a shard; `variable` looks up the scheduler's environment variables.
+    /// Parses `3/8`, `auto/8` or `auto`. `variable` looks up the scheduler's environment variables.
     fn read(text: &str, variable: impl Fn(&str) -> Option<u64>) -> Result<Shard, String> {
-        // A Slurm array may begin at any number and have gaps, as in `--array=3-9:2`.
-        let slurm = || {
-            let first = variable("SLURM_ARRAY_TASK_MIN").unwrap_or(0);
-            let step = variable("SLURM_ARRAY_TASK_STEP").unwrap_or(1).max(1);
-            Some((variable("SLURM_ARRAY_TASK_ID")?.checked_sub(first)?) / step)
-        };
-        let missing = |what: &str| {
+        let lacking = |what: &str| {
             format!("`{text}` needs {what}: give the shard and the shard count, such as `3/8`")
         };
         let malformed =
             || format!("expected a shard like `3/8`, `auto/8` or `auto`, found `{text}`");
         let positive = |number: &str| number.parse::<NonZeroU64>().map_err(|_| malformed());
         let (index, of) = match text.split_once('/') {
-            None if text == "auto" => slurm()
+            None if text == "auto" => slurm_index(&variable)
                 .zip(variable("SLURM_ARRAY_TASK_COUNT"))
-                .ok_or_else(|| missing("the variables of a Slurm array"))?,
+                .ok_or_else(|| lacking("the variables of a Slurm array"))?,
             None => return Err(malformed()),
             Some(("auto", of)) => {
-                let index = slurm()
+                let index = slurm_index(&variable)
                     .or_else(|| variable("JOB_COMPLETION_INDEX"))
-                    .ok_or_else(|| missing("the variables of a Slurm array or an indexed job"))?;
+                    .ok_or_else(|| lacking("the variables of a Slurm array or an indexed job"))?;
                 (index, positive(of)?.get())
             }
             Some((number, of)) => (positive(number)?.get() - 1, positive(of)?.get()),
@@ -81,6 +75,14 @@ impl Shard {
         }
         Ok(Shard { index, of })
     }
+}
+
+/// The position of this task in its Slurm array, counted from 0. An array may begin at any number
+/// and have gaps, as in `--array=3-9:2`.
+fn slurm_index(variable: impl Fn(&str) -> Option<u64>) -> Option<u64> {
+    let first = variable("SLURM_ARRAY_TASK_MIN").unwrap_or(0);
+    let step = variable("SLURM_ARRAY_TASK_STEP").unwrap_or(1).max(1);
+    Some(variable("SLURM_ARRAY_TASK_ID")?.checked_sub(first)? / step)
 }
 
 impl Default for Shard {

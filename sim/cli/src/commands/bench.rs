@@ -36,7 +36,7 @@ pub struct Bench {
     /// Default: 1..3. A ramp gets one seed, and a comparison or `--json` gets 1..10. The number is
     /// rounded up so that the leader is tried equally often in each zone. With `--outages`, the
     /// default is 1..50, or 1..6 with `--server`.
-    #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
+    #[arg(long, value_name = "A..B", value_parser = seeds::bounded)]
     seeds: Option<Seeds>,
     #[command(flatten)]
     world: WorldArgs,
@@ -283,7 +283,7 @@ struct Servers {
     /// The rounds, each of which gives one sample.
     ///
     /// Default: 1..3, or 1..8 with several servers, which is enough to show a difference.
-    #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
+    #[arg(long, value_name = "A..B", value_parser = seeds::bounded)]
     seeds: Option<Seeds>,
     #[command(flatten)]
     report: ReportArgs,

@@ -33,7 +33,7 @@ pub struct Bisect {
     #[arg(long, value_name = "CHECKER/RULE")]
     finding: Option<String>,
     /// The seeds that a build may be run with.
-    #[arg(long, value_name = "A..B", default_value = "1..200", value_parser = seeds::ending)]
+    #[arg(long, value_name = "A..B", default_value = "1..200", value_parser = seeds::bounded)]
     seeds: Seeds,
     /// Test one build, for `git bisect run`.
     ///

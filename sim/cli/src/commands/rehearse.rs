@@ -61,7 +61,7 @@ pub struct Rehearse {
     #[arg(long_help = format!("Rehearse only the first start and these steps: {}.", STEPS.join(", ")))]
     only: Vec<String>,
     /// The seeds with which each step runs. The report shows the worst run.
-    #[arg(long, value_name = "A..B", default_value = "1..1", value_parser = seeds::ending)]
+    #[arg(long, value_name = "A..B", default_value = "1..1", value_parser = seeds::bounded)]
     seeds: Seeds,
     #[command(flatten)]
     job: JobArgs,

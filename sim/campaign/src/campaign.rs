@@ -136,7 +136,7 @@ impl Campaign {
     ) {
         let add = |sum: u64, series: &Series<C>| Some(sum.saturating_add(series.seeds.count()?));
         let runs = series.iter().try_fold(0, add);
-        let goal = Goal { runs, time: budget, least: series.len() as u64 };
+        let goal = Goal { runs, time: budget, runs_min: series.len() as u64 };
         let work = |(case, seed)| (case, work(case, seed));
         self.run_each(in_turns(series), goal, work, |(case, result)| read(case, result));
     }

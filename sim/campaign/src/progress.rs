@@ -43,13 +43,13 @@ pub struct Goal {
     /// The time budget, if any. No run starts after it.
     pub time: Option<Duration>,
     /// The minimum number of runs, regardless of the budget.
-    pub least: u64,
+    pub runs_min: u64,
 }
 
 impl Goal {
     /// As many runs as fit into a budget.
     pub const fn within(time: Duration) -> Goal {
-        Goal { runs: None, time: Some(time), least: 0 }
+        Goal { runs: None, time: Some(time), runs_min: 0 }
     }
 }
 
@@ -79,23 +79,24 @@ impl Progress {
         self.findings += u64::from(has_failed);
     }
 
-    /// The elapsed time, in thousandths of the estimated total.
+    /// The elapsed time, in thousandths of the estimated total. It is 0 without an estimate.
     pub fn per_mille(&self) -> u64 {
-        let Some(left) = self.left() else { return 0 };
+        let Some(left) = self.time_left() else { return 0 };
         let all = (self.elapsed + left).as_millis().max(1);
         (self.elapsed.as_millis() * 1_000 / all) as u64
     }
 
     /// The estimated time left: until all runs finish at the current rate, or until the budget is
     /// spent and the minimum runs are done, whichever comes first.
-    fn left(&self) -> Option<Duration> {
+    fn time_left(&self) -> Option<Duration> {
+        // The time until `runs` runs are done in all. It is unknown before the first run has ended.
         let at_this_rate = |runs: u64| {
             let nanos = self.elapsed.as_nanos() * u128::from(runs.saturating_sub(self.runs));
             Some(Duration::from_nanos(nanos.checked_div(self.runs.into())? as u64))
         };
         let by_time = self.goal.time.map(|budget| {
-            let least = at_this_rate(self.goal.least).unwrap_or_default();
-            budget.saturating_sub(self.elapsed).max(least)
+            let for_minimum = at_this_rate(self.goal.runs_min).unwrap_or_default();
+            budget.saturating_sub(self.elapsed).max(for_minimum)
         });
         by_time.into_iter().chain(self.goal.runs.and_then(at_this_rate)).min()
     }
@@ -108,9 +109,10 @@ impl fmt::Display for Progress {
             None => counted(self.runs, "runs"),
         };
         let findings = self.status.clone().unwrap_or_else(|| counted(self.findings, "findings"));
+        // The rate is in tenths of a run per second.
         let tenths = self.runs * 10_000 / (self.elapsed.as_millis() as u64).max(1);
         write!(f, "{runs}, {findings}, {}.{} runs/s", tenths / 10, tenths % 10)?;
-        if let Some(left) = self.left() {
+        if let Some(left) = self.time_left() {
             write!(f, ", {} left", rough_duration(left))?;
         }
         if let Some(reached) = self.reached {
@@ -151,9 +153,10 @@ mod tests {
 
     #[test]
     fn the_minimum_runs_count_towards_the_time_left() {
-        let left = |least| {
-            let goal = Goal { runs: Some(1_000), time: Some(Duration::from_secs(60)), least };
-            Progress { runs: 100, elapsed: Duration::from_secs(50), ..Progress::new(goal) }.left()
+        let left = |runs_min| {
+            let goal = Goal { runs: Some(1_000), time: Some(Duration::from_secs(60)), runs_min };
+            Progress { runs: 100, elapsed: Duration::from_secs(50), ..Progress::new(goal) }
+                .time_left()
         };
         assert_eq!(left(100), Some(Duration::from_secs(10)));
         assert_eq!(left(300), Some(Duration::from_secs(100)));

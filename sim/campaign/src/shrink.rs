@@ -163,6 +163,18 @@ struct Runs<'a> {
     pool: Pool,
 }
 
+/// Subtracts the CPU time of a run from the time that is `left`.
+fn charge(left: &Mutex<Duration>, record: &RunRecord) {
+    let mut left = lock(left);
+    *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
+}
+
+/// Whether a run is as short as its attempt demands, and has the demanded signature, if any.
+fn is_within_limits(record: &RunRecord, attempt: &Attempt) -> bool {
+    record.operations <= attempt.operations_max
+        && attempt.signature.as_ref().is_none_or(|signature| *signature == record.signature)
+}
+
 impl Judge for Runs<'_> {
     fn has_time(&self) -> bool {
         !self.left.is_zero() && self.pool.has_time()
@@ -172,30 +184,28 @@ impl Judge for Runs<'_> {
         // The index of the first attempt that is known to fail.
         let first = AtomicUsize::new(usize::MAX);
         let left = Mutex::new(self.left);
-        let work =
-            |(at, Attempt { script, seed, operations_max, signature }): (usize, &Attempt)| {
-                let cpu_time = self.cpu_time_max.min(*lock(&left));
-                let is_needed = wanted == Wanted::All || at <= first.load(Ordering::Relaxed);
-                if cpu_time.is_zero() || !is_needed {
-                    return None;
-                }
-                let job = Job { scenario: &self.scenario.with_script(script.clone()), seed: *seed };
-                let record = run_within(&job, self.choice, None, cpu_time);
-                let mut left = lock(&left);
-                *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
-                drop(left);
-                let fails = self.failure.is_repeated_by(&record)
-                    && record.operations <= *operations_max
-                    && signature.as_ref().is_none_or(|signature| *signature == record.signature)
-                    && self.cause.is_kept_by(&record);
-                if fails {
-                    first.fetch_min(at, Ordering::Relaxed);
-                }
-                Some((at, fails.then_some(record)))
-            };
+        let work = |(at, attempt): (usize, &Attempt)| {
+            let cpu_time = self.cpu_time_max.min(*lock(&left));
+            let is_needed = wants_all || at <= first.load(Ordering::Relaxed);
+            if cpu_time.is_zero() || !is_needed {
+                return None;
+            }
+            let scenario = &self.scenario.with_script(attempt.script.clone());
+            let job = Job { scenario, seed: attempt.seed };
+            let record = run_within(&job, self.choice, None, cpu_time);
+            charge(&left, &record);
+            let fails = self.failure.is_repeated_by(&record)
+                && is_within_limits(&record, attempt)
+                && self.cause.is_kept_by(&record);
+            if fails {
+                first.fetch_min(at, Ordering::Relaxed);
+            }
+            Some((at, fails.then_some(record)))
+        };
         let mut failed = Vec::new();
         self.pool.run(attempts.iter().enumerate(), work, |done, progress| {
             let Some((at, record)) = done else { return };
+            // The display shows the status of `now_has`, and no number of findings.
             progress.count(false);
             failed.extend(record.map(|record| (at, record)));
         });

@@ -59,6 +59,10 @@ impl Workers {
     }
 
     /// Creates a pool that works towards `goal`. Its time budget begins now.
+    ///
+    /// # Panics
+    ///
+    /// If `threads` is 0.
     pub fn begin(self, goal: Goal) -> Pool {
         assert!(self.threads > 0, "no work is done without a thread");
         Pool { workers: self, began: Instant::now(), progress: Progress::new(goal) }
@@ -88,7 +92,11 @@ impl Pool {
 
     /// Does `work` on each item in parallel. `read` gets each result on the calling thread, and
     /// should count it in the progress. The results of work that a signal has interrupted are
-    /// dropped.
+    /// dropped. The first [`Goal::runs_min`] items of each call begin even after the deadline.
+    ///
+    /// # Panics
+    ///
+    /// If `work` has panicked, once the other threads have stopped.
     pub fn run<I, T: Send>(
         &mut self,
         items: impl Iterator<Item = I> + Send,
@@ -96,10 +104,12 @@ impl Pool {
         read: impl FnMut(T, &mut Progress),
     ) {
         let deadline = self.deadline();
-        let least = self.progress.goal.least;
-        let is_due = |nth: &u64| (*nth < least || !is_past(deadline)) && !interrupt::is_requested();
+        let runs_min = self.progress.goal.runs_min;
+        let is_due =
+            |nth: &u64| (*nth < runs_min || !is_past(deadline)) && !interrupt::is_requested();
         // The counter comes first, so that no item is taken once the time is up.
         let items = Mutex::new((0..).take_while(is_due).zip(items));
+        // In a closure, the lock is released before the work on the item begins.
         let next = || lock(&items).next();
         let threads = self.workers.threads;
         let clocks: Vec<Arc<AtomicU64>> = (0..threads).map(|_| Arc::default()).collect();
@@ -154,7 +164,7 @@ impl Pool {
         mut read: impl FnMut(T, &mut Progress),
     ) {
         let mut last_result = Instant::now();
-        let mut interrupted = None;
+        let mut interrupted_at = None;
         loop {
             let received = results.recv_timeout(TICK);
             self.progress.elapsed = self.began.elapsed();
@@ -166,10 +176,11 @@ impl Pool {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            if interrupt::is_requested()
-                && interrupted.get_or_insert_with(Instant::now).elapsed() >= GRACE
-            {
-                interrupt::kill_descendants();
+            if interrupt::is_requested() {
+                let since = interrupted_at.get_or_insert_with(Instant::now);
+                if since.elapsed() >= GRACE {
+                    interrupt::kill_descendants();
+                }
             }
             let farthest = clocks.iter().map(|clock| clock.load(Relaxed)).max();
             let shown = farthest.filter(|nanos| *nanos > 0 && last_result.elapsed() >= LONG_RUN);
@@ -205,6 +216,6 @@ mod tests {
     #[test]
     fn only_the_minimum_starts_after_the_deadline() {
         assert!(done(Goal::within(Duration::ZERO)).is_empty());
-        assert_eq!(done(Goal { least: 2, ..Goal::within(Duration::ZERO) }), [1, 2]);
+        assert_eq!(done(Goal { runs_min: 2, ..Goal::within(Duration::ZERO) }), [1, 2]);
     }
 }

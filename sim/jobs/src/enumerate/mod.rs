@@ -212,7 +212,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
         compare(&reference, &mut record);
         record
     };
-    let goal = Goal { runs: Some(points.len() as u64), time: options.budget, least: 1 };
+    let goal = Goal { runs: Some(points.len() as u64), time: options.budget, runs_min: 1 };
     let work = |point| (point, compared(point));
     campaign.run_each(points.iter(), goal, work, |(point, record)| {
         done.healed += usize::from(record.verdict != Verdict::Skipped && !has_crashed(&record));

@@ -279,7 +279,7 @@ fn run(
         .map(|count| count.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
     let runs = all.map(|all| all.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
-    let goal = Goal { runs, time: options.budget(), least: per_seed + fixed.len() as u64 };
+    let goal = Goal { runs, time: options.budget(), runs_min: per_seed + fixed.len() as u64 };
     let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
     let fixed = fixed.into_iter().filter(left).map(Task::Given);

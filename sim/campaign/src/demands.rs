@@ -209,7 +209,7 @@ impl Gate {
     /// Changes the verdict to undecided for each run that does not meet the demands, and returns
     /// the worst verdict.
     pub fn judge(&self, runs: &mut [RunSummary], choice: &Choice) -> Verdict {
-        self.judge_tests(runs, |scenario| choice.test(scenario))
+        self.judge_tests(runs, |scenario| choice.test_name(scenario))
     }
 
     /// Like [`Gate::judge`], but `test` maps a scenario to its name in the file of muted failures,

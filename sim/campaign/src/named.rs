@@ -25,12 +25,13 @@ impl Named {
     ///
     /// # Errors
     ///
-    /// If there is no such script or world, or the script cannot be read.
+    /// If there is no such script or world, the script cannot be read, an application is missing, or
+    /// a scenario must be generated and there is no seed.
     pub fn find(named: &str, seed: Option<u64>, context: &Context) -> Result<Named, Usage> {
         if named == GENERATED {
-            let drawn = seed.ok_or_else(|| without_seed(named))?;
+            let given = seed.ok_or_else(|| without_seed(named))?;
             let choice = Choice::new(context)?;
-            let script = choice.swarm()?.draw(drawn).script;
+            let script = choice.swarm()?.draw(given).script;
             return Ok(Named { loaded: Loaded::generated(script, context.registry), seed, choice });
         }
         let loaded = context.library().one(named)?;
@@ -60,6 +61,7 @@ impl Named {
 
 impl Context {
     /// The world of one scenario or plan: the running cluster, or else [`Choice::of_plan`].
+    /// Warnings about the world are shown to the user.
     ///
     /// # Errors
     ///
@@ -67,11 +69,17 @@ impl Context {
     pub fn choose(&self, scenario: &Loaded) -> Result<Choice, Usage> {
         match &self.cluster {
             Some(cluster) => Choice::external(cluster, std::slice::from_ref(scenario), self),
-            None => Choice::of_plan(scenario, self).inspect(|choice| self.warn(choice)),
+            None => {
+                let choice = Choice::of_plan(scenario, self)?;
+                self.warn(&choice);
+                Ok(choice)
+            }
         }
     }
 
     /// The worlds of several scenarios: the running cluster, or else [`Choice::of_each`].
+    /// `generates` says whether the job will also run generated scenarios. Warnings about the
+    /// worlds are shown to the user.
     ///
     /// # Errors
     ///

@@ -8,7 +8,11 @@ use detsim_servers::{Server, ServerError};
 use crate::{About, Usage};
 
 /// Describes a server binary for a run's record.
-pub fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
+///
+/// # Errors
+///
+/// If the binary cannot be read to compute its checksum.
+pub fn describe(server: &Server) -> Result<ServerBinary, ServerError> {
     let (name, version) = server.version.split_once(' ').expect("it has the form `etcd 3.6.5`");
     Ok(ServerBinary {
         name: name.to_owned(),
@@ -20,10 +24,15 @@ pub fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
 }
 
 /// Finds the binary of an earlier run: at its recorded path, or else by its release.
+///
+/// # Errors
+///
+/// If neither leads to a binary. The message says how to name one.
 pub fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
     let ServerBinary { name, path, .. } = recorded;
     let release = recorded.release();
-    // A plan may come from a stranger, so its path must not be able to start an arbitrary program.
+    // A plan may come from a stranger, and identifying a program runs it. So the recorded path is
+    // tried only if it is absolute, and its file name begins with the server's name.
     if let Some(path) = path
         && path.is_absolute()
         && path.file_name().is_some_and(|file| file.to_string_lossy().starts_with(name))
@@ -33,6 +42,7 @@ pub fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
     }
     let advice = format!("the plan needs {release}: name its binary with --server {name}=PATH");
     if name == "detcd" {
+        // The error is replaced, so the world that it names does not matter.
         return detcd_beside_us("process").map_err(|_| Usage(advice));
     }
     let by_release = ServerBinary { path: None, ..recorded.clone() }.argument();
@@ -68,6 +78,10 @@ pub fn named(option: &str, given: &str) -> Result<PathBuf, Usage> {
 }
 
 /// The `detcd` binary next to this executable.
+///
+/// # Errors
+///
+/// If there is no such file. The message names `world` as the one that needs a server.
 pub fn detcd_beside_us(world: &str) -> Result<PathBuf, Usage> {
     let own = std::env::current_exe().about("cannot find this program")?.with_file_name("detcd");
     if own.is_file() {

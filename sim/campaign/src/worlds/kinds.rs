@@ -112,25 +112,32 @@ pub(super) static EXTERNAL: WorldKind = WorldKind {
         if let Some(why) = external::refusal(&scenario.script) {
             return Err(WorldError::Harness(why));
         }
-        let checks = scenario
+        let is_checked = scenario
             .script
             .statements()
             .any(|(_, statement)| matches!(statement, Statement::Check { .. }));
         let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
-        let mut world = ExternalWorld::connect(cluster, checks)?;
+        let mut world = ExternalWorld::connect(cluster, is_checked)?;
         world.use_options(&detsim::run::Options::of(&scenario.script, seed));
         Ok(Box::new(world))
     },
 };
 
 /// Wraps a simulated world so that it has hosts for applications, if the scenario has any.
-fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
-    if !of.needs().iter().any(|need| matches!(need, Capability::Apps | Capability::Sidecars)) {
+fn with_apps(world: impl OnKernel + 'static, scenario: &Loaded, choice: &Choice) -> Box<dyn World> {
+    if !scenario.needs().iter().any(|need| matches!(need, Capability::Apps | Capability::Sidecars))
+    {
         return Box::new(world);
     }
-    let mut world = WithApps::new(world, choice.tls(of), choice.inputs.clone());
+    let mut world = WithApps::new(world, choice.tls(scenario), choice.inputs.clone());
     world.checkpoints = choice.checkpoints.clone();
     Box::new(world)
+}
+
+impl Default for &'static WorldKind {
+    fn default() -> Self {
+        &WORLDS[0]
+    }
 }
 
 impl WorldKind {
@@ -151,6 +158,7 @@ impl WorldKind {
         self.capabilities.contains(&capability)
     }
 
+    /// Whether the members are real binaries, and not the code of detcd inside this program.
     pub(super) fn has_servers(&self) -> bool {
         self.has(Capability::RealProcesses)
     }
@@ -160,6 +168,7 @@ impl WorldKind {
         self.name != LOOP && !self.has_servers()
     }
 
+    /// Whether real binaries run in simulated time.
     pub(super) fn simulates_servers(&self) -> bool {
         self.has_servers() && self.has(Capability::VirtualTime)
     }

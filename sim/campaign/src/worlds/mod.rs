@@ -2,6 +2,7 @@
 
 mod apps;
 mod binaries;
+mod generator;
 mod kinds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,21 +11,17 @@ use std::sync::Arc;
 
 use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
-use detsim::language::Script;
-use detsim::language::ast::{Flag, Statement};
-use detsim::language::flags::{SERVER, long};
-use detsim::run::Registry;
-use detsim::swarm::{LIMITS, Swarm};
-use detsim::world::{Launch, World, WorldError};
+use detsim::language::ast::Statement;
+use detsim::world::{World, WorldError};
 pub use detsim_process::Audience;
 use detsim_process::external::{self, ExternalWorld};
 use detsim_record::{Environment, ServerBinary};
-use detsim_sandbox::{Checkpoints, Code, Inputs, RunCoverage, has_variable};
+use detsim_sandbox::{Checkpoints, Inputs, RunCoverage};
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
 
 pub use self::binaries::named;
-use self::binaries::{binary, detcd_beside_us, find_again};
+use self::binaries::{describe, detcd_beside_us, find_again};
 use self::kinds::{EXTERNAL, names};
 pub use self::kinds::{LOOP, WORLDS, WorldKind};
 use crate::criteria::Criteria;
@@ -42,7 +39,7 @@ impl Context {
 }
 
 /// The world in which runs take place, and its server binaries. The default is the loop world.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Choice {
     kind: &'static WorldKind,
     servers: Vec<Server>,
@@ -67,27 +64,6 @@ pub struct Choice {
     own: BTreeMap<String, Choice>,
 }
 
-impl Default for Choice {
-    fn default() -> Choice {
-        Choice {
-            kind: &WORLDS[0],
-            servers: Vec::new(),
-            environment: None,
-            audience: None,
-            hosted: None,
-            criteria: Criteria::default(),
-            replacement: None,
-            difference: None,
-            warnings: Vec::new(),
-            inputs: Arc::default(),
-            checkpoints: None,
-            coverage: None,
-            external: None,
-            own: BTreeMap::new(),
-        }
-    }
-}
-
 impl Choice {
     /// Selects the world that the options ask for.
     ///
@@ -96,7 +72,7 @@ impl Choice {
     /// If there is no such world or program, the options are not for this world or this build, or
     /// the world cannot work on this machine.
     pub fn new(context: &Context) -> Result<Choice, Usage> {
-        Choice::completed(context, &Environment::default())
+        Choice::with_defaults_from(context, &Environment::default())
     }
 
     /// Selects a world for each scenario, as [`Choice::of_plan`] does. If `generates` is true, it
@@ -104,7 +80,7 @@ impl Choice {
     ///
     /// # Errors
     ///
-    /// As [`Choice::of_plan`].
+    /// As [`Choice::of_plan`], and if the scenarios need both turmoil and madsim.
     pub fn of_each(
         scenarios: &[Loaded],
         generates: bool,
@@ -114,9 +90,7 @@ impl Choice {
             require_one_program(scenarios)?;
         }
         let mut own = BTreeMap::new();
-        for scenario in
-            scenarios.iter().filter(|scenario| header::read(&scenario.story) != Ok(None))
-        {
+        for scenario in scenarios.iter().filter(|scenario| has_header(scenario)) {
             own.insert(scenario.name.clone(), Choice::of_plan(scenario, context)?);
         }
         // If deployment files are among the scenarios, the other scenarios run with the same
@@ -189,7 +163,7 @@ impl Choice {
 
     /// The name of a scenario together with its kind of server, such as `a/b on etcd`. The names of
     /// failures contain it.
-    pub fn test(&self, scenario: &str) -> String {
+    pub fn test_name(&self, scenario: &str) -> String {
         test_name(&tidy_path(scenario), &self.of(scenario).label())
     }
 
@@ -198,47 +172,33 @@ impl Choice {
     ///
     /// # Errors
     ///
-    /// As [`Choice::new`], and if the plan's servers cannot be found.
+    /// As [`Choice::new`], and if the header is malformed, its servers cannot be found, or the
+    /// plan's applications would run outside a sandbox without `--world`.
     pub fn of_plan(plan: &Loaded, context: &Context) -> Result<Choice, Usage> {
-        let wrong = |what: String| Usage(format!("{}: {what}", plan.name));
-        let Some(then) = header::read(&plan.story).map_err(wrong)? else {
+        let Some(earlier) = header::read(&plan.story).about(&plan.name)? else {
             return Choice::new(context);
         };
         if matches!(plan.form, Form::Cluster(_))
-            && then.servers.is_empty()
+            && earlier.servers.is_empty()
             && context.server.is_empty()
         {
-            return Err(wrong(
-                "name the release that you run, as with --server etcd=3.6".to_owned(),
-            ));
+            return Err("name the release that you run, as with --server etcd=3.6")
+                .about(&plan.name);
         }
         let world = match &context.world {
             Some(world) => world,
             None => {
-                context.world_or(WorldKind::named(&then.world).about("World").about(&plan.name)?)
+                context.world_or(WorldKind::named(&earlier.world).about("World").about(&plan.name)?)
             }
         };
-        if !then.servers.is_empty()
-            && WorldKind::named(&then.world).is_ok_and(|kind| !kind.has_servers())
-        {
-            let worlds = names(WorldKind::has_servers);
-            return Err(wrong(format!("`# Server:` needs the world {worlds}, not {}", then.world)));
-        }
-        let is_confined =
-            WorldKind::named(world).is_ok_and(|kind| kind.has(Capability::VirtualTime));
-        if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
-            // A plan may come from a stranger, so its commands must not run outside the sandbox
-            // unasked.
-            let what = "its `app` lines would run as commands on this machine; to allow that, pass";
-            return Err(wrong(format!("{what} --world {world}")));
-        }
+        require_runnable(plan, &earlier, world, context).about(&plan.name)?;
         let context = Context { world: Some(world.to_owned()), ..context.clone() };
-        let mut choice = Choice::completed(&context, &then)?;
-        choice.replacement = choice.replacement_of(&then);
-        let now = choice.environment().filter(|now| now.world == then.world);
+        let mut choice = Choice::with_defaults_from(&context, &earlier)?;
+        choice.replacement = choice.replacement_of(&earlier);
+        let now = choice.environment().filter(|now| now.world == earlier.world);
         // A header that was written by hand has no checksum, and names no particular run.
-        let is_recorded = then.servers.iter().any(|server| server.sha256.is_some());
-        if is_recorded && let Some(change) = now.and_then(|now| now.change_since(&then)) {
+        let is_recorded = earlier.servers.iter().any(|server| server.sha256.is_some());
+        if is_recorded && let Some(change) = now.and_then(|now| now.change_since(&earlier)) {
             choice.warn_of_difference(plan, &change);
             choice.difference = Some(change);
         } else if let Some(replacement) = &choice.replacement {
@@ -260,19 +220,19 @@ impl Choice {
         let is_met = meant.iter().enumerate().all(|(index, meant)| {
             used.get(index).is_some_and(|used| format!("{used}.").starts_with(&format!("{meant}.")))
         });
-        let describe = |world: &str, servers: &[String]| match servers {
+        let phrase = |world: &str, servers: &[String]| match servers {
             [] => format!("the {world} world"),
             _ => format!("{} in the {world} world", servers.join(" and ")),
         };
-        let meant = describe(&named.world, &meant);
-        let used = describe(self.kind.name, &used);
+        let meant = phrase(&named.world, &meant);
+        let used = phrase(self.kind.name, &used);
         (!is_met || named.world != self.kind.name)
             .then(|| format!("the file asks for {meant}, but the command line selected {used}"))
     }
 
-    /// Selects what the options ask for. Whatever they leave open is taken from `then`, the
+    /// Selects what the options ask for. Whatever they leave open is taken from `earlier`, the
     /// environment of an earlier run.
-    fn completed(context: &Context, then: &Environment) -> Result<Choice, Usage> {
+    fn with_defaults_from(context: &Context, earlier: &Environment) -> Result<Choice, Usage> {
         let kind = WorldKind::named(context.world_or(&WORLDS[0])).about("--world")?;
         kind.admit("--server", !context.server.is_empty(), WorldKind::has_servers)?;
         kind.admit("--tls", context.tls, WorldKind::has_servers)?;
@@ -286,22 +246,22 @@ impl Choice {
             let criteria = criteria.without_defects();
             return Ok(Choice { kind, environment, hosted, criteria, ..Choice::default() });
         }
-        let programs: Vec<PathBuf> = match (&*context.server, &*then.servers) {
+        let programs: Vec<PathBuf> = match (&*context.server, &*earlier.servers) {
             ([], []) => vec![detcd_beside_us(kind.name)?],
             ([], recorded) => recorded.iter().map(find_again).collect::<Result<_, _>>()?,
             (given, _) => {
                 given.iter().map(|server| named("--server", server)).collect::<Result<_, _>>()?
             }
         };
-        let has_tls = context.tls || then.has_tls;
+        let has_tls = context.tls || earlier.has_tls;
         let programs: Vec<&Path> = programs.iter().map(PathBuf::as_path).collect();
         let servers = detsim_servers::identify(&programs).about("--server")?;
         let environment = Environment {
             world: kind.name.to_owned(),
-            servers: servers.iter().map(binary).collect::<Result<_, _>>().about("--server")?,
+            servers: servers.iter().map(describe).collect::<Result<_, _>>().about("--server")?,
             cpu,
             has_tls,
-            hashes_memory: context.hash_memory || then.hashes_memory && kind.simulates_servers(),
+            hashes_memory: context.hash_memory || earlier.hashes_memory && kind.simulates_servers(),
         };
         Ok(Choice { kind, servers, environment: Some(environment), criteria, ..Choice::default() })
     }
@@ -355,7 +315,8 @@ impl Choice {
         let hashes_memory = self.kind.simulates_servers();
         let environment = self.environment.clone().map(|own| Environment { hashes_memory, ..own });
         let own = self.own.iter().map(|(name, own)| (name.clone(), own.hashing_memory())).collect();
-        // A recorded answer would agree with itself, whether the program is deterministic or not.
+        // Checkpoints are dropped, because they replay what an earlier run did. Such a run would
+        // agree with that one, whether the program is deterministic or not.
         Choice { environment, own, checkpoints: None, ..self.clone() }
     }
 
@@ -405,64 +366,16 @@ impl Choice {
     /// The fewest options that select this world for a scenario.
     pub fn arguments_for(&self, scenario: &Loaded) -> Vec<String> {
         let own = self.of(&scenario.name);
-        let is_default = own.environment.is_none() && header::read(&scenario.story) == Ok(None);
+        let is_default = own.environment.is_none() && !has_header(scenario);
         if is_default { own.criteria.arguments() } else { own.arguments() }
-    }
-
-    /// Creates the generator of scenarios that this world and its servers can run.
-    ///
-    /// # Errors
-    ///
-    /// If the world cannot be made.
-    pub fn swarm(&self) -> Result<Swarm, Usage> {
-        let asking = Loaded::new("", Script::default(), Registry::BUILT_IN);
-        let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
-        let world = world.map_err(|error| Usage(error.to_string()))?;
-        let mut capabilities = world.capabilities().clone();
-        let defects = world.known_defects();
-        // A seed must generate the same scenario on every machine. So backups are always generated,
-        // and a scenario that needs a missing `etcdutl` is skipped later.
-        if self.kind.has_servers() {
-            capabilities.grant(Capability::Backups);
-        }
-        let servers = self.servers.clone();
-        let takes = Arc::new(move |flag: &Flag| {
-            if flag.name == SERVER {
-                return flag.choices[0].parse().is_ok_and(|nth: usize| nth <= servers.len());
-            }
-            let flags = vec![(long(&flag.name).to_owned(), flag.choices[0].clone())];
-            let launch = Launch { flags, is_translated: true, ..Launch::default() };
-            servers.iter().all(|server| server.flags(&launch).is_ok())
-        });
-        let has_etcd = self.servers.iter().any(|server| server.release.is_some());
-        let accept = self.criteria.of_generated().filter(|_| has_etcd);
-        let can_lower = |name: &&str| {
-            capabilities.has(Capability::GoVariables)
-                && self.servers.iter().any(|server| has_variable(&server.program, name))
-        };
-        let limits = LIMITS.iter().map(|limit| limit.0).filter(can_lower).collect();
-        let programs = Vec::from_iter(self.servers.iter().map(|server| server.program.clone()));
-        let can_stall = capabilities.has(Capability::Stalls);
-        let has_code = Arc::new(move |name: &str| {
-            let has =
-                |code: Arc<Code>| code.functions.iter().any(|function| function.is_within(name));
-            can_stall && programs.iter().all(|program| has(Code::of(program)))
-        });
-        Ok(Swarm {
-            takes,
-            has_code,
-            accept,
-            defects,
-            limits,
-            ..Swarm::new(self.kind.scale(), capabilities)
-        })
     }
 
     /// A fresh world for a scenario.
     ///
     /// # Errors
     ///
-    /// If the world cannot run these servers, or the machine lacks ports or files for it.
+    /// If the world cannot run these servers, the machine lacks ports or files for it, or `option
+    /// reproduce=` names an unknown bug.
     pub fn make(&self, scenario: &Loaded, seed: u64) -> Result<Box<dyn World>, WorldError> {
         let options = detsim::run::Options::of(&scenario.script, seed);
         let known = || DEFECTS.iter().map(|defect| defect.name).chain([detsim::run::Options::ALL]);
@@ -485,12 +398,44 @@ pub fn test_name(scenario: &str, label: &str) -> String {
     if label == LOOP { scenario.to_owned() } else { format!("{scenario} on {label}") }
 }
 
+/// Whether a scenario's comments name a world or a server. A malformed header counts too, so that
+/// [`Choice::of_plan`] reports it.
+fn has_header(scenario: &Loaded) -> bool {
+    header::read(&scenario.story) != Ok(None)
+}
+
 /// Whether all seeds of a scenario begin alike. Those that are generated for Kubernetes do.
 fn has_shared_start(scenario: &Loaded) -> bool {
     scenario.script.statements().any(|(_, statement)| match statement {
         Statement::App { settings, .. } => scenario.is_profile() && settings.has("kubernetes"),
         other => *other == Statement::Reseed,
     })
+}
+
+/// Fails if a plan's header names servers for a world without any, or if its applications would run
+/// outside a sandbox in `world` although the user has not asked for that world.
+fn require_runnable(
+    plan: &Loaded,
+    earlier: &Environment,
+    world: &str,
+    context: &Context,
+) -> Result<(), String> {
+    if !earlier.servers.is_empty()
+        && WorldKind::named(&earlier.world).is_ok_and(|kind| !kind.has_servers())
+    {
+        let worlds = names(WorldKind::has_servers);
+        return Err(format!("`# Server:` needs the world {worlds}, not {}", earlier.world));
+    }
+    let is_confined = WorldKind::named(world).is_ok_and(|kind| kind.has(Capability::VirtualTime));
+    if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
+        // A plan may come from a stranger, so its commands must not run outside the sandbox
+        // unasked.
+        return Err(format!(
+            "its `app` lines would run as commands on this machine; to allow that, pass \
+             --world {world}"
+        ));
+    }
+    Ok(())
 }
 
 /// Fails if scenarios need both turmoil and madsim. Each of those worlds has its own program, and

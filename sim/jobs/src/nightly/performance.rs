@@ -68,7 +68,7 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
             command: context.command(&words, &choice.arguments_for(scenario)),
             baseline: night.number,
         };
-        night.measured.insert(suite.choice.test(&scenario.name), measured);
+        night.measured.insert(suite.choice.test_name(&scenario.name), measured);
     }
 }
 

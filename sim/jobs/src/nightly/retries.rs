@@ -105,7 +105,7 @@ fn scripts(
     if failure.verdict == Verdict::Undecided {
         return None;
     }
-    let is_same_test = |name: &str| suite.choice.test(name) == failure.test;
+    let is_same_test = |name: &str| suite.choice.test_name(name) == failure.test;
     let plan = Loaded::read(&failure.test, &failure.plan, context.registry).ok();
     let plan = plan.filter(|_| !failure.plan.is_empty()).map(|plan| plan.script);
     let Some(scenario) = suite.scenarios.iter().find(|scenario| is_same_test(&scenario.name))

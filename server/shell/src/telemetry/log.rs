@@ -33,6 +33,24 @@ enum Output {
 }
 
 impl Output {
+    /// Opens one of `--log-outputs`.
+    fn open(sink: &str, rotation: Option<Rotation>) -> Result<Output, OpenLogError> {
+        match sink {
+            "stdout" => Ok(Output::Stdout),
+            // The journal's protocol is not implemented. systemd records standard error there.
+            "default" | "stderr" | "systemd/journal" => Ok(Output::Stderr),
+            _ => {
+                let url = sink.strip_prefix("file://localhost").or(sink.strip_prefix("file://"));
+                let path = url.unwrap_or(sink);
+                Output::file(path, rotation).map_err(|error| OpenLogError::Sink {
+                    sink: sink.to_owned(),
+                    path: path.to_owned(),
+                    error,
+                })
+            }
+        }
+    }
+
     fn file(path: &str, rotation: Option<Rotation>) -> io::Result<Output> {
         Ok(match rotation {
             Some(rotation) => {
@@ -52,7 +70,7 @@ pub enum LogFormat {
     Console,
 }
 
-/// The log.
+/// Writes the lines of at least one level to all outputs, and ignores failures to write.
 #[derive(Debug)]
 pub struct Log {
     format: LogFormat,
@@ -77,19 +95,7 @@ impl Log {
         } else {
             None
         };
-        let open = |name: &String| match name.as_str() {
-            "stdout" => Ok(Output::Stdout),
-            "default" | "stderr" | "systemd/journal" => Ok(Output::Stderr),
-            sink => {
-                let url = sink.strip_prefix("file://localhost").or(sink.strip_prefix("file://"));
-                let path = url.unwrap_or(sink);
-                Output::file(path, rotation).map_err(|error| OpenLogError::Sink {
-                    sink: sink.to_owned(),
-                    path: path.to_owned(),
-                    error,
-                })
-            }
-        };
+        // The flags are verified by now, so any other level or format is the default or empty.
         let min_level = match &*flags.text("log-level").to_ascii_lowercase() {
             "debug" => Level::Debug,
             "warn" | "warning" => Level::Warn,
@@ -101,7 +107,8 @@ impl Log {
         let format = if is_console { LogFormat::Console } else { LogFormat::Json };
         // A configuration file may list an output twice.
         let sinks: BTreeSet<&String> = flags.list("log-outputs").iter().collect();
-        let outputs = sinks.into_iter().map(open).collect::<Result<_, _>>()?;
+        let outputs =
+            sinks.into_iter().map(|sink| Output::open(sink, rotation)).collect::<Result<_, _>>()?;
         Ok(Log { format, outputs, min_level })
     }
 
@@ -133,7 +140,7 @@ impl Log {
     }
 }
 
-fn level(line: &LogLine) -> &'static str {
+fn level_name(line: &LogLine) -> &'static str {
     match line.level {
         Level::Debug => "debug",
         Level::Info => "info",
@@ -144,7 +151,7 @@ fn level(line: &LogLine) -> &'static str {
 }
 
 fn json(line: &LogLine, timestamp: &str) -> String {
-    let level = level(line);
+    let level = level_name(line);
     let message = Value::from(line.message.as_str());
     let fields = fields(line);
     let comma = if fields.is_empty() { "" } else { "," };
@@ -154,31 +161,33 @@ fn json(line: &LogLine, timestamp: &str) -> String {
 
 /// Tab-separated columns, with the fields last.
 fn console(line: &LogLine, timestamp: &str) -> String {
-    let text = format!("{timestamp}\t{}\t{}\t{}", level(line), line.caller, line.message);
+    let text = format!("{timestamp}\t{}\t{}\t{}", level_name(line), line.caller, line.message);
     match fields(line) {
         fields if fields.is_empty() => text + "\n",
         fields => format!("{text}\t{{{fields}}}\n"),
     }
 }
 
+/// The fields as the members of a JSON object, without the braces.
 fn fields(line: &LogLine) -> String {
-    let field =
-        |(name, value): &(&str, String)| format!("{}:{}", Value::from(*name), typed(name, value));
+    let field = |(name, value): &(&str, String)| {
+        format!("{}:{}", Value::from(*name), infer_value(name, value))
+    };
     line.fields.iter().map(field).collect::<Vec<_>>().join(",")
 }
 
 /// Infers JSON numbers, booleans and lists, because a `LogLine` has only text and etcd's log has
-/// typed fields. Identifiers stay strings even if they look numeric, and so do digits with a
-/// leading zero.
-fn typed(name: &str, value: &str) -> Value {
-    let is_identity = ["id", "from", "to", "leader", "member", "name", "key", "version"]
+/// typed fields. This is a guess from the field's name and text: digits stay a string if the name
+/// ends like that of an identifier, or if they have a leading zero.
+fn infer_value(name: &str, value: &str) -> Value {
+    let is_identifier = ["id", "from", "to", "leader", "member", "name", "key", "version"]
         .iter()
         .any(|end| name.ends_with(end));
     match value {
         "true" => true.into(),
         "false" => false.into(),
         _ if value.starts_with('[') => serde_json::from_str(value).unwrap_or_else(|_| value.into()),
-        _ if is_identity || value.starts_with('0') && value.len() > 1 => value.into(),
+        _ if is_identifier || (value.starts_with('0') && value.len() > 1) => value.into(),
         _ => value.parse::<i64>().map_or_else(|_| value.into(), Value::from),
     }
 }

@@ -19,14 +19,17 @@ static LOG_BYTES: AtomicU64 = AtomicU64::new(0);
 /// How long writes to the log took, without their syncs.
 static LOG_WRITES: LazyLock<Mutex<Histogram>> = LazyLock::new(Mutex::default);
 
-/// How long incoming databases took to sync, and to save as a whole.
-static INCOMING: LazyLock<Mutex<[Histogram; 2]>> = LazyLock::new(|| {
-    Mutex::new([Histogram::default(), Histogram::new(Duration::from_millis(100), 10)])
-});
+/// How long the syncs of incoming databases took.
+static INCOMING_SYNCS: LazyLock<Mutex<Histogram>> = LazyLock::new(Mutex::default);
+
+/// How long incoming databases took from the opening of their file to the end of a sync. The
+/// buckets are etcd's: ten of them, which double from 100 ms.
+static INCOMING_SAVES: LazyLock<Mutex<Histogram>> =
+    LazyLock::new(|| Mutex::new(Histogram::new(Duration::from_millis(100), 10)));
 
 /// A histogram stays usable after a panic, which ends the process anyway.
-fn lock<T>(histograms: &Mutex<T>) -> MutexGuard<'_, T> {
-    histograms.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(histogram: &Mutex<Histogram>) -> MutexGuard<'_, Histogram> {
+    histogram.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Wraps a disk to record its metrics.
@@ -41,9 +44,14 @@ pub fn write(page: &mut Page) {
     page.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", bytes);
     let writes = lock(&LOG_WRITES);
     page.timed("etcd_disk_wal_write_duration_seconds", "Time to write to the log.", &writes);
-    let [sync, save] = &*lock(&INCOMING);
-    page.timed("etcd_snap_db_fsync_duration_seconds", "Time to sync a peer's database.", sync);
-    page.timed("etcd_snap_db_save_total_duration_seconds", "Time to save a peer's database.", save);
+    let syncs = lock(&INCOMING_SYNCS);
+    let saves = lock(&INCOMING_SAVES);
+    page.timed("etcd_snap_db_fsync_duration_seconds", "Time to sync a peer's database.", &syncs);
+    page.timed(
+        "etcd_snap_db_save_total_duration_seconds",
+        "Time to save a peer's database.",
+        &saves,
+    );
 }
 
 #[derive(Debug)]
@@ -134,9 +142,8 @@ impl File for MeteredFile {
         let FileKind::Incoming(age) = self.kind else { return self.file.sync_data() };
         let began = Clock::start();
         self.file.sync_data()?;
-        let [sync, save] = &mut *lock(&INCOMING);
-        sync.add(began.elapsed());
-        save.add(age.elapsed());
+        lock(&INCOMING_SYNCS).add(began.elapsed());
+        lock(&INCOMING_SAVES).add(age.elapsed());
         Ok(())
     }
 

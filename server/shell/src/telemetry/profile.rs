@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use pprof::{ProfilerGuardBuilder, Report, Symbol};
+use pprof::{ProfilerGuardBuilder, Report};
 use prost::Message;
 
 /// Samples per second of CPU time.
@@ -22,87 +22,89 @@ const BLOCKLIST: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 #[error("Could not enable CPU profiling: {0}\n")]
 pub struct ProfileError(String);
 
-/// Profiles the process for `time`. Only one profile can run at once.
+/// Profiles the process, and blocks for `time` meanwhile. Only one profile can run at once.
 ///
 /// # Errors
 ///
-/// If another profile is running, or the samples cannot be collected or packed.
+/// If another profile is running, or the samples cannot be collected or compressed.
 pub fn take(time: Duration) -> Result<Vec<u8>, ProfileError> {
     let failed = |what: &dyn std::fmt::Display| ProfileError(what.to_string());
     let builder = ProfilerGuardBuilder::default().frequency(HERTZ).blocklist(&BLOCKLIST);
     let guard = builder.build().map_err(|error| failed(&error))?;
     thread::sleep(time);
     let report = guard.report().build().map_err(|error| failed(&error))?;
-    pack(&profile(&report)).map_err(|error| failed(&error))
+    compress(&build_profile(&report)).map_err(|error| failed(&error))
 }
 
-fn pack(profile: &Profile) -> io::Result<Vec<u8>> {
-    let mut packer = GzEncoder::new(Vec::new(), Compression::default());
-    packer.write_all(&profile.encode_to_vec())?;
-    packer.finish()
+fn compress(profile: &Profile) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(&profile.encode_to_vec())?;
+    encoder.finish()
 }
 
 /// Assigns ids from 1, in order of first appearance.
-struct Numbers<T>(BTreeMap<T, u64>);
+#[derive(Default)]
+struct Interner<T>(BTreeMap<T, u64>);
 
-impl<T: Ord> Numbers<T> {
-    fn of(&mut self, thing: T) -> u64 {
+impl<T: Ord> Interner<T> {
+    fn intern(&mut self, value: T) -> u64 {
         let next = self.0.len() as u64 + 1;
-        *self.0.entry(thing).or_insert(next)
+        *self.0.entry(value).or_insert(next)
     }
 
-    fn in_order(self) -> Vec<T> {
-        let mut all: Vec<(T, u64)> = self.0.into_iter().collect();
-        all.sort_by_key(|(_, number)| *number);
-        all.into_iter().map(|(thing, _)| thing).collect()
+    /// The values by their ids.
+    fn into_map(self) -> BTreeMap<u64, T> {
+        self.0.into_iter().map(|(value, id)| (id, value)).collect()
     }
 }
 
-fn profile(report: &Report) -> Profile {
-    // Functions are keyed by name and file, locations by function and line.
-    let mut functions: Numbers<(String, String)> = Numbers(BTreeMap::new());
-    let mut locations: Numbers<(u64, i64)> = Numbers(BTreeMap::new());
+impl Interner<String> {
+    /// Interns a text and returns its index in the string table, which counts from 0.
+    fn index(&mut self, text: &str) -> i64 {
+        self.intern(text.to_owned()) as i64 - 1
+    }
+}
+
+fn build_profile(report: &Report) -> Profile {
+    let mut strings = Interner::<String>::default();
+    // The format requires the empty string at index 0.
+    strings.index("");
+    let count_type = ValueType { kind: strings.index("samples"), unit: strings.index("count") };
+    let cpu_type = ValueType { kind: strings.index("cpu"), unit: strings.index("nanoseconds") };
+    let period = 1_000_000_000 / i64::from(HERTZ);
+
+    let mut functions = Interner::default();
+    let mut lines = Interner::default();
     let mut stacks: BTreeMap<Vec<u64>, i64> = BTreeMap::new();
     for (frames, count) in &report.data {
-        let mut location = |symbol: &Symbol| {
-            let function = functions.of((symbol.name(), symbol.filename().into_owned()));
-            locations.of((function, symbol.lineno().into()))
-        };
-        // Omit the profiler's own frames.
-        let is_seen = |symbol: &&Symbol| !symbol.name().starts_with("backtrace::");
-        let symbols = frames.frames.iter().flatten().filter(is_seen);
-        let stack = symbols.map(&mut location).collect();
+        let mut stack = Vec::new();
+        for symbol in frames.frames.iter().flatten() {
+            // The profiler's own frames are left out.
+            if symbol.name().starts_with("backtrace::") {
+                continue;
+            }
+            let name = strings.index(&symbol.name());
+            let filename = strings.index(&symbol.filename());
+            let function = functions.intern((name, filename));
+            stack.push(lines.intern(Line { function, line: symbol.lineno().into() }));
+        }
         *stacks.entry(stack).or_default() += *count as i64;
     }
-    let mut strings: Numbers<String> = Numbers(BTreeMap::new());
-    // The string table starts with the empty string at index 0.
-    let mut text = |text: &str| strings.of(text.to_owned()) as i64 - 1;
-    text("");
-    let [samples, cpu] = [("samples", "count"), ("cpu", "nanoseconds")]
-        .map(|(kind, unit)| ValueType { kind: text(kind), unit: text(unit) });
-    let period = 1_000_000_000 / i64::from(HERTZ);
-    let functions = (1..).zip(functions.in_order()).map(|(id, (name, file))| {
-        let name = text(&name);
-        Function { id, name, system_name: name, filename: text(&file) }
-    });
-    let functions = functions.collect();
-    let locations = (1..).zip(locations.in_order());
-    let timing = &report.timing;
-    let began = timing.start_time.duration_since(UNIX_EPOCH).unwrap_or_default();
+
+    let sample = |(locations, count)| Sample { locations, values: vec![count, count * period] };
+    let location = |(id, line)| Location { id, lines: vec![line] };
+    let function = |(id, (name, filename))| Function { id, name, system_name: name, filename };
+    // If the clock is before 1970, the time is 0, which the format reads as unknown.
+    let began = report.timing.start_time.duration_since(UNIX_EPOCH).unwrap_or_default();
     Profile {
-        sample_types: vec![samples, cpu],
-        samples: stacks
-            .into_iter()
-            .map(|(locations, count)| Sample { locations, values: vec![count, count * period] })
-            .collect(),
-        locations: locations
-            .map(|(id, (function, line))| Location { id, lines: vec![Line { function, line }] })
-            .collect(),
-        functions,
-        strings: strings.in_order(),
+        sample_types: vec![count_type, cpu_type],
+        samples: stacks.into_iter().map(sample).collect(),
+        locations: lines.into_map().into_iter().map(location).collect(),
+        functions: functions.into_map().into_iter().map(function).collect(),
+        strings: strings.into_map().into_values().collect(),
         time_nanos: began.as_nanos() as i64,
-        duration_nanos: timing.duration.as_nanos() as i64,
-        period_type: Some(cpu),
+        duration_nanos: report.timing.duration.as_nanos() as i64,
+        period_type: Some(cpu_type),
         period,
     }
 }
@@ -155,7 +157,7 @@ struct Location {
     lines: Vec<Line>,
 }
 
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 struct Line {
     #[prost(uint64, tag = "1")]
     function: u64,

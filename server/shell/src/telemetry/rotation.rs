@@ -38,6 +38,14 @@ struct Names {
     extension: String,
 }
 
+/// A rotated file. Backups sort by age, oldest first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Backup {
+    date: DateTime,
+    is_compressed: bool,
+    path: PathBuf,
+}
+
 impl RotatedFile {
     /// Opens a file for appending, creating it if necessary.
     ///
@@ -48,14 +56,14 @@ impl RotatedFile {
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
         let names = Names::of(path);
         fs::create_dir_all(&names.directory)?;
-        let file = create(path, None)?;
+        let file = open_for_append(path, None)?;
         let size = file.metadata()?.len();
         let (cleanup, cleanup_requests) = sync_channel(1);
-        let old = names.clone();
+        let backups = names.clone();
         std::thread::Builder::new().name("old logs".to_owned()).spawn(move || {
             while cleanup_requests.recv().is_ok() {
                 // There is nowhere to report a logging failure.
-                let _ = old.prune_backups(&rotation, now(rotation));
+                let _ = backups.prune_backups(&rotation, now(rotation));
             }
         })?;
         // Backups of earlier processes are cleaned up too. The channel is still empty.
@@ -82,12 +90,12 @@ impl RotatedFile {
     fn rotate(&mut self) -> io::Result<()> {
         let before = self.file.metadata()?;
         let path = self.names.current();
-        match fs::rename(&path, self.names.old(now(self.rotation))) {
+        match fs::rename(&path, self.names.backup(now(self.rotation))) {
             // Another program has moved the file.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             renamed => renamed?,
         }
-        self.file = create(&path, Some(&before))?;
+        self.file = open_for_append(&path, Some(&before))?;
         self.size = 0;
         // If a cleanup is running, this queues one more.
         let _ = self.cleanup.try_send(());
@@ -101,8 +109,9 @@ fn now(rotation: Rotation) -> DateTime {
     zone.to_datetime(Timestamp::now())
 }
 
-/// Opens a file for appending. A new file gets the mode and owner of `like`.
-fn create(path: &Path, like: Option<&Metadata>) -> io::Result<File> {
+/// Opens a file for appending. A new file gets the mode and, if possible, the owner of `like`, or
+/// else is private to this user.
+fn open_for_append(path: &Path, like: Option<&Metadata>) -> io::Result<File> {
     let mode = like.map_or(0o600, Metadata::mode);
     let file = OpenOptions::new().append(true).create(true).mode(mode).open(path)?;
     if let Some(like) = like {
@@ -128,7 +137,8 @@ impl Names {
         self.directory.join(format!("{}{}", self.stem, self.extension))
     }
 
-    fn old(&self, date: DateTime) -> PathBuf {
+    /// The path of a backup. Of two rotations in one millisecond, the second replaces the first.
+    fn backup(&self, date: DateTime) -> PathBuf {
         self.directory.join(format!("{}-{}{}", self.stem, date.strftime(DATE), self.extension))
     }
 
@@ -139,27 +149,30 @@ impl Names {
         DateTime::strptime(DATE, date.strip_suffix(&self.extension)?).ok()
     }
 
-    /// Removes backups beyond the count or age limit, and compresses the rest if configured.
+    /// Removes backups beyond the count or age limit, and compresses the rest if configured. A
+    /// limit of 0 is no limit. The first failure ends the pass, and the next rotation tries again.
     fn prune_backups(&self, rotation: &Rotation, now: DateTime) -> io::Result<()> {
-        let mut files = Vec::new();
+        let mut backups = Vec::new();
         for file in fs::read_dir(&self.directory)? {
             let file = file?;
             let name = file.file_name().to_string_lossy().into_owned();
             if let Some(date) = self.date(&name) {
-                files.push((date, name.ends_with(COMPRESSED), file.path()));
+                let is_compressed = name.ends_with(COMPRESSED);
+                backups.push(Backup { date, is_compressed, path: file.path() });
             }
         }
-        files.sort();
+        backups.sort();
         // An age that reaches back beyond the calendar is no limit, just like 0.
         let oldest = match i64::try_from(rotation.days_max) {
             Ok(days @ 1..) => Span::new().try_days(days).and_then(|age| now.checked_sub(age)).ok(),
             _ => None,
         };
         // A backup and its compressed copy count as one.
-        let mut kept = BTreeSet::new();
-        for (date, is_compressed, path) in files.into_iter().rev() {
-            kept.insert(date);
-            let exceeds_count = rotation.files_max > 0 && kept.len() as u64 > rotation.files_max;
+        let mut dates_seen = BTreeSet::new();
+        for Backup { date, is_compressed, path } in backups.into_iter().rev() {
+            dates_seen.insert(date);
+            let exceeds_count =
+                rotation.files_max > 0 && dates_seen.len() as u64 > rotation.files_max;
             if exceeds_count || oldest.is_some_and(|oldest| date < oldest) {
                 fs::remove_file(path)?;
             } else if rotation.is_compressed && !is_compressed {
@@ -175,7 +188,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut file = File::open(path)?;
     let mut name = path.as_os_str().to_owned();
     name.push(COMPRESSED);
-    let compressed_file = create(Path::new(&name), Some(&file.metadata()?))?;
+    let compressed_file = open_for_append(Path::new(&name), Some(&file.metadata()?))?;
     compressed_file.set_len(0)?;
     let mut encoder = GzEncoder::new(compressed_file, Compression::default());
     io::copy(&mut file, &mut encoder)?;

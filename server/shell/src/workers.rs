@@ -1,5 +1,6 @@
 //! Worker threads: one writes the log, one owns the database, and a few for each queue of slow work
-//! that touches neither. The driver decides which jobs they run and in what order.
+//! that touches neither. The driver decides which jobs they run and in what order. Traces, profiles
+//! and DNS checks have threads too. All results reach the event loop through a `Mailbox`.
 #![allow(clippy::disallowed_methods, reason = "this is where the process has its threads")]
 
 use std::io;
@@ -66,13 +67,13 @@ pub enum Message {
     Closed(Result<(), Failure>),
     /// The result of slow work.
     Work(WorkDone),
-    /// The result of a client's profile request.
+    /// A client's connection number, and the result of its profile request.
     Profile(u32, Result<Vec<u8>, String>),
     /// The result of resolving a host and port.
     Resolved((String, String), Result<Vec<SocketAddr>, String>),
     /// The result of resolving a host name for the member.
     Address(Resolution),
-    /// The result of checking an inbound connection against its certificate's DNS names.
+    /// An inbound connection's number, and the result of checking its certificate's DNS names.
     LookedUp(u32, Result<(), String>),
     /// A line to log.
     LogLine(LogLine),
@@ -142,14 +143,14 @@ impl Workers {
     ///
     /// # Errors
     ///
-    /// If the system refuses a thread.
+    /// If the system refuses a thread, other than the log thread, which starts later.
     pub fn start(config: Config, mailbox: &Mailbox) -> io::Result<Workers> {
         let (log, log_tasks) = unbounded();
         let (database, database_jobs) = unbounded();
-        let traces = run_collector(&config, mailbox)?;
-        let own = mailbox.clone();
+        let traces = start_collector(&config, mailbox)?;
+        let thread_mailbox = mailbox.clone();
         spawn("database", move || {
-            run_database(&config, &own, log_tasks, &database_jobs);
+            run_database(&config, &thread_mailbox, log_tasks, &database_jobs);
         })?;
         let mut helpers = Vec::new();
         for (queue, name, threads) in HELPERS {
@@ -158,8 +159,8 @@ impl Workers {
             for _ in 0..threads {
                 let waiting = waiting.clone();
                 let arrivals = arrivals.clone();
-                let own = mailbox.clone();
-                spawn(name, move || run_helper(&waiting, &arrivals, &own))?;
+                let thread_mailbox = mailbox.clone();
+                spawn(name, move || run_helper(&waiting, &arrivals, &thread_mailbox))?;
             }
             helpers.push(Helpers { queue, waiting, arrivals: sender });
         }
@@ -196,18 +197,18 @@ impl Workers {
     }
 }
 
-/// Starts the trace export thread if tracing is enabled.
-fn run_collector(config: &Config, mailbox: &Mailbox) -> io::Result<Sender<Bytes>> {
+/// Starts the trace export thread if tracing is enabled. Otherwise the channel has no receiver.
+fn start_collector(config: &Config, mailbox: &Mailbox) -> io::Result<Sender<Bytes>> {
     let (traces, waiting) = bounded::<Bytes>(TRACES_MAX);
     if let Some(tracing) = Tracing::of(&config.flags) {
         let mut collector = Collector::new(tracing.address.to_owned());
-        let own = mailbox.clone();
-        own.send(Message::LogLine(LogLine::info("distributed tracing setup enabled")));
+        let thread_mailbox = mailbox.clone();
+        thread_mailbox.send(Message::LogLine(LogLine::info("distributed tracing setup enabled")));
         spawn("traces", move || {
             for spans in waiting {
                 if let Err(error) = collector.send(&spans) {
                     let line = LogLine::warn("traces were not exported");
-                    own.send(Message::LogLine(line.with("error", error)));
+                    thread_mailbox.send(Message::LogLine(line.with("error", error)));
                 }
             }
         })?;
@@ -254,7 +255,38 @@ fn upgrade_warning(config: &Config, image: &DiskImage) -> Option<LogLine> {
     (cluster < own).then(|| line.with("server-version", own.short()))
 }
 
-/// Opens the data directory, starts the log thread, and then runs database jobs.
+/// Runs the discovery that a member without a log needs, and sends `Message::Founders`. A failure
+/// of SRV discovery is passed on in that message; only that of the discovery service is an error.
+fn discover(
+    config: &Config,
+    image: &DiskImage,
+    mailbox: &Mailbox,
+    lines: &mut Vec<LogLine>,
+) -> Result<(), OpenError> {
+    let has_log = image.log.is_some();
+    let log_line = |line| mailbox.send(Message::LogLine(line));
+    if srv::is_needed(config, has_log) {
+        let founders = srv::members(config, &log_line).map_err(|error| error.to_string());
+        mailbox.send(Message::Founders(founders));
+    }
+    if discovery::is_needed(config, has_log) {
+        // The wait for the other members may be long, so the earlier lines are logged first.
+        for line in lines.drain(..) {
+            log_line(line);
+        }
+        let founders = discovery::founders(config, &log_line).map_err(|error| {
+            OpenError::Refused(Stop { exit_code: 1, reason: error.to_string() })
+        })?;
+        mailbox.send(Message::Founders(Ok(founders)));
+    }
+    Ok(())
+}
+
+/// Opens the data directory, runs discovery, starts the log thread, and then runs database jobs.
+///
+/// # Panics
+///
+/// If the system refuses the log thread.
 fn run_database(
     config: &Config,
     mailbox: &Mailbox,
@@ -269,28 +301,13 @@ fn run_database(
         Ok(opened) => opened,
         Err(error) => return mailbox.send(Message::Opened(Box::new(Err(error)), lines)),
     };
-    let log_line = |line| mailbox.send(Message::LogLine(line));
-    if srv::is_needed(config, opened.image.log.is_some()) {
-        mailbox.send(Message::Founders(
-            srv::members(config, &log_line).map_err(|error| error.to_string()),
-        ));
-    }
-    if discovery::is_needed(config, opened.image.log.is_some()) {
-        for line in lines.drain(..) {
-            log_line(line);
-        }
-        match discovery::founders(config, &log_line) {
-            Ok(founders) => mailbox.send(Message::Founders(Ok(founders))),
-            Err(error) => {
-                let refused = OpenError::Refused(Stop { exit_code: 1, reason: error.to_string() });
-                return mailbox.send(Message::Opened(Box::new(Err(refused)), lines));
-            }
-        }
+    if let Err(error) = discover(config, &opened.image, mailbox, &mut lines) {
+        return mailbox.send(Message::Opened(Box::new(Err(error)), lines));
     }
     lines.extend(upgrade_warning(config, &opened.image));
     let log = opened.log;
-    let own = mailbox.clone();
-    spawn("log", move || run_log(log, &own, &log_tasks)).expect("there is room for a thread more");
+    let thread_mailbox = mailbox.clone();
+    spawn("log", move || run_log(log, &thread_mailbox, &log_tasks)).expect("the log thread starts");
     mailbox.send(Message::Opened(Box::new(Ok(opened.image)), lines));
     let mut database = opened.database;
     while let Some(job) = next_task(jobs) {
@@ -335,12 +352,12 @@ fn next_task<T>(tasks: &Receiver<T>) -> Option<T> {
 
 /// Takes a CPU profile for a client. The result arrives as `Message::Profile`.
 pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
-    let own = mailbox.clone();
-    let watch = move || {
+    let thread_mailbox = mailbox.clone();
+    let run = move || {
         let profile = profile::take(time).map_err(|error| error.to_string());
-        own.send(Message::Profile(connection, profile));
+        thread_mailbox.send(Message::Profile(connection, profile));
     };
-    if let Err(error) = spawn("profile", watch) {
+    if let Err(error) = spawn("profile", run) {
         mailbox.send(Message::Profile(connection, Err(format!("{error}\n"))));
     }
 }
@@ -348,12 +365,12 @@ pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
 /// Runs a connection's DNS check; the result arrives as `Message::LookedUp`. Each check has its own
 /// thread so that a slow name blocks no other member. Only trusted certificates get this far.
 pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
-    let own = mailbox.clone();
-    let ask = move || {
+    let thread_mailbox = mailbox.clone();
+    let run = move || {
         let verdict = admission::look_up(&lookup).map_err(|error| error.to_string());
-        own.send(Message::LookedUp(connection, verdict));
+        thread_mailbox.send(Message::LookedUp(connection, verdict));
     };
-    if let Err(error) = spawn("caller", ask) {
+    if let Err(error) = spawn("caller", run) {
         mailbox.send(Message::LookedUp(connection, Err(error.to_string())));
     }
 }

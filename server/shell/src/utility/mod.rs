@@ -38,14 +38,14 @@ struct Arguments {
     #[arg(long, global = true, value_parser = parse_duration, default_value = "10s")]
     timeout: i64,
     /// The etcd version whose file formats and messages to use: 3.5, 3.6 or 3.7.
-    #[arg(long, global = true, value_parser = version,
+    #[arg(long, global = true, value_parser = parse_version,
           default_value = CompatVersion::NEWEST.name())]
     compat_version: CompatVersion,
     #[command(subcommand)]
     command: Command,
 }
 
-fn version(text: &str) -> Result<CompatVersion, &'static str> {
+fn parse_version(text: &str) -> Result<CompatVersion, &'static str> {
     CompatVersion::from_name(text).ok_or("expected 3.5, 3.6 or 3.7")
 }
 
@@ -204,7 +204,7 @@ fn with_go_syntax(command: clap::Command) -> clap::Command {
 }
 
 impl Arguments {
-    /// Returns what to print.
+    /// Runs the command, and returns what to print. A completion script is printed at once.
     fn run(self) -> Result<String, Failure> {
         let compat = self.compat_version;
         let wait_for_member = |data_dir: &str| {
@@ -262,8 +262,9 @@ impl Arguments {
     }
 }
 
-/// Waits until `lock` can lock a database or the timeout expires. Errors are ignored here, because
-/// the command reports them when it opens the database.
+/// Waits until `lock` can lock a database or the timeout expires. A timeout of 0 never expires, and
+/// a negative one does at once. The lock is not kept, and errors are ignored: the command reports
+/// them when it opens the database.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "waits for a real process")]
 fn wait_for_lock(path: &str, lock: fn(&File) -> Result<(), TryLockError>, timeout_nanos: i64) {
     let is_locked = |file: File| matches!(lock(&file), Err(TryLockError::WouldBlock));

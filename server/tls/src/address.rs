@@ -13,20 +13,21 @@ pub struct Lookup {
     names: Vec<String>,
 }
 
-/// Checks an address. Returns the DNS lookup still needed, if any.
+/// Checks an address against a certificate in DER. Returns the DNS lookup still needed, if any. As
+/// in etcd, a certificate with neither addresses nor DNS names is valid for every address.
 ///
 /// # Errors
 ///
 /// If the certificate is malformed, or lists only addresses and not the caller's.
-pub fn check(shown: &[u8], address: IpAddr) -> Result<Option<Lookup>, CredentialError> {
+pub fn check(der: &[u8], address: IpAddr) -> Result<Option<Lookup>, CredentialError> {
     let address = address.to_canonical();
-    let shown = certificate::parse(shown)?;
-    let (addresses, names) = hosts(&shown);
-    if addresses.contains(&address) || addresses.is_empty() && names.is_empty() {
+    let certificate = certificate::parse(der)?;
+    let (addresses, names) = hosts(&certificate);
+    if addresses.contains(&address) || (addresses.is_empty() && names.is_empty()) {
         Ok(None)
     } else if names.is_empty() {
         // This fails, with an error that lists the certificate's addresses.
-        check_host(&shown, &address.to_string()).map(|()| None)
+        check_host(&certificate, &address.to_string()).map(|()| None)
     } else {
         Ok(Some(Lookup { address, names: names.into_iter().map(str::to_owned).collect() }))
     }
@@ -44,16 +45,18 @@ impl Lookup {
         forward: impl Fn(&str) -> Vec<IpAddr>,
     ) -> Result<(), CredentialError> {
         let Lookup { address, names } = self;
-        let leads_there = |name: &String| !name.starts_with('*') && forward(name).contains(address);
-        let is_listed = |own: String| names.iter().any(|name| covers(name, &own));
-        if reverse(*address).is_some_and(is_listed) || names.iter().any(leads_there) {
-            Ok(())
-        } else {
-            Err(CredentialError(format!(
-                "tls: \"{address}\" does not match any of DNSNames {names:?}; make one of them \
-                 resolve to that address, or add it to the certificate's subjectAltName"
-            )))
+        if let Some(host) = reverse(*address)
+            && names.iter().any(|name| covers(name, &host))
+        {
+            return Ok(());
         }
+        if names.iter().any(|name| !name.starts_with('*') && forward(name).contains(address)) {
+            return Ok(());
+        }
+        Err(CredentialError(format!(
+            "tls: \"{address}\" does not match any of DNSNames {names:?}; make one of them resolve \
+             to that address, or add it to the certificate's subjectAltName"
+        )))
     }
 }
 

@@ -97,7 +97,7 @@ pub struct Session {
     connection: Connection,
     verifier: Arc<Verifier>,
     /// The file of the certificate that this end presents.
-    own: Option<String>,
+    identity_path: Option<String>,
 }
 
 impl Session {
@@ -126,7 +126,7 @@ impl Session {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         let connection = ServerConnection::new(Arc::new(config)).map_err(io::Error::other)?;
-        Ok(Session { connection: connection.into(), verifier, own: Some(own.path) })
+        Ok(Session { connection: connection.into(), verifier, identity_path: Some(own.path) })
     }
 
     /// Creates a client session to `host`. Without `trust`, the server is not verified.
@@ -149,7 +149,7 @@ impl Session {
                 .map_err(io::Error::other)?;
         let verifier = Arc::new(Verifier::new(trust, now));
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier.clone());
-        let (own, certified) = own.map(|own| (own.path, own.certified)).unzip();
+        let (identity_path, certified) = own.map(|own| (own.path, own.certified)).unzip();
         let mut config = match certified {
             Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
             None => builder.with_no_client_auth(),
@@ -158,7 +158,7 @@ impl Session {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-        Ok(Session { connection: connection.into(), verifier, own })
+        Ok(Session { connection: connection.into(), verifier, identity_path })
     }
 
     /// Whether the handshake is incomplete. No plaintext passes until it is done.
@@ -170,12 +170,13 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// If the remote end violates TLS, sends an alert or is rejected. That ends the session;
-    /// `encrypt` may then have an alert to send.
+    /// If the remote end violates TLS, sends a fatal alert or is rejected. That ends the session;
+    /// `encrypt` may then have an alert to send. A close_notify is no error by itself, but further
+    /// bytes after it fail with `ConnectionAborted` once they are read.
     pub fn decrypt(&mut self, mut ciphertext: &[u8], plaintext: &mut BytesMut) -> io::Result<()> {
         while !ciphertext.is_empty() {
             if self.connection.read_tls(&mut ciphertext)? == 0 {
-                // The remote end has sent close_notify.
+                // `rustls` reads nothing more after close_notify.
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             let state = self.connection.process_new_packets();
@@ -203,7 +204,7 @@ impl Session {
                         "remote error: tls: {error}; the remote end's log has the cause"
                     );
                 };
-                let remedy = match &self.own {
+                let remedy = match &self.identity_path {
                     Some(path) => format!(
                         "the remote end rejects {path}: make it trust that certificate's CA, and \
                          check the certificate's dates, names and usages"
@@ -272,19 +273,21 @@ impl Session {
 
     /// The common name of the remote certificate, if one was presented; empty if it has no name.
     pub fn common_name(&self) -> Option<String> {
-        let shown = certificate::parse(self.certificate()?).ok()?;
-        Some(certificate::common_name(&shown.subject).unwrap_or_default())
+        // The proof of possession has parsed the certificate before, so this does not fail.
+        let leaf = certificate::parse(self.certificate()?).ok()?;
+        Some(certificate::common_name(&leaf.subject).unwrap_or_default())
     }
 
     /// After the handshake, checks the client's certificate against its address. Returns the DNS
-    /// lookup still needed, if any.
+    /// lookup still needed, if any. A client without a certificate passes, as does any client
+    /// before the handshake is done.
     ///
     /// # Errors
     ///
     /// If the certificate is malformed, or lists only addresses and not the caller's.
     pub fn check_address(&self, address: IpAddr) -> Result<Option<Lookup>, CredentialError> {
-        let Some(shown) = self.certificate() else { return Ok(None) };
-        address::check(shown, address)
+        let Some(leaf) = self.certificate() else { return Ok(None) };
+        address::check(leaf, address)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Parses X.509 certificates as strictly as etcd does. The `x509-parser` crate decodes them
-//! leniently, and `parse` adds the checks that Go's parser makes.
+//! leniently, and `parse` adds the checks that Go's parser makes. The accessors for names and
+//! extensions, and the descriptions for the log, read a certificate by the same rules.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -82,9 +83,9 @@ fn check_fields(certificate: &Certificate<'_>) -> Result<(), String> {
     require(certificate.signature_value.unused_bits == 0, "invalid signature")?;
     for name in [&certificate.issuer, &certificate.subject] {
         let is_whole = count_elements(name.as_raw()) == Some(name.iter().count());
-        let is_text = name
-            .iter_attributes()
-            .all(|part| is_readable(part.attr_type()) && text(part.attr_value()).is_some());
+        let is_text = name.iter_attributes().all(|part| {
+            is_valid_oid(part.attr_type()) && attribute_text(part.attr_value()).is_some()
+        });
         require(is_whole && is_text, "invalid subject or issuer name")?;
     }
     KeyType::of(certificate.public_key())?;
@@ -97,11 +98,13 @@ fn check_extensions(certificate: &Certificate<'_>) -> Result<(), String> {
         let oid = &extension.oid;
         let why = if !seen.insert(oid.as_bytes()) {
             "appears twice"
-        } else if !is_readable(oid) {
+        } else if !is_valid_oid(oid) {
             "has a number of more than 31 bits in its OID"
         } else if INFORMATIVE.contains(oid) && extension.critical {
             "must not be critical"
-        } else if (INFORMATIVE.contains(oid) || UNDERSTOOD.contains(oid)) && !is_valid(extension) {
+        } else if (INFORMATIVE.contains(oid) || UNDERSTOOD.contains(oid))
+            && !is_valid_extension(extension)
+        {
             "has an invalid value"
         } else {
             continue;
@@ -111,7 +114,8 @@ fn check_extensions(certificate: &Certificate<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn is_valid(extension: &X509Extension<'_>) -> bool {
+/// Whether Go's parser accepts the value of an extension that it knows.
+fn is_valid_extension(extension: &X509Extension<'_>) -> bool {
     match extension.parsed_extension() {
         ParsedExtension::ParseError { .. } => false,
         ParsedExtension::SubjectAlternativeName(names) => {
@@ -125,13 +129,13 @@ fn is_valid(extension: &X509Extension<'_>) -> bool {
                 && count_elements(extension.value) == Some(count)
                 && subtrees(constraints).all(is_valid_subtree)
         }
-        ParsedExtension::ExtendedKeyUsage(usages) => usages.other.iter().all(is_readable),
+        ParsedExtension::ExtendedKeyUsage(usages) => usages.other.iter().all(is_valid_oid),
         ParsedExtension::AuthorityInfoAccess(access) => {
-            access.iter().all(|entry| is_readable(&entry.access_method))
+            access.iter().all(|entry| is_valid_oid(&entry.access_method))
         }
         ParsedExtension::CertificatePolicies(policies) => {
-            let mut seen = BTreeSet::new();
-            policies.iter().all(|policy| seen.insert(policy.policy_id.as_bytes()))
+            let distinct: BTreeSet<_> = policies.iter().map(|it| it.policy_id.as_bytes()).collect();
+            distinct.len() == policies.len()
         }
         ParsedExtension::CRLDistributionPoints(points) => !points.iter().any(|point| {
             let name = &point.distribution_point;
@@ -142,7 +146,7 @@ fn is_valid(extension: &X509Extension<'_>) -> bool {
 }
 
 /// Whether each number of an OID fits into 31 bits. Go reads larger ones only in policies.
-fn is_readable(oid: &Oid<'_>) -> bool {
+fn is_valid_oid(oid: &Oid<'_>) -> bool {
     // Each number is in base 128, and the high bit marks all its bytes but the last. Padded and
     // unterminated numbers are invalid. Of five bytes, the first may use only 3 bits.
     let mut numbers = oid.as_bytes().split_inclusive(|byte| *byte < 0x80);
@@ -154,6 +158,7 @@ fn is_readable(oid: &Oid<'_>) -> bool {
     !oid.as_bytes().is_empty() && numbers.all(fits)
 }
 
+/// Whether a subject alternative name is well-formed. Types that etcd does not read always are.
 fn is_valid_name(name: &GeneralName<'_>) -> bool {
     match name {
         GeneralName::DNSName(text) | GeneralName::RFC822Name(text) => text.is_ascii(),
@@ -165,6 +170,7 @@ fn is_valid_name(name: &GeneralName<'_>) -> bool {
     }
 }
 
+/// Like `is_valid_name`, for the base of a name constraint.
 fn is_valid_subtree(base: &GeneralName<'_>) -> bool {
     let is_suffix = |text: &str| text != "." && is_domain(text.strip_prefix('.').unwrap_or(text));
     match base {
@@ -186,6 +192,8 @@ fn is_valid_subtree(base: &GeneralName<'_>) -> bool {
 /// Whether etcd reads names of this type: email addresses, DNS names, URIs and IP addresses.
 fn is_supported(name: &GeneralName<'_>) -> bool {
     use GeneralName::{DNSName, IPAddress, Invalid, RFC822Name, URI};
+    // A name that does not decode keeps its tag. These are the tags of the four types, in order
+    // (RFC 5280, section 4.2.1.6).
     matches!(
         name,
         RFC822Name(_) | DNSName(_) | URI(_) | IPAddress(_) | Invalid(Tag(1 | 2 | 6 | 7), _)
@@ -231,8 +239,8 @@ pub fn mailbox(text: &str) -> Option<(&str, &str)> {
     parts.filter(|(_, domain)| is_domain(domain))
 }
 
-/// The text of an attribute in a distinguished name.
-fn text(value: &Any<'_>) -> Option<String> {
+/// The text of an attribute in a distinguished name; `None` if it is no valid string.
+fn attribute_text(value: &Any<'_>) -> Option<String> {
     let bytes = value.data;
     let of_bytes = |is_allowed: fn(&u8) -> bool| {
         bytes.iter().all(is_allowed).then(|| bytes.iter().copied().map(char::from).collect())
@@ -307,7 +315,7 @@ pub fn address(bytes: &[u8]) -> Option<IpAddr> {
 
 /// The common name. If there are several, the last one counts, as in etcd.
 pub fn common_name(name: &X509Name<'_>) -> Option<String> {
-    text(name.iter_common_name().last()?.attr_value())
+    attribute_text(name.iter_common_name().last()?.attr_value())
 }
 
 /// Whether subject and issuer are the same name.
@@ -322,7 +330,7 @@ pub fn describe(certificate: &Certificate<'_>) -> String {
 
 /// The common name, or else the last attribute, in quotes.
 pub fn describe_name(name: &X509Name<'_>) -> String {
-    let last = || text(name.iter_attributes().last()?.attr_value());
+    let last = || attribute_text(name.iter_attributes().last()?.attr_value());
     quote(&common_name(name).or_else(last).unwrap_or_default())
 }
 

@@ -95,7 +95,7 @@ impl Roots {
     pub fn of_system(certificates: &[impl AsRef<[u8]>]) -> Roots {
         let mut roots = Roots { path: None, by_subject: BTreeMap::new() };
         for der in certificates {
-            // One bad certificate of the system must not make the others unusable.
+            // One bad_certificate certificate of the system must not make the others unusable.
             let _ = roots.add(der.as_ref());
         }
         roots
@@ -122,6 +122,10 @@ impl Roots {
 
     /// Verifies the leaf, which is first in `presented`. The other certificates are possible
     /// intermediates, in any order.
+    ///
+    /// # Panics
+    ///
+    /// If `presented` is empty.
     pub(crate) fn verify(
         &self,
         presented: &[Certificate<'_>],
@@ -130,19 +134,17 @@ impl Roots {
     ) -> Result<(), Rejection> {
         let (leaf, intermediates) = presented.split_first().expect("a leaf is presented");
         let reject = |alert, why| Rejection { alert, text: format!("x509: {why}") };
-        let bad = |why| reject(CertificateError::BadEncoding, why);
-        presented.iter().try_for_each(check_key_length).map_err(bad)?;
+        // `rustls` answers `BadEncoding` with the general alert `bad_certificate`.
+        let bad_certificate = |why| reject(CertificateError::BadEncoding, why);
+        presented.iter().try_for_each(check_key_length).map_err(bad_certificate)?;
         check_dates(leaf, now).map_err(|why| reject(CertificateError::Expired, why))?;
-        check_alone(leaf, now).map_err(bad)?;
+        check_alone(leaf, now).map_err(bad_certificate)?;
 
         // Parse only the trusted certificates that could end a path, and search for one.
         let issuers: BTreeSet<_> = presented.iter().map(|link| link.issuer.as_raw()).collect();
         let mut subjects = issuers.clone();
         subjects.insert(leaf.subject.as_raw());
-        let candidates =
-            subjects.into_iter().filter_map(|name| self.by_subject.get(name)).flatten();
-        let roots: Vec<_> =
-            candidates.map(|der| certificate::parse(der).expect("`add` has parsed it")).collect();
+        let roots = self.parse_named(subjects);
         let store = roots.iter().cloned().collect();
         let signatures = Signatures::default();
         let validator =
@@ -152,18 +154,25 @@ impl Roots {
             return Ok(());
         };
 
-        // No path is valid. Report the most specific cause: a broken rule, then an unusable issuer,
+        // No path is valid. A broken rule is the most specific cause, then an unusable issuer, and
         // then a missing issuer.
         if let Some(failure) = failures.first() {
-            return Err(bad(failure.policy_failure_reason.to_string()));
+            return Err(bad_certificate(failure.policy_failure_reason.to_string()));
         }
-        let mut named = roots
-            .iter()
-            .chain(intermediates)
-            .filter(|link| issuers.contains(link.subject.as_raw()));
-        let why = named.find_map(|issuer| check_alone(issuer, now).err());
-        let why = why.unwrap_or_else(|| self.explain_missing_path(presented));
-        Err(reject(CertificateError::UnknownIssuer, why))
+        for candidate in roots.iter().chain(intermediates) {
+            if issuers.contains(candidate.subject.as_raw())
+                && let Err(why) = check_alone(candidate, now)
+            {
+                return Err(reject(CertificateError::UnknownIssuer, why));
+            }
+        }
+        Err(reject(CertificateError::UnknownIssuer, self.explain_missing_path(presented)))
+    }
+
+    /// Parses the trusted certificates that have one of these subjects.
+    fn parse_named(&self, subjects: BTreeSet<&[u8]>) -> Vec<Certificate<'_>> {
+        let named = subjects.into_iter().filter_map(|name| self.by_subject.get(name)).flatten();
+        named.map(|der| certificate::parse(der).expect("`add` has parsed it")).collect()
     }
 
     /// The likeliest reason why no signatures lead from the leaf to a trusted certificate.
@@ -209,7 +218,8 @@ impl SignatureVerifier for Signatures {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), CryptoError> {
-        let is_valid = self.checked.fetch_add(1, Ordering::Relaxed) < SIGNATURES_MAX
+        let checked_before = self.checked.fetch_add(1, Ordering::Relaxed);
+        let is_valid = checked_before < SIGNATURES_MAX
             && Algorithm::of(algorithm).is_ok_and(|known| known.verifies(key, message, signature));
         if is_valid { Ok(()) } else { Err(CryptoError::VerificationFailed) }
     }
@@ -250,7 +260,7 @@ impl Rules {
         }
         Err(format!(
             "no certificate policy is valid for the whole chain of {}, as its policy \
-                 constraints require; issue it with a policy of its CAs",
+             constraints require; issue it with a policy of its CAs",
             describe(chain[0])
         ))
     }
@@ -356,7 +366,8 @@ fn check_usage(certificate: &Certificate<'_>, usage: Usage) -> Result<(), String
         listed.ocsp_signing,
     ];
     // An empty list restricts nothing.
-    if is_listed || listed.any || !known.contains(&true) && listed.other.is_empty() {
+    let is_empty = !known.contains(&true) && listed.other.is_empty();
+    if is_listed || listed.any || is_empty {
         return Ok(());
     }
     Err(format!(

@@ -14,11 +14,16 @@ use crate::error::CredentialError;
 /// A subject alternative name, reduced to what constraints look at.
 enum Name<'a> {
     Dns(&'a str),
-    /// The local part and the domain.
-    Email(&'a str, &'a str),
+    Email {
+        local: &'a str,
+        domain: &'a str,
+    },
     /// The host.
     Uri(String),
     Ip(&'a [u8]),
+    /// A malformed name, a URI without a domain, or an IPv4-mapped IPv6 address. Any name
+    /// constraints reject it.
+    Unmatchable,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,15 +45,16 @@ pub fn check(chain: &[&Certificate<'_>]) -> Result<(), CredentialError> {
         for certificate in &chain[..at] {
             for listed in alternative_names(certificate) {
                 let Some((text, name)) = Name::of(listed) else { continue };
-                let why = match name {
-                    None => "cannot be matched against",
-                    Some(name) if name.is_in(permitted, List::Permitted) == Some(false) => {
-                        "is not permitted by"
-                    }
-                    Some(name) if name.is_in(excluded, List::Excluded) == Some(true) => {
-                        "is excluded by"
-                    }
-                    Some(_) => continue,
+                let permits = name.compare(permitted, List::Permitted);
+                // Without a permitted subtree of its type, every name is permitted.
+                let why = if let Name::Unmatchable = name {
+                    "cannot be matched against"
+                } else if !permits.is_empty() && !permits.contains(&true) {
+                    "is not permitted by"
+                } else if name.compare(excluded, List::Excluded).contains(&true) {
+                    "is excluded by"
+                } else {
+                    continue;
                 };
                 return Err(CredentialError(format!(
                     "the name {} in {} {why} the name constraints of {}; issue it without that \
@@ -64,12 +70,12 @@ pub fn check(chain: &[&Certificate<'_>]) -> Result<(), CredentialError> {
 }
 
 impl<'a> Name<'a> {
-    /// For a name of a type that can be constrained: its text, and the name if it is well-formed.
-    fn of(listed: &GeneralName<'a>) -> Option<(String, Option<Name<'a>>)> {
-        Some(match *listed {
+    /// The text for the log and the reduced form of a name, if its type can be constrained.
+    fn of(listed: &GeneralName<'a>) -> Option<(String, Name<'a>)> {
+        let (text, name) = match *listed {
             GeneralName::DNSName(text) => (text.into(), is_domain(text).then_some(Name::Dns(text))),
             GeneralName::RFC822Name(text) => {
-                (text.into(), mailbox(text).map(|(local, domain)| Name::Email(local, domain)))
+                (text.into(), mailbox(text).map(|(local, domain)| Name::Email { local, domain }))
             }
             GeneralName::URI(text) => (text.into(), domain_of_uri(text).map(Name::Uri)),
             GeneralName::IPAddress(bytes) => {
@@ -78,30 +84,33 @@ impl<'a> Name<'a> {
                 (address.to_string(), (!is_mapped).then_some(Name::Ip(bytes)))
             }
             _ => return None,
-        })
+        };
+        Some((text, name.unwrap_or(Name::Unmatchable)))
     }
 
-    /// Whether any subtree contains this name; `None` if no subtree has the name's type.
-    fn is_in(&self, subtrees: &[GeneralSubtree<'_>], list: List) -> Option<bool> {
-        let verdicts = subtrees.iter().filter_map(|subtree| match (self, &subtree.base) {
-            (Name::Dns(name), GeneralName::DNSName(base)) => Some(is_under(name, base, list)),
-            (Name::Uri(host), GeneralName::URI(base)) => Some(is_under(host, base, list)),
-            (Name::Email(local, domain), GeneralName::RFC822Name(base)) => {
-                Some(match mailbox(base) {
-                    Some((base_local, base_domain)) => {
-                        base_local == *local && base_domain.eq_ignore_ascii_case(domain)
-                    }
-                    None => is_under(domain, base, list),
-                })
-            }
+    /// For each subtree of this name's type, whether it contains the name.
+    fn compare(&self, subtrees: &[GeneralSubtree<'_>], list: List) -> Vec<bool> {
+        subtrees.iter().filter_map(|subtree| self.is_in(&subtree.base, list)).collect()
+    }
+
+    /// Whether the subtree at `base` contains this name; `None` if their types differ.
+    fn is_in(&self, base: &GeneralName<'_>, list: List) -> Option<bool> {
+        Some(match (self, base) {
+            (Name::Dns(name), GeneralName::DNSName(base)) => is_under(name, base, list),
+            (Name::Uri(host), GeneralName::URI(base)) => is_under(host, base, list),
+            (Name::Email { local, domain }, GeneralName::RFC822Name(base)) => match mailbox(base) {
+                Some((base_local, base_domain)) => {
+                    base_local == *local && base_domain.eq_ignore_ascii_case(domain)
+                }
+                None => is_under(domain, base, list),
+            },
             (Name::Ip(address), GeneralName::IPAddress(range)) => {
                 let (network, mask) = range.split_at(range.len() / 2);
                 let mut bytes = address.iter().zip(network).zip(mask);
-                Some(address.len() == mask.len() && bytes.all(|((a, b), mask)| (a ^ b) & mask == 0))
+                address.len() == mask.len() && bytes.all(|((a, b), mask)| (a ^ b) & mask == 0)
             }
-            _ => None,
-        });
-        verdicts.reduce(|one, other| one || other)
+            _ => return None,
+        })
     }
 }
 
@@ -119,10 +128,13 @@ fn is_under(name: &str, base: &str, list: List) -> bool {
     let name = name.to_ascii_lowercase();
     let base = base.to_ascii_lowercase();
     let is_boundary = |rest: &str| rest.is_empty() || rest.ends_with('.') || base.starts_with('.');
-    let parent = |domain: &str| domain.split_once('.').map(|(_, parent)| parent.to_owned());
-    let may_stand_for =
-        || name.starts_with('*') && parent(&name).is_some_and(|own| Some(own) == parent(&base));
+    let may_stand_for = match (name.split_once('.'), base.split_once('.')) {
+        (Some((_, parent)), Some((_, base_parent))) => {
+            name.starts_with('*') && parent == base_parent
+        }
+        _ => false,
+    };
     base.is_empty()
         || name.strip_suffix(&base).is_some_and(is_boundary)
-        || list == List::Excluded && may_stand_for()
+        || (list == List::Excluded && may_stand_for)
 }

@@ -1,6 +1,7 @@
-//! Certificate policies (RFC 5280, section 6.1). etcd asks for no particular policy, so they matter
-//! only if a CA requires an explicit one: then some policy must hold from the top of the chain down
-//! to the leaf. For that, the lowest level of the RFC's policy tree is enough.
+//! Certificate policies (RFC 5280, section 6.1). etcd asks for no particular policy, so a chain
+//! fails only if a CA maps anyPolicy, or if an explicit policy is required and none holds from the
+//! top of the chain down to the leaf. For that, the lowest level of the RFC's policy tree is
+//! enough.
 
 use std::collections::BTreeSet;
 
@@ -35,29 +36,34 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let mut mapping = Countdown::NEVER;
     let mut any = Countdown::NEVER;
     let mut valid = BTreeSet::from([ANY]);
+    // Go drops the tree at the first CA without policies. From there on it no longer rejects
+    // mappings of anyPolicy.
     let mut has_tree = true;
     for authority in intermediates.iter().rev() {
         has_tree &= extension!(authority, CertificatePolicies).is_some_and(|list| !list.is_empty());
         // A self-issued certificate does not count, and may always assert anyPolicy.
-        let step = u32::from(!is_self_issued(authority));
-        valid = narrow(valid, authority, if step == 0 { &Countdown::NEVER } else { &any });
+        let (step, any_here) =
+            if is_self_issued(authority) { (0, &Countdown::NEVER) } else { (1, &any) };
+        valid = narrow(valid, authority, any_here);
 
         // Replace each mapped policy, or drop it if mapping is inhibited (section 6.1.4).
-        let listed =
-            extension!(authority, PolicyMappings).into_iter().flat_map(|list| &list.mappings);
-        let pairs: Vec<_> = listed
-            .map(|pair| {
-                (pair.issuer_domain_policy.as_bytes(), pair.subject_domain_policy.as_bytes())
-            })
-            .collect();
+        let pairs = extension!(authority, PolicyMappings).map_or(&[][..], |list| &list.mappings);
         let mut mapped = Vec::new();
         if !mapping.has_ended() {
-            if has_tree && pairs.iter().any(|(from, to)| [*from, *to].contains(&ANY)) {
-                return false;
+            for pair in pairs {
+                let from = pair.issuer_domain_policy.as_bytes();
+                let to = pair.subject_domain_policy.as_bytes();
+                if has_tree && (from == ANY || to == ANY) {
+                    return false;
+                }
+                if admits(&valid, from) {
+                    mapped.push(to);
+                }
             }
-            mapped.extend(pairs.iter().filter(|(from, _)| admits(&valid, from)).map(|(_, to)| *to));
         }
-        valid.retain(|policy| pairs.iter().all(|(from, _)| from != policy));
+        for pair in pairs {
+            valid.remove(pair.issuer_domain_policy.as_bytes());
+        }
         valid.extend(mapped);
 
         let constraints = extension!(authority, PolicyConstraints);

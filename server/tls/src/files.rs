@@ -17,11 +17,12 @@ use crate::error::CredentialError;
 use crate::policy::provider;
 use crate::signature::{KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
 
-/// The private keys that can be used, for error messages.
+/// The private keys that can be used, for error messages. The sizes are `RSA_BITS_MIN` and
+/// `RSA_BITS_MAX`.
 pub const SUPPORTED_KEYS: &str =
     "RSA of 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521, or Ed25519";
 
-/// A file that has been read.
+/// A file that has been read. It has no `Debug`, because it may hold a private key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct File {
     /// The file's path, for error messages.
@@ -75,36 +76,31 @@ impl File {
     ///
     /// If the file has neither a readable public key nor a certificate.
     pub fn public_key(&self) -> Result<(KeyType, Vec<u8>), CredentialError> {
-        let split = |key: &SubjectPublicKeyInfo<'_>| {
-            Some((KeyType::of(key).ok()?, key.subject_public_key.data.to_vec()))
-        };
-        // A key without a certificate is a SubjectPublicKeyInfo, or an RSA key in PKCS #1.
-        let bare =
-            |der: &[u8]| match (SubjectPublicKeyInfo::from_der(der), RSAPublicKey::from_der(der)) {
-                (Ok((_, key)), _) => split(&key),
-                (_, Ok((_, key))) => Some((KeyType::of_rsa(&key), der.to_vec())),
-                _ => None,
-            };
-        let text = self.relabeled(&["RSA PUBLIC KEY"], "PUBLIC KEY");
-        let key = match SubjectPublicKeyInfoDer::from_pem_slice(&text) {
-            Ok(der) => bare(&der),
-            Err(_) => {
-                if let Ok([leaf, ..]) = self.certificates().as_deref()
-                    && let Ok(leaf) = certificate::parse(leaf)
-                {
-                    split(leaf.public_key())
-                } else {
-                    None
-                }
-            }
-        };
-        key.ok_or_else(|| {
+        self.find_public_key().ok_or_else(|| {
             CredentialError(format!(
                 "{}: failed to find a public key in PEM; name a file with a public key or a \
                  certificate",
                 self.path
             ))
         })
+    }
+
+    fn find_public_key(&self) -> Option<(KeyType, Vec<u8>)> {
+        let split = |key: &SubjectPublicKeyInfo<'_>| {
+            Some((KeyType::of(key).ok()?, key.subject_public_key.data.to_vec()))
+        };
+        let text = self.relabeled(&["RSA PUBLIC KEY"], "PUBLIC KEY");
+        let Ok(der) = SubjectPublicKeyInfoDer::from_pem_slice(&text) else {
+            let certificates = self.certificates().ok()?;
+            let leaf = certificate::parse(certificates.first()?).ok()?;
+            return split(leaf.public_key());
+        };
+        // A key without a certificate is a SubjectPublicKeyInfo, or an RSA key in PKCS #1.
+        if let Ok((_, key)) = SubjectPublicKeyInfo::from_der(&der) {
+            return split(&key);
+        }
+        let (_, key) = RSAPublicKey::from_der(&der).ok()?;
+        Some((KeyType::of_rsa(&key), der.to_vec()))
     }
 }
 
@@ -132,19 +128,18 @@ impl Identity {
         })?;
         let leaf = certificate::parse(leaf)
             .map_err(|why| CredentialError(format!("{path}: {why}; issue it again")))?;
-        let signer =
-            provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
-                let why = match KeyType::of(leaf.public_key()) {
-                    Ok(KeyType::Rsa(bits)) if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) => {
-                        format!("an RSA key of {bits} bits is not supported")
-                    }
-                    _ => "the private key is damaged, or of an unsupported type".to_owned(),
-                };
-                CredentialError(format!(
-                    "{}: {why}; issue {path} again with a new key: {SUPPORTED_KEYS}",
-                    key.path
-                ))
-            })?;
+        let Ok(signer) = provider().key_provider.load_private_key(key.private_key()?) else {
+            let why = match KeyType::of(leaf.public_key()) {
+                Ok(KeyType::Rsa(bits)) if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) => {
+                    format!("an RSA key of {bits} bits is not supported")
+                }
+                _ => "the private key is damaged, or of an unsupported type".to_owned(),
+            };
+            return Err(CredentialError(format!(
+                "{}: {why}; issue {path} again with a new key: {SUPPORTED_KEYS}",
+                key.path
+            )));
+        };
         if signer.public_key().is_none_or(|public| *public != *leaf.public_key().raw) {
             return Err(CredentialError(format!(
                 "{}: private key does not match public key of the first certificate in {path}; \

@@ -14,7 +14,7 @@ const SHOWN_NAMES_MAX: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     /// The common prefix of the two flags that list the names.
-    flags: String,
+    flag_prefix: String,
     common: Vec<String>,
     hosts: Vec<String>,
 }
@@ -23,8 +23,8 @@ impl Names {
     /// Reads the `cert-allowed-*` flags with this prefix.
     pub fn of(flags: &Settings, prefix: &str) -> Names {
         let list = |name: &str| flags.list(&format!("{prefix}cert-allowed-{name}")).to_vec();
-        let flags = format!("--{prefix}cert-allowed");
-        Names { flags, common: list("cn"), hosts: list("hostname") }
+        let flag_prefix = format!("--{prefix}cert-allowed");
+        Names { flag_prefix, common: list("cn"), hosts: list("hostname") }
     }
 
     /// Checks that the flags list common names or host names, but not both, as etcd requires.
@@ -45,7 +45,7 @@ impl Names {
 
     /// Checks that a certificate has an allowed name.
     pub(crate) fn check(&self, certificate: &Certificate<'_>) -> Result<(), String> {
-        let Names { flags, common, hosts } = self;
+        let Names { flag_prefix, common, hosts } = self;
         let own = common_name(&certificate.subject).unwrap_or_default();
         let is_valid_for = |host: &String| check_host(certificate, host).is_ok();
         let (flag, allowed) = if !common.is_empty() && !common.contains(&own) {
@@ -57,7 +57,7 @@ impl Names {
         };
         Err(format!(
             "client certificate authentication failed: {} has none of the names {allowed:?}; issue \
-             it with one, or add its name to {flags}-{flag}",
+             it with one, or add its name to {flag_prefix}-{flag}",
             describe(certificate)
         ))
     }
@@ -89,20 +89,23 @@ pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), Crede
 }
 
 /// Whether a DNS name in a certificate stands for a host. `*` stands for the first label. A `host`
-/// that is not a valid host name matches only an identical pattern.
+/// that is not a valid host name matches only a pattern that is equal but for case.
 fn matches(pattern: &str, host: &str) -> bool {
-    let is_host_name = |name: &str| {
-        name.split('.').all(|label| {
-            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-            !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed)
-        })
-    };
     let relative = host.strip_suffix('.').unwrap_or(host);
-    let is_same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
-    match (pattern.strip_prefix("*."), relative.split_once('.')) {
-        _ if is_same(pattern, host) => !relative.is_empty(),
-        _ if !is_host_name(relative) => false,
-        (Some(domain), Some((_, parent))) => is_same(domain, parent),
-        _ => is_same(pattern, relative),
+    if pattern.eq_ignore_ascii_case(host) {
+        return !relative.is_empty();
     }
+    if !relative.split('.').all(is_label) {
+        return false;
+    }
+    match (pattern.strip_prefix("*."), relative.split_once('.')) {
+        (Some(domain), Some((_, parent))) => domain.eq_ignore_ascii_case(parent),
+        _ => pattern.eq_ignore_ascii_case(relative),
+    }
+}
+
+/// Whether a text is a label of a host name. Like Go, this allows underscores.
+fn is_label(label: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed)
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use detcd::config::flags::Settings;
+use rustls::SupportedProtocolVersion;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ProtocolVersion, SupportedProtocolVersion};
 
 /// The enabled versions and cipher suites, for both inbound and outbound connections.
 #[derive(Clone, Debug)]
@@ -24,7 +24,8 @@ impl CipherPolicy {
             provider.cipher_suites.retain(|suite| {
                 let name =
                     suite.suite().as_str().expect("rustls names the suites that it implements");
-                // Go also accepts the names of the ChaCha20 suites without their `_SHA256`.
+                // Go also accepts the names of the ChaCha20 suites without their `_SHA256`. Names
+                // that Go does not know are not rejected here: that is up to the flags' checks.
                 let is_selected = |requested: &String| {
                     name.strip_prefix(requested.as_str())
                         .is_some_and(|end| matches!(end, "" | "_SHA256"))
@@ -32,14 +33,13 @@ impl CipherPolicy {
                 suite.tls13().is_some() || requested.iter().any(is_selected)
             });
         }
-        let mut versions = vec![&TLS12, &TLS13];
-        versions.retain(|version| {
-            if version.version == ProtocolVersion::TLSv1_3 {
-                flags.text("tls-max-version") != "TLS1.2"
-            } else {
-                flags.text("tls-min-version") != "TLS1.3"
-            }
-        });
+        let mut versions = Vec::new();
+        if flags.text("tls-min-version") != "TLS1.3" {
+            versions.push(&TLS12);
+        }
+        if flags.text("tls-max-version") != "TLS1.2" {
+            versions.push(&TLS13);
+        }
         CipherPolicy { versions, provider: Arc::new(provider) }
     }
 }

@@ -7,7 +7,7 @@ use clap::Command;
 
 /// The commands, grouped by purpose. Each comes with the options that its `-h` shows. `--help`
 /// shows all options.
-const JOBS: [(&str, &[(&str, &str)]); 4] = [
+const COMMANDS_BY_PURPOSE: [(&str, &[(&str, &str)]); 4] = [
     (
         "Test",
         &[
@@ -34,7 +34,7 @@ const JOBS: [(&str, &[(&str, &str)]); 4] = [
 ];
 
 /// The options that `-h` shows for the subcommand `process` of `bench`.
-const OF_PROCESS: &str = "server load members time seeds";
+const BENCH_PROCESS_OPTIONS: &str = "server load members time seeds";
 
 const OPENING: &str = "\
 detsim tests etcd clusters under faults, in a deterministic simulation.
@@ -48,17 +48,17 @@ pub fn command(mut cli: Command, words: &[OsString]) -> Command {
     // `-h` has no room for the headings of option groups, but `--help` keeps them. clap cannot set
     // a heading for only one of the two.
     let is_short = words.iter().any(|word| word == "-h");
-    let shortened = |command, options| shortened(command, options, is_short);
+    let shorten = |command, options| shortened(command, options, is_short);
     let mut screen = OPENING.to_owned();
-    for (job, commands) in JOBS {
-        screen += &format!("{job}:\n");
+    for (purpose, commands) in COMMANDS_BY_PURPOSE {
+        screen += &format!("{purpose}:\n");
         for &(name, options) in commands {
             let about = cli.find_subcommand(name).and_then(Command::get_about);
             screen += &format!("  {name:<12} {}\n", about.expect("a listed command is described"));
-            cli = cli.mut_subcommand(name, |command| shortened(command, options));
+            cli = cli.mut_subcommand(name, |command| shorten(command, options));
         }
     }
-    let process = |command| shortened(command, OF_PROCESS);
+    let process = |command| shorten(command, BENCH_PROCESS_OPTIONS);
     cli.mut_subcommand("bench", |bench| bench.mut_subcommand("process", process))
         .override_help(screen + CLOSING)
 }
@@ -67,15 +67,11 @@ pub fn command(mut cli: Command, words: &[OsString]) -> Command {
 /// are removed too.
 fn shortened(command: Command, options: &str, is_short: bool) -> Command {
     command.mut_args(|argument| match argument.get_long() {
-        Some(name) if options.split(' ').any(|shown| shown == name) => {
-            if is_short {
-                argument.help_heading(None)
-            } else {
-                argument
-            }
+        Some(name) if !options.split(' ').any(|shown| shown == name) => {
+            argument.hide_short_help(true)
         }
-        Some(_) => argument.hide_short_help(true),
-        None => argument,
+        Some(_) if is_short => argument.help_heading(None),
+        _ => argument,
     })
 }
 
@@ -97,7 +93,8 @@ mod tests {
     }
 
     fn all_commands() -> impl Iterator<Item = &'static str> {
-        let listed = JOBS.iter().flat_map(|(_, commands)| *commands).map(|(name, _)| *name);
+        let listed =
+            COMMANDS_BY_PURPOSE.iter().flat_map(|(_, commands)| *commands).map(|(name, _)| *name);
         listed.chain(["", "bench process", "bench disk", "planted"])
     }
 
@@ -119,7 +116,7 @@ mod tests {
             let screen = screen(&format!("{name} -h"));
             assert!(screen.lines().count() <= 25, "{screen}");
         }
-        for (name, options) in JOBS.iter().flat_map(|(_, commands)| *commands) {
+        for (name, options) in COMMANDS_BY_PURPOSE.iter().flat_map(|(_, commands)| *commands) {
             let screen = screen(&format!("{name} -h"));
             for option in options.split_whitespace() {
                 assert!(screen.contains(&format!(" --{option} ")), "--{option}: {screen}");
@@ -130,7 +127,9 @@ mod tests {
     /// A new flag should replace one, or become a setting of one.
     #[test]
     fn the_help_names_at_most_16_commands_and_95_flags() {
-        assert!(JOBS.iter().map(|(_, commands)| commands.len()).sum::<usize>() <= 16);
+        assert!(
+            COMMANDS_BY_PURPOSE.iter().map(|(_, commands)| commands.len()).sum::<usize>() <= 16
+        );
         let visible = all_commands().filter(|name| *name != "planted");
         let help = String::from_iter(visible.map(|name| screen(&format!("{name} --help"))));
         let words = help.split(|letter: char| !letter.is_ascii_lowercase() && letter != '-');

@@ -17,6 +17,7 @@ mod output;
 mod overwriting;
 mod renamed;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -180,12 +181,7 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     }
     let mut words = Vec::from_iter(std::env::args_os());
     let command_line = args::own_command(&words);
-    // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit".
-    let is_for_git = words
-        .iter()
-        .filter_map(|word| word.to_str()?.split('=').next())
-        .any(|option| ["--failure-rate", "--find-fix", "--git"].contains(&option));
-    let error_code = if is_for_git { bisect::GIT_ABORT } else { USAGE };
+    let error_code = usage_exit_code(&words);
     let cli = help::command(Cli::command(), &words);
     let parsed = renamed::parse(&cli, &mut words, |notice| eprintln!("{notice}"));
     let matches = match parsed {
@@ -213,6 +209,16 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
         eprintln!("{what}");
         if interrupt::is_requested() { interrupt::exit_code(0) } else { error_code }
     }))
+}
+
+/// The exit code for a usage error. `git bisect run` would read the usual one, 2, as "bad commit".
+/// The words are searched as text, because the code is also needed if they cannot be parsed.
+fn usage_exit_code(words: &[OsString]) -> u8 {
+    let is_for_git = words
+        .iter()
+        .filter_map(|word| word.to_str()?.split('=').next())
+        .any(|option| ["--failure-rate", "--find-fix", "--git"].contains(&option));
+    if is_for_git { bisect::GIT_ABORT } else { USAGE }
 }
 
 /// Returns the command's exit code.

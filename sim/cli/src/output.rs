@@ -46,9 +46,13 @@ impl ColourArgs {
 /// command's demands.
 pub fn overruled(runs: &[RunSummary]) -> String {
     let mut reported = BTreeSet::new();
-    let firsts =
-        runs.iter().filter(|run| run.overruled.is_some() && reported.insert(&run.scenario));
-    firsts.map(|run| failure_line(run) + "\n").collect()
+    let mut lines = String::new();
+    for run in runs.iter().filter(|run| run.overruled.is_some()) {
+        if reported.insert(&run.scenario) {
+            lines += &(failure_line(run) + "\n");
+        }
+    }
+    lines
 }
 
 /// Renders a command's runs, and its verdicts about the whole job ([`own_case`]), as JUnit XML. A
@@ -60,7 +64,7 @@ pub fn junit(runs: &[RunSummary], own: &[RunSummary]) -> String {
 }
 
 /// The path of a job's main report, if that file was written.
-pub fn index(conclusion: &Conclusion) -> Option<String> {
+pub fn main_report(conclusion: &Conclusion) -> Option<String> {
     let file = conclusion.directory.join("index.html");
     file.is_file().then(|| shown(&file))
 }

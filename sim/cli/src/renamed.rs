@@ -71,15 +71,8 @@ pub fn parse(
     words: &mut Vec<OsString>,
     mut notify: impl FnMut(String),
 ) -> Result<ArgMatches, clap::Error> {
-    let at = if words.get(1).is_some_and(|word| word == "help") { 2 } else { 1 };
-    if let Some((old, new)) =
-        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|word| word == old))
-    {
-        // `detsim help` accepts only a command's name, without its options.
-        let count = if at == 1 { usize::MAX } else { 1 };
-        words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
-        notify(format!("`{old}` is now written `{new}`"));
-    }
+    rename_command(words, &mut notify);
+    // Each pass replaces one unknown option by known ones, so the loop ends.
     loop {
         let error = match cli.clone().try_get_matches_from(&*words) {
             Err(error) if error.kind() == ErrorKind::UnknownArgument => error,
@@ -98,6 +91,7 @@ pub fn parse(
             notify(format!("`{}` is now written `{}`", old.display(), new.join(" ")));
             words.splice(range, new.into_iter().map(OsString::from));
         } else {
+            // The option has become a positional argument.
             notify(format!(
                 "`{unknown}` is no longer needed: give `{}` as the last argument",
                 new[0]
@@ -105,6 +99,20 @@ pub fn parse(
             words.drain(range);
             words.extend(new.into_iter().map(OsString::from));
         }
+    }
+}
+
+/// Replaces an old command, which is the first argument or follows `help`.
+fn rename_command(words: &mut Vec<OsString>, mut notify: impl FnMut(String)) {
+    let is_help = words.get(1).is_some_and(|word| word == "help");
+    let at = if is_help { 2 } else { 1 };
+    if let Some((old, new)) =
+        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|word| word == old))
+    {
+        // `detsim help` accepts only a command's name, without its options.
+        let count = if is_help { 1 } else { usize::MAX };
+        words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
+        notify(format!("`{old}` is now written `{new}`"));
     }
 }
 
@@ -127,6 +135,7 @@ fn replacement(words: &[OsString], option: &str) -> Option<(std::ops::Range<usiz
         .find(|at| text(*at).and_then(|word| word.split('=').next()) == Some(option))?;
     let attached = text(at)?.split_once('=').map(|(_, value)| value);
     OPTIONS.iter().find_map(|(old, new)| {
+        // A row for another command keeps its first word, and so does not match below.
         let old = old
             .strip_prefix(&format!("{} ", text(1)?))
             .filter(|rest| rest.starts_with("--"))

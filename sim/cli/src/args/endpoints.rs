@@ -20,7 +20,8 @@ pub struct EndpointArgs {
     /// Send the requests to these running members, instead of starting a cluster. detsim writes
     /// only below a new key prefix, deletes those keys afterwards, and refuses every statement that
     /// would change the cluster.
-    #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with_all = ["world", "server", "tls"])]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["world", "server", "tls"])]
     endpoints: Vec<String>,
     /// Each run puts its keys below a random name under this prefix. Default: /detsim.
     #[arg(long, value_name = "KEY", requires = "endpoints")]
@@ -83,6 +84,7 @@ impl Configure for EndpointArgs {
 }
 
 impl EndpointArgs {
+    /// The cluster that the options describe, or `None` without `--endpoints`.
     fn cluster(&self) -> Result<Option<Cluster>, Usage> {
         let parsed = self.endpoints.iter().map(|url| parse(url)).collect::<Result<Vec<_>, _>>()?;
         let files = ClientFiles {
@@ -91,11 +93,10 @@ impl EndpointArgs {
             insecure_skip_tls_verify: self.insecure_skip_tls_verify,
         };
         // As in etcdctl, a URL without a scheme uses TLS if any TLS option is given.
-        let mut have_tls = parsed
-            .iter()
-            .map(|endpoint| endpoint.has_tls.unwrap_or(files != ClientFiles::default()));
-        let Some(has_tls) = have_tls.next() else { return Ok(None) };
-        if have_tls.any(|other| other != has_tls) {
+        let has_tls_options = files != ClientFiles::default();
+        let uses_tls = |endpoint: &Endpoint| endpoint.has_tls.unwrap_or(has_tls_options);
+        let Some(has_tls) = parsed.first().map(uses_tls) else { return Ok(None) };
+        if parsed.iter().any(|other| uses_tls(other) != has_tls) {
             return Err(Usage(
                 "--endpoints: some URLs use TLS and others do not; write all with `https://`, \
                  or all with `http://`"

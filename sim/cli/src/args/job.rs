@@ -98,7 +98,7 @@ pub struct WorkerArgs {
 impl Configure for WorkerArgs {
     fn configure(&self, context: &mut Context) -> Result<(), Usage> {
         let most = context.workers().threads * THREADS_PER_CORE_MAX;
-        if self.jobs > Some(most) {
+        if self.jobs.is_some_and(|jobs| jobs > most) {
             eprintln!(
                 "--jobs: limited to {most}, because this machine can do at most that many runs \
                  at a time"

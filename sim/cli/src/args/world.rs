@@ -76,10 +76,14 @@ fn span(text: &str) -> Result<(Duration, Duration), String> {
 impl DiskArgs {
     /// Splits each value of `--disk` at its commas, unless the whole value names a file.
     pub fn disk(&self) -> Disk {
-        let words = self.disk.iter().flat_map(|list| {
-            let is_one_name = std::path::Path::new(list).is_file();
-            list.split(move |letter| letter == ',' && !is_one_name)
-        });
-        Disk { sync: self.sync, settings: words.map(str::to_owned).collect() }
+        let mut settings = Vec::new();
+        for value in &self.disk {
+            if std::path::Path::new(value).is_file() {
+                settings.push(value.clone());
+            } else {
+                settings.extend(value.split(',').map(str::to_owned));
+            }
+        }
+        Disk { sync: self.sync, settings }
     }
 }

@@ -26,7 +26,7 @@ use crate::output::{self, INTERRUPTED, junit};
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Bench {
     #[command(subcommand)]
-    other: Option<Other>,
+    subcommand: Option<BenchCommand>,
     /// Names, groups or files of scenarios.
     ///
     /// Default: the group `benchmarks`, unless options describe a load or a cluster.
@@ -50,9 +50,9 @@ pub struct Bench {
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
-    faults: OutageArgs,
+    outages: OutageArgs,
     #[command(flatten)]
-    against: ComparisonArgs,
+    comparison: ComparisonArgs,
     #[command(flatten)]
     running: EndpointArgs,
 }
@@ -185,7 +185,9 @@ impl ClusterArgs {
 /// Each of these options asks for the measurement of outages.
 #[derive(Args, Debug, Default, PartialEq)]
 #[command(next_help_heading = "Outages and election timeouts")]
-#[group(conflicts_with_all = ["scenarios", "leader", "variant", "compare", "baseline", "endpoints"])]
+#[group(conflicts_with_all = [
+    "scenarios", "leader", "variant", "compare", "baseline", "endpoints"
+])]
 struct OutageArgs {
     /// Measure the outages after faults.
     ///
@@ -229,7 +231,7 @@ struct ComparisonArgs {
 }
 
 #[derive(Subcommand, Debug)]
-enum Other {
+enum BenchCommand {
     /// Compare real servers under full load.
     ///
     /// It measures their calls per second, CPU time and memory.
@@ -293,24 +295,33 @@ struct Servers {
 }
 
 pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
-    match command.other {
-        None => return cluster(context, command),
-        Some(Other::Process(Servers { server, load, tls, members, time, seeds, report, csv })) => {
+    match command.subcommand {
+        None => return measure_cluster(context, command),
+        Some(BenchCommand::Process(Servers {
+            server,
+            load,
+            tls,
+            members,
+            time,
+            seeds,
+            report,
+            csv,
+        })) => {
             let context = &Context { server, tls, ..configured(context, &[&report])? };
             let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
             return Ok(print(measured, &report.format, csv.as_deref()));
         }
-        Some(Other::Disk { file: None }) => {
+        Some(BenchCommand::Disk { file: None }) => {
             println!(
                 "# Run this in a directory on etcd's disk, while nothing else uses that disk.\n\
                  # It needs 512 MB. Then give detsim the option `--disk disk.json`.\n\
                  fio {FIO_OPTIONS} > disk.json"
             );
         }
-        Some(Other::Disk { file: Some(file) }) => {
+        Some(BenchCommand::Disk { file: Some(file) }) => {
             println!("{}", usual_disks(read_disk(&file)?).expect("it has a latency"));
         }
-        Some(Other::Simulator { measures, quick }) => {
+        Some(BenchCommand::Simulator { measures, quick }) => {
             let percent = if quick { 1 } else { 100 };
             print!("{}", detsim::bench::table(&detsim::bench::measure(&measures, percent)));
         }
@@ -319,18 +330,14 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
 }
 
 /// Measures scenarios, a load, or outages.
-fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
+fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.job, &command.running])?;
-    let Bench { scenarios, seeds, faults, against, .. } = command;
+    let Bench { scenarios, seeds, outages, comparison, .. } = command;
     let LoadArgs { mut load, time } = command.load;
     // The jobs have fields for these two settings, so they are taken out of the load's list.
-    let mut take = |name: &str| {
-        load.extract_if(.., |word| word.starts_with(name))
-            .last()
-            .map(|word| word[name.len()..].to_owned())
-    };
-    let warm_up = take("warm-up=").map(|text| time_or_zero(&text)).transpose()?;
-    let client_zone = take("zone=");
+    let warm_up =
+        take_setting(&mut load, "warm-up=").map(|text| time_or_zero(&text)).transpose()?;
+    let client_zone = take_setting(&mut load, "zone=");
     if client_zone.is_some() && command.cluster.rtt.is_empty() {
         return Err(Usage(
             "--load: `zone=` needs --rtt, to give the round-trip times from the clients' zone \
@@ -342,7 +349,7 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let csv = command.csv.as_deref();
     let leader = command.cluster.leader.clone();
     let cluster = command.cluster.options(client_zone);
-    if faults != OutageArgs::default() {
+    if outages != OutageArgs::default() {
         if warm_up.is_some() {
             return Err(Usage(
                 "--load: `warm-up=` has no effect with --outages; leave it out".to_owned(),
@@ -351,11 +358,11 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         let options = OutageOptions {
             load,
             cluster,
-            election_timeouts: faults.election_timeout,
-            heartbeat_intervals: faults.heartbeat_interval,
-            tolerate: faults.tolerate,
+            election_timeouts: outages.election_timeout,
+            heartbeat_intervals: outages.heartbeat_interval,
+            tolerate: outages.tolerate,
             observe: time,
-            absence: faults.restart,
+            absence: outages.restart,
             seeds,
         };
         return Ok(print(bench::outages(context, &options)?, format, csv));
@@ -364,13 +371,19 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         scenarios,
         setup: Setup { load, cluster, leader, time, warm_up },
         seeds,
-        variants: against.variant,
-        compare: against.compare,
-        baseline: against.baseline,
-        tolerance_per_10k: against.tolerance,
+        variants: comparison.variant,
+        compare: comparison.compare,
+        baseline: comparison.baseline,
+        tolerance_per_10k: comparison.tolerance,
         is_kept: format.json,
     };
     Ok(print(bench::bench(context, &options)?, format, csv))
+}
+
+/// Removes all settings that begin with `prefix`, and returns the value of the last one.
+fn take_setting(settings: &mut Vec<String>, prefix: &str) -> Option<String> {
+    let last = settings.extract_if(.., |setting| setting.starts_with(prefix)).last()?;
+    Some(last[prefix.len()..].to_owned())
 }
 
 /// Prints and writes the figures, and returns the exit code.
@@ -385,7 +398,7 @@ fn print<R>(measured: Measured<R>, format: &FormatArgs, csv: Option<&Path>) -> u
     if interrupt::is_requested() {
         format.say(INTERRUPTED);
     }
-    if let Some(path) = output::index(&conclusion) {
+    if let Some(path) = output::main_report(&conclusion) {
         format.say(&format!("\n{path}"));
     }
     format.finish(&conclusion, || junit(&cases, &[]))

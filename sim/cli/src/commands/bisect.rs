@@ -52,7 +52,8 @@ pub struct Bisect {
     criteria: CriteriaArgs,
 }
 
-/// Prints each build's result. The exit code is 6 if no single build can be named.
+/// Prints each build's result. The exit code is 6 if no single build can be named. With
+/// `--failure-rate`, the exit codes are those that `git bisect run` expects.
 pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.workers, &command.format, &command.criteria])?;
     let Bisect { scenario, builds, finding, seeds, format, .. } = command;
@@ -68,7 +69,9 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
         let case = print_build(&tested, &format);
         format.write_junit(|| junit(&[case], &[]))?;
         let Some(fails) = tested.fails else { return Ok(GIT_SKIP) };
-        return Ok(u8::from(fails != command.find_fix));
+        // git looks for the first "bad" commit, which it knows by the exit code 1.
+        let is_bad = if command.find_fix { !fails } else { fails };
+        return Ok(u8::from(is_bad));
     }
     let mut cases = Vec::new();
     let change = bisect::bisect(context, options, &builds, |tested| {
@@ -81,6 +84,7 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
         format.write_junit(|| junit(&cases, open.as_slice()))
     })?;
     let Some(change) = change else {
+        // The first and the last build are tested before any other.
         let [first, last] = [0, 1].map(|end| &cases[end].scenario);
         format.say(&format!(
             "To bisect, one of {first} and {last} must fail, and the other must pass."

@@ -25,27 +25,28 @@ pub fn script(mut cli: Command, library: &Library, shell: Shell) -> String {
     let names = names.into_iter().map(|name| &*Box::leak(Box::<str>::from(name)));
     let names: Vec<&'static str> = names.collect();
     for (command, argument) in SCENARIOS {
-        let known = |argument: Arg| argument.value_parser(PossibleValuesParser::new(names.clone()));
-        cli = cli.mut_subcommand(command, |command| command.mut_arg(argument, known));
+        let with_names =
+            |argument: Arg| argument.value_parser(PossibleValuesParser::new(names.clone()));
+        cli = cli.mut_subcommand(command, |command| command.mut_arg(argument, with_names));
     }
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut cli, "detsim", &mut text);
     let mut script = String::from_utf8(text).expect("names and words are text");
     if shell == Shell::Fish {
-        script.push_str(&arguments(&cli));
+        script.push_str(&fish_positionals(&cli));
     }
     script
 }
 
 /// Completions for positional arguments, which the fish generator omits.
-fn arguments(cli: &Command) -> String {
-    let of = |command: &Command| {
+fn fish_positionals(cli: &Command) -> String {
+    let line_for = |command: &Command| {
         let values = command.get_positionals().flat_map(Arg::get_possible_values);
         let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
         let condition = format!("__fish_detsim_using_subcommand {}", command.get_name());
         format!("complete -c detsim -n \"{condition}\" -a \"{}\"\n", names.join(" "))
     };
-    cli.get_subcommands().map(of).collect()
+    cli.get_subcommands().map(line_for).collect()
 }
 
 #[cfg(test)]

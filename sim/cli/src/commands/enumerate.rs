@@ -86,6 +86,7 @@ pub fn enumerate(context: &Context, command: Enumerate) -> Result<u8, Usage> {
 /// Prints the failures by kind, a summary, and a command to replay.
 fn print(done: &Enumerated) {
     let runs = &done.runs;
+    // Runs that only missed a demand of the command are listed separately.
     let failed = || runs.iter().filter(|run| run.has_failed() && run.overruled.is_none());
     let mut by_kind: BTreeMap<&str, Vec<&RunSummary>> = BTreeMap::new();
     for run in failed() {
@@ -102,6 +103,7 @@ fn print(done: &Enumerated) {
     if let Some(run) = runs.iter().find(|run| run.verdict == Verdict::Skipped) {
         println!("{} skipped, the first because {}", tally.skipped, run.explanation);
     }
+    // The lower bound keeps the rate finite.
     let rate = runs.len() as f64 / done.took.as_secs_f64().max(0.001);
     let digits = if rate < 10.0 { 1 } else { 0 };
     let tried = counted(runs.len(), "crash points");
@@ -116,8 +118,9 @@ fn print(done: &Enumerated) {
         let why = "the scenario had already healed all faults, which disarms a crash point";
         println!("{} of the crash points had no effect: {why}", done.healed);
     }
-    if let Some(worst) = failed().min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations))
-    {
+    // The command to replay is that of the shortest run with the worst verdict.
+    let worst = failed().min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations));
+    if let Some(worst) = worst {
         println!("{}\n{}", shown(&done.conclusion.directory), worst.command);
     }
 }

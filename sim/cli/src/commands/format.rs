@@ -18,7 +18,12 @@ pub struct Fmt {
 }
 
 /// Formats scenario files, and prints the names of those that change. With `--check`, no file is
-/// written.
+/// written, and the exit code is 2 if one would change.
+///
+/// # Errors
+///
+/// Syntax errors are reported together, after the other files are formatted. A file that cannot be
+/// read or written ends the command at once.
 pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
     let files = &command.files[..];
     if files == [PathBuf::from("-")] {

@@ -85,12 +85,12 @@ pub fn list(context: &Context, command: &List) -> Result<u8, Usage> {
         }
         ListTopic::Statements => {
             examples().for_each(|example| {
-                command.example(example.keyword(), example.text, example.meaning)
+                command.print_example(example.keyword(), example.text, example.meaning)
             });
         }
         ListTopic::Grammar => println!("{:#}", textmate_grammar(vocabulary)),
-        ListTopic::Workloads => command.entries(vocabulary.workloads),
-        ListTopic::Nemeses => command.entries(vocabulary.nemeses),
+        ListTopic::Workloads => command.print_entries(vocabulary.workloads),
+        ListTopic::Nemeses => command.print_entries(vocabulary.nemeses),
         ListTopic::Options => {
             for option in vocabulary.options {
                 if command.all || !INTERNAL.contains(&option.name) {
@@ -101,21 +101,25 @@ pub fn list(context: &Context, command: &List) -> Result<u8, Usage> {
         ListTopic::Flags => {
             for (name, value, meaning) in FLAGS {
                 let check = check_of(name).expect("every flag has a check");
-                command.example(name, &format!("{name}={value}"), &format!("{meaning}; {check}"));
+                command.print_example(
+                    name,
+                    &format!("{name}={value}"),
+                    &format!("{meaning}; {check}"),
+                );
             }
         }
         ListTopic::Checkers => {
             for checker in Checker::ALL {
                 let rules: Vec<&str> = checker.rules().map(Rule::name).collect();
-                command.checker(checker.name(), checker.description(), &rules);
+                command.print_checker(checker.name(), checker.description(), &rules);
             }
             for name in registry.checkers() {
-                command.checker(name, "registered by this program", &[]);
+                command.print_checker(name, "registered by this program", &[]);
             }
         }
-        ListTopic::Rules => Rule::all().for_each(|rule| command.rule(rule)),
+        ListTopic::Rules => Rule::all().for_each(|rule| command.print_rule(rule)),
         ListTopic::Exemptions => {
-            Exemption::ALL.iter().for_each(|exemption| command.exemption(*exemption))
+            Exemption::ALL.iter().for_each(|exemption| command.print_exemption(*exemption))
         }
     }
     Ok(0)
@@ -127,7 +131,7 @@ impl List {
         println!("{}", if self.json { json.to_string() } else { text });
     }
 
-    fn checker(&self, name: &str, meaning: &str, rules: &[&str]) {
+    fn print_checker(&self, name: &str, meaning: &str, rules: &[&str]) {
         let mut text = format!("{name:16} {meaning}");
         if !rules.is_empty() {
             text += &format!("\n{:16} rules: {}", "", rules.join(", "));
@@ -135,7 +139,7 @@ impl List {
         self.print(json!({"name": name, "meaning": meaning, "rules": rules}), text);
     }
 
-    fn rule(&self, rule: Rule) {
+    fn print_rule(&self, rule: Rule) {
         let entry = rule.entry();
         let severity = Verdict::from(entry.severity).name();
         let exemptions: Vec<&str> = rule.exemptions().map(Exemption::name).collect();
@@ -148,13 +152,17 @@ impl List {
             text += &format!("\n  Exemptions: {}.", exemptions.join(", "));
         }
         let json = json!({
-                "name": names[0], "other_names": names[1..], "severity": severity,
-                "meaning": entry.summary, "source": entry.source.to_string(), "exemptions": exemptions,
+            "name": names[0],
+            "other_names": names[1..],
+            "severity": severity,
+            "meaning": entry.summary,
+            "source": entry.source.to_string(),
+            "exemptions": exemptions,
         });
         self.print(json, text);
     }
 
-    fn exemption(&self, exemption: Exemption) {
+    fn print_exemption(&self, exemption: Exemption) {
         let Definition { name, cause, scope, end } = exemption.definition();
         let rules: Vec<&str> = exemption.rules().map(Rule::name).collect();
         self.print(
@@ -166,13 +174,13 @@ impl List {
         );
     }
 
-    fn example(&self, name: &str, example: &str, meaning: &str) {
+    fn print_example(&self, name: &str, example: &str, meaning: &str) {
         let json = json!({"name": name, "example": example, "meaning": meaning});
         self.print(json, format!("{example:44} {meaning}"));
     }
 
     /// Prints workloads or nemeses with their parameters.
-    fn entries(&self, entries: &[Entry]) {
+    fn print_entries(&self, entries: &[Entry]) {
         for Entry { name, meaning, parameters, .. } in entries {
             let mut text = format!("{name:12} {meaning}");
             text.extend(

@@ -58,7 +58,10 @@ pub struct Rehearse {
     /// Rehearse only the first start and these steps.
     #[arg(long, value_name = "STEP", value_delimiter = ',', hide_possible_values = true)]
     #[arg(value_parser = PossibleValuesParser::new(STEPS))]
-    #[arg(long_help = format!("Rehearse only the first start and these steps: {}.", STEPS.join(", ")))]
+    #[arg(long_help = format!(
+        "Rehearse only the first start and these steps: {}.",
+        STEPS.join(", ")
+    ))]
     only: Vec<String>,
     /// The seeds with which each step runs. The report shows the worst run.
     #[arg(long, value_name = "A..B", default_value = "1..1", value_parser = seeds::bounded)]
@@ -138,6 +141,7 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     let ConditionArgs { max_outage, rtt, load, disks } = command.conditions;
     let RunbookArgs { restore_script, backup_script, backup_dir, backup_name, answer } =
         command.runbook;
+    // A value of `--to` is a release only if no file has that name.
     let is_server =
         |name: &String| !Path::new(name).exists() && (name.contains('=') || is_release(name));
     let (releases, to): (Vec<String>, Vec<String>) = command.to.into_iter().partition(is_server);
@@ -175,7 +179,7 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     let Rehearsed { report, fails_on_warnings, conclusion } =
         rehearse::rehearse(context, &options)?;
     print!("{}", if format.json { report.json() } else { report.text() });
-    if let Some(path) = output::index(&conclusion) {
+    if let Some(path) = output::main_report(&conclusion) {
         format.say(&path);
     }
     Ok(format.finish(&conclusion, || report.junit(fails_on_warnings)))

@@ -16,7 +16,7 @@ use crate::args::{CriteriaArgs, FormatArgs, WorldArgs, configured, time};
 use crate::output;
 
 /// How many stacks of each host are printed without `--verbose`.
-const STACKS: usize = 8;
+const STACKS_MAX: usize = 8;
 
 const SECURITY_NOTICE: &str = "A member exited unexpectedly or hung, which an attacker may be \
     able to use. Unless its settings were wrong, report this privately to security@etcd.io.";
@@ -26,7 +26,10 @@ const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("report").multiple(true).conflicts_with_all(PLAIN))]
-#[command(group = ArgGroup::new("comparison").multiple(true).conflicts_with_all(PLAIN).conflicts_with("report"))]
+#[command(group = ArgGroup::new("comparison")
+    .multiple(true)
+    .conflicts_with_all(PLAIN)
+    .conflicts_with("report"))]
 pub struct Replay {
     /// A scenario, `swarm`, or a run's bundle, plan, record or report.
     run: Option<String>,
@@ -136,12 +139,8 @@ pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
     };
     let source = &Source { name, seed: command.seed, is_trusted: command.yes };
     if command.diff || !command.without.is_empty() {
-        print_difference(&replay::diff(
-            context,
-            source,
-            command.other.as_deref(),
-            &command.without,
-        )?);
+        let other = command.other.as_deref();
+        print_difference(&replay::diff(context, source, other, &command.without)?);
     } else if command.explain || command.certainty.is_some() || command.report_file.is_some() {
         let file = command.report_file.as_deref();
         let explained = replay::explain(context, source, command.certainty, file)?;
@@ -172,6 +171,7 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
         with_files: command.with_files,
     };
     let replayed = replay::replay(context, source, &options);
+    // An interrupt ends the replay with an error. The JUnit report then has one case that says so.
     if replayed.is_err() && interrupt::is_requested() {
         format.write_junit(|| output::junit(&[], &[]))?;
     }
@@ -225,7 +225,7 @@ fn inspect(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), 
         if !stacks.is_empty() {
             println!("  goroutines: {path}.goroutines");
         }
-        let listed = if command.verbose { stacks.len() } else { STACKS.min(stacks.len()) };
+        let listed = if command.verbose { stacks.len() } else { STACKS_MAX.min(stacks.len()) };
         for stack in &stacks[..listed] {
             println!("  {:>4}  {:<20} {}", stack.count, stack.state, stack.place);
         }

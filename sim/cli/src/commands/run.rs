@@ -60,7 +60,8 @@ pub struct RunArgs {
     #[command(flatten)]
     colour_args: ColourArgs,
     /// Write the event trace of a single run to this file, one event per line.
-    #[arg(long, value_name = "FILE", hide = true, conflicts_with_all = ["junit", "check_determinism"])]
+    #[arg(long, value_name = "FILE", hide = true)]
+    #[arg(conflicts_with_all = ["junit", "check_determinism"])]
     trace: Option<PathBuf>,
     #[command(flatten)]
     cluster: EndpointArgs,
@@ -138,7 +139,7 @@ fn print(done: &Runs, run_args: &RunArgs) {
     print!("{rows}{}", done.requested.summary(&done.requests()));
     if done.is_long()
         && !run_args.verbose
-        && let Some(line) = skipped(runs)
+        && let Some(line) = skipped_line(runs)
     {
         println!("{line}");
     }
@@ -162,7 +163,7 @@ fn print(done: &Runs, run_args: &RunArgs) {
     }
     let directory = shown(&done.conclusion.directory);
     print_demonstrations(done, &directory);
-    let report = output::index(&done.conclusion).unwrap_or_default();
+    let report = output::main_report(&done.conclusion).unwrap_or_default();
     match summary::groups(runs).first().and_then(|group| group.runs.first()) {
         // The command for the worst failure's shortest run comes last, for easy copying.
         Some(worst) => {
@@ -188,17 +189,21 @@ fn print_demonstrations(done: &Runs, directory: &str) {
     }
 }
 
-/// Summarizes the skipped scenarios in one line. It is needed if the table has no row for each
-/// scenario.
-fn skipped(runs: &[RunSummary]) -> Option<String> {
+/// Summarizes the skipped scenarios in one line, with the most common reason. The line is needed if
+/// the table has no row for each scenario.
+fn skipped_line(runs: &[RunSummary]) -> Option<String> {
     let mut reasons: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for run in runs.iter().filter(|run| run.verdict == Verdict::Skipped) {
         reasons.entry(&run.explanation).or_default().insert(&run.scenario);
     }
     let all: usize = reasons.values().map(BTreeSet::len).sum();
-    let (reason, most) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
-    let some =
-        if most.len() < all { format!("for {} of them, ", most.len()) } else { String::new() };
+    let (reason, affected) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
+    let some = if affected.len() < all {
+        format!("for {} of them, ", affected.len())
+    } else {
+        String::new()
+    };
+    // The advice is to try the other kind of member: real servers, or the simulated detcd.
     let world = if runs.iter().all(|run| run.servers.is_empty()) { "process" } else { "loop" };
     Some(format!("skipped {}: {some}{reason}; try `--world {world}`", counted(all, "scenarios")))
 }

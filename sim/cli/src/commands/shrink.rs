@@ -52,15 +52,15 @@ pub fn shrink(context: &Context, command: Shrink) -> Result<u8, Usage> {
     let Shrink { run: name, seed, budget, pin, scenario_file: file, yes: is_trusted, .. } = command;
     let source = Source { name, seed, is_trusted };
     let shrunk = shrink::shrink(context, &Options { source, budget, pin, file })?;
-    let command = |name| context.command(&[name, &shown(&shrunk.file)], &[]);
+    let on_result = |name| context.command(&[name, &shown(&shrunk.file)], &[]);
     println!("{}", shrunk.text);
     if shrunk.is_unfinished && !interrupt::is_requested() {
         let budget = show_duration(budget);
         println!(
             "Shrinking is unfinished after {budget} of CPU time. To continue, run `{}`.",
-            command("shrink")
+            on_result("shrink")
         );
     }
-    println!("{}", command("replay"));
+    println!("{}", on_result("replay"));
     Ok(interrupt::exit_code(0))
 }

@@ -37,8 +37,8 @@ pub struct Sweep {
     budget: Option<Duration>,
     /// Run this share of the seeds a second time in a fresh process, and check that the traces are
     /// equal.
-    #[arg(long, value_name = "SHARE", value_parser = share, num_args = 0..=1, require_equals = true)]
-    #[arg(default_value = "0%", default_missing_value = "1%")]
+    #[arg(long, value_name = "SHARE", value_parser = share, num_args = 0..=1)]
+    #[arg(require_equals = true, default_value = "0%", default_missing_value = "1%")]
     check_determinism: u32,
     /// Resume the latest sweep, or the sweep in `--out`, and skip its finished seeds. An unfinished
     /// sweep in `--out` is also resumed without this flag, if the options are the same.
@@ -292,6 +292,7 @@ pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
     let mut context = configured(context, &[&command.world, &command.job])?;
     let format = command.job.format();
     if format.json {
+        // The result is one JSON document, so no line is printed for each run.
         context.monitor = &Console::Json;
     }
     let (count, seeds) = match command.seeds {
@@ -344,7 +345,7 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, colour_args: ColourArgs) -> u
         print!("{}", swarm::summary(results, goals));
     }
     print!("{}{}", situations::text(runs), swarm::reach(results, goals));
-    println!("\n{}", output::index(conclusion).unwrap_or_default());
+    println!("\n{}", output::main_report(conclusion).unwrap_or_default());
     if let Some(worst) = summary::groups(runs).first().and_then(|group| group.runs.first()) {
         println!("{}", worst.command);
     }
@@ -360,7 +361,7 @@ fn print_night(nights: &Nights, format: &FormatArgs) -> u8 {
         if std::env::var_os("GITHUB_ACTIONS").is_some() && nights.shard.is_none() {
             print!("{}", report.annotations());
         }
-        let html_report = output::index(&nights.conclusion).unwrap_or_default();
+        let html_report = output::main_report(&nights.conclusion).unwrap_or_default();
         println!("{}\n{html_report}", report.text(Format::Plain));
     }
     format.finish(&nights.conclusion, || report.junit())

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
 
-use super::json::{self, Members};
+use super::json::{self, Fields};
 
 /// The message of an assertion that the Go SDK itself fails in a program built without cgo. It is
 /// ignored, because only Antithesis' platform needs cgo.
@@ -28,13 +28,14 @@ pub enum Flaw {
     Malformed(String),
 }
 
-/// Splits a line into its claims, in order, and the remaining text.
+/// Splits a line into its claims, in order, and the remaining text. An incomplete claim ends the
+/// line, and its text is dropped.
 pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
     let mut claims = Vec::new();
     let mut other = String::new();
     while let Some((before, name, content)) = find(line) {
         other += before.trim_end().strip_suffix('{').unwrap_or(before);
-        let Some((members, length)) = json::object(content) else {
+        let Some((fields, length)) = json::object(content) else {
             claims.push(Err(Flaw::CutOff));
             return (claims, other);
         };
@@ -42,7 +43,7 @@ pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
         let holding = || serde_json::from_str(content).map_err(|error| error.to_string());
         let claim = match name {
             GUIDANCE => Ok(None),
-            ASSERT => assertion(&members),
+            ASSERT => assertion(&fields),
             ACQUIRE => holding().map(Claim::Acquire).map(Some),
             RELEASE => holding().map(Claim::Release).map(Some),
             _ => Err(format!("expected `{ACQUIRE}` or `{RELEASE}`")),
@@ -66,33 +67,33 @@ fn find(line: &str) -> Option<(&str, &str, &str)> {
     })
 }
 
-fn field<T: DeserializeOwned>(members: &Members<'_>, name: &str) -> Result<T, String> {
-    let text = members.get(name).ok_or_else(|| format!("missing field `{name}`"))?;
+fn field<T: DeserializeOwned>(fields: &Fields<'_>, name: &str) -> Result<T, String> {
+    let text = fields.get(name).ok_or_else(|| format!("missing field `{name}`"))?;
     serde_json::from_str(text).map_err(|error| format!("`{name}`: {error}"))
 }
 
-fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
+fn assertion(fields: &Fields<'_>) -> Result<Option<Claim>, String> {
     // A message that is not valid JSON, such as one with a lone surrogate, is kept as written.
-    let as_written = || members.get("message")?.strip_prefix('"')?.strip_suffix('"');
+    let as_written = || fields.get("message")?.strip_prefix('"')?.strip_suffix('"');
     let message: String =
-        field(members, "message").or_else(|why| as_written().map(str::to_owned).ok_or(why))?;
+        field(fields, "message").or_else(|why| as_written().map(str::to_owned).ok_or(why))?;
     if message == ABOUT_THE_BUILD {
         return Ok(None);
     }
-    let kind = field(members, "display_type")?;
-    let holds = match members.get("condition") {
+    let kind = field(fields, "display_type")?;
+    let holds = match fields.get("condition") {
         // This line only declares the assertion, which has not been evaluated yet.
-        _ if members.contains_key("hit") && !field::<bool>(members, "hit")? => None,
+        _ if fields.contains_key("hit") && !field::<bool>(fields, "hit")? => None,
         Some(condition) => Some(truth(condition).ok_or("`condition` is neither true nor false")?),
         None if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) => Some(true),
         None => return Err("missing field `condition`".to_owned()),
     };
-    let location = location(members).unwrap_or_default();
-    let details = match members.get("details") {
+    let location = location(fields).unwrap_or_default();
+    let details = match fields.get("details") {
         None => String::new(),
         Some(text) => match serde_json::from_str(text) {
             Ok(Value::Null) => String::new(),
-            Ok(Value::Object(fields)) if fields.is_empty() => String::new(),
+            Ok(Value::Object(object)) if object.is_empty() => String::new(),
             Ok(details) => details.to_string(),
             // Details with a value that JSON lacks, such as `NaN`, are kept as written.
             Err(_) => (*text).to_owned(),
@@ -102,8 +103,8 @@ fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
 }
 
 /// Where an assertion is in the source, as `FILE:LINE`. An assertion is valid without it.
-fn location(members: &Members<'_>) -> Option<String> {
-    let location: Value = field(members, "location").ok()?;
+fn location(fields: &Fields<'_>) -> Option<String> {
+    let location: Value = field(fields, "location").ok()?;
     // Keep only the file name. The directories are those of the machine that built the program.
     let file = location["file"].as_str()?.rsplit('/').next()?;
     (!file.is_empty()).then(|| format!("{file}:{}", location["begin_line"]))

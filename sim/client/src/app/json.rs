@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 /// The unparsed value of each field of a JSON object, by the field's name.
-pub type Members<'a> = BTreeMap<&'a str, &'a str>;
+pub type Fields<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Splits the JSON object at the start of `text`. Returns its fields and its length in bytes, or
-/// `None` if the object is incomplete.
-pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
-    let mut members = Members::new();
+/// `None` if the object is incomplete. The syntax is not validated, and escapes in names stay as
+/// they are. Text that is no object gives arbitrary fields, or `None`.
+pub fn object(text: &str) -> Option<(Fields<'_>, usize)> {
+    let mut fields = Fields::new();
     let mut name = None;
     // The first character is the opening brace, unless the application has written no object.
     let mut start = text.chars().next()?.len_utf8();
@@ -29,11 +30,11 @@ pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
             }
             b',' | b'}' if depth == 0 => {
                 if let Some(name) = name.take() {
-                    members.insert(name, text[start..at].trim());
+                    fields.insert(name, text[start..at].trim());
                 }
                 start = at + 1;
                 if byte == b'}' {
-                    return Some((members, start));
+                    return Some((fields, start));
                 }
             }
             _ => {}

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use detsim_world::{Program, WorldError};
 
 pub use self::log_tail::LogTail;
-pub use self::output::{Output, Stream};
+pub use self::output::{Output, Stream, When};
 
 /// The environment variable that names the file to which Antithesis' SDKs write.
 pub const SDK_OUTPUT: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";

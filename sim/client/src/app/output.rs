@@ -25,6 +25,8 @@ const LINE_CHARS_MAX: usize = 2_000;
 const QUOTED_CHARS_MAX: usize = 200;
 /// A line that is still incomplete after this many bytes is broken there.
 const LINE_BYTES_MAX: usize = 4 << 20;
+/// The prefix of the log lines that detsim writes for claims.
+const CLAIM_PREFIX: &str = "detsim: ";
 
 /// Where a process writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,11 +39,29 @@ pub enum Stream {
     Sdk,
 }
 
+/// The interval in which a process has written something, or has ended. A world of real processes
+/// knows only that this happened since it last looked.
+#[derive(Clone, Copy, Debug)]
+pub struct When {
+    /// The earliest possible time, which claims get.
+    pub earliest: Time,
+    /// The current time, which log lines get.
+    pub now: Time,
+}
+
+/// Whether the application has written all of a line.
+#[derive(Clone, Copy, PartialEq)]
+enum Line {
+    Whole,
+    /// The process was killed or has failed, perhaps in the middle of the line.
+    MaybeCut,
+}
+
 /// The output of all processes of a host.
 #[derive(Debug, Default)]
 pub struct Output {
     log: LogTail<(LogLevel, String)>,
-    /// The incomplete last line of each stream.
+    /// The incomplete last line of each stream, indexed by [`Stream`].
     partial: [Vec<u8>; 3],
     /// When the second began in which `second_bytes` were written.
     second_began_at: Time,
@@ -60,12 +80,10 @@ impl Output {
         self.log.begin_process();
     }
 
-    /// Handles output, and returns the events that it contains. The bytes were written between the
-    /// two times of `when`, of which the second is now.
-    pub fn write(&mut self, stream: Stream, bytes: &[u8], when: (Time, Time)) -> Vec<AppEvent> {
-        let (_, now) = when;
-        if now >= self.second_began_at.after(Duration::from_secs(1)) {
-            self.second_began_at = now;
+    /// Handles output, and returns the events that it contains.
+    pub fn write(&mut self, stream: Stream, bytes: &[u8], when: When) -> Vec<AppEvent> {
+        if when.now >= self.second_began_at.after(Duration::from_secs(1)) {
+            self.second_began_at = when.now;
             self.second_bytes = 0;
         }
         let mut events = Vec::new();
@@ -76,7 +94,7 @@ impl Output {
             let partial = &mut self.partial[stream as usize];
             partial.extend_from_slice(part);
             if part.ends_with(b"\n") || partial.len() > LINE_BYTES_MAX {
-                events.extend(self.end_line(stream, when, true));
+                events.extend(self.end_line(stream, when, Line::Whole));
             } else if stream != Stream::Sdk {
                 self.second_bytes += OVERHEAD_BYTES;
             }
@@ -91,34 +109,38 @@ impl Output {
         events
     }
 
-    /// Handles the end of a process between the two times of `when`, which releases all its
-    /// resources. An incomplete claim is an error only if the process `has_succeeded`.
-    pub fn end_process(&mut self, when: (Time, Time), has_succeeded: bool) -> Vec<AppEvent> {
+    /// Handles the end of a process, which releases all its resources. An incomplete claim
+    /// is an error only if the process `has_succeeded`.
+    pub fn end_process(&mut self, when: When, has_succeeded: bool) -> Vec<AppEvent> {
+        let last_line = if has_succeeded { Line::Whole } else { Line::MaybeCut };
         let streams = [Stream::Out, Stream::Error, Stream::Sdk].into_iter();
         let mut events: Vec<_> =
-            streams.flat_map(|stream| self.end_line(stream, when, has_succeeded)).collect();
+            streams.flat_map(|stream| self.end_line(stream, when, last_line)).collect();
         let held = std::mem::take(&mut self.held).into_iter();
-        let (earliest, _) = when;
-        events.extend(held.map(|holding| AppEvent::Claimed(earliest, Claim::Release(holding))));
+        events
+            .extend(held.map(|holding| AppEvent::Claimed(when.earliest, Claim::Release(holding))));
         events
     }
 
     /// Reports misbehaviour, but only the first.
     fn fail(&mut self, why: String) -> Option<AppEvent> {
-        (!std::mem::replace(&mut self.has_failed, true)).then_some(AppEvent::Misbehaved(why))
+        let is_first = !self.has_failed;
+        self.has_failed = true;
+        is_first.then_some(AppEvent::Misbehaved(why))
     }
 
-    /// Handles the buffered line of a stream. `is_whole` is false if a kill may have cut it off.
-    fn end_line(&mut self, stream: Stream, when: (Time, Time), is_whole: bool) -> Vec<AppEvent> {
+    /// Handles the buffered line of a stream.
+    fn end_line(&mut self, stream: Stream, when: When, extent: Line) -> Vec<AppEvent> {
         let bytes = std::mem::take(&mut self.partial[stream as usize]);
         let line = String::from_utf8_lossy(&bytes);
-        let (earliest, now) = when;
+        let When { earliest, now } = when;
         let line = line.trim_end();
         if let Some(request) = ApiRequest::read(line) {
             return vec![AppEvent::Claimed(earliest, Claim::Request(request))];
         }
         let (claims, other) = claims::read(line);
         let mut events = Vec::new();
+        // An empty line is not logged, but counts towards the limit.
         let is_text = stream != Stream::Sdk && (line.is_empty() || !other.trim().is_empty());
         if is_text && !line.is_empty() {
             self.log.write(now, (LogLevel::Info, cut(&other, LINE_CHARS_MAX)));
@@ -127,11 +149,12 @@ impl Output {
             match claim {
                 Ok(claim) => {
                     let Some((level, text)) = self.note(&claim) else { continue };
-                    self.log.write(now, (level, cut(&format!("{OURS}{text}"), LINE_CHARS_MAX)));
+                    self.log
+                        .write(now, (level, cut(&format!("{CLAIM_PREFIX}{text}"), LINE_CHARS_MAX)));
                     events.push(AppEvent::Claimed(earliest, claim));
                 }
                 // A claim that a kill has truncated was never made.
-                Err(Flaw::CutOff) if !is_whole => {}
+                Err(Flaw::CutOff) if extent == Line::MaybeCut => {}
                 Err(flaw) => {
                     // The reason comes first, because reports shorten the message.
                     let why = format!(
@@ -185,7 +208,7 @@ impl Output {
     /// exception, or else its last line.
     pub fn last_words(&self) -> String {
         let lines = self.log.of_last_process().map(|(_, line)| line.as_str());
-        let lines: Vec<&str> = lines.filter(|line| !line.starts_with(OURS)).collect();
+        let lines: Vec<&str> = lines.filter(|line| !line.starts_with(CLAIM_PREFIX)).collect();
         if let Some(tests) = super::failed_tests::summary(&lines) {
             return cut(&tests, LINE_CHARS_MAX);
         }
@@ -216,14 +239,11 @@ impl Output {
     }
 }
 
-/// The prefix of the log lines that detsim writes for claims.
-const OURS: &str = "detsim: ";
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const NOW: (Time, Time) = (Time(1), Time(2));
+    const NOW: When = When { earliest: Time(1), now: Time(2) };
 
     fn written(text: &str) -> Vec<AppEvent> {
         let mut output = Output::default();

@@ -129,14 +129,20 @@ impl ProcessWorld {
                 // After an error, `bytes` has the part that was read, and the next call reads the
                 // rest.
                 let _ = file.take(READ_BYTES_MAX).read_to_end(&mut bytes);
-                events.extend(output.write(*stream, &bytes, (since, now())));
+                events.extend(output.write(
+                    *stream,
+                    &bytes,
+                    app::When { earliest: since, now: now() },
+                ));
             }
         }
         if !member.host.is_running() && !files.is_empty() {
             // The files are dropped, so that the end of the process is reported only once.
             files.clear();
             let has_succeeded = member.host.exit().is_some_and(|exit| exit.code == 0);
-            events.extend(output.end_process((since, now()), has_succeeded));
+            events.extend(
+                output.end_process(app::When { earliest: since, now: now() }, has_succeeded),
+            );
         }
         let of_host = |event| WorldEvent::App { host: Some(host), event };
         self.waiting.extend(events.into_iter().map(of_host));

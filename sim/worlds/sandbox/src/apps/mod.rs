@@ -187,7 +187,7 @@ impl<W: OnKernel> WithApps<W> {
                     CLAIMS => Stream::Sdk,
                     _ => Stream::Error,
                 };
-                self.app(host).output.write(stream, &bytes, (now, now))
+                self.app(host).output.write(stream, &bytes, app::When { earliest: now, now })
             }
             Report::Traffic(socket, traffic) => self.decode_traffic((host, socket), traffic),
             Report::Refused(what) => {
@@ -268,7 +268,12 @@ impl<W: OnKernel> WithApps<W> {
         let mut events = self.taps.close_all(|(owner, _)| *owner == host);
         self.between_apps.retain(|(owner, _), _| *owner != host);
         let app = self.app(host);
-        events.extend(app.output.end_process((now, now), std::mem::take(&mut app.has_succeeded)));
+        events.extend(
+            app.output.end_process(
+                app::When { earliest: now, now },
+                std::mem::take(&mut app.has_succeeded),
+            ),
+        );
         if app.on.is_some() {
             events.push(AppEvent::Executed(std::mem::take(&mut process.script.commands)));
         }

@@ -33,48 +33,48 @@ type Read = fn(Bytes) -> Result<Response, DecodeError>;
 
 /// What an open call expects from the server: one response, or a stream of messages.
 #[derive(Debug)]
-pub(super) enum Awaited {
+pub(super) enum Expected {
     Reply { read: Read, message: Bytes },
     Items(StreamKind),
 }
 
-impl Awaited {
-    pub fn reply(read: Read) -> Awaited {
-        Awaited::Reply { read, message: Bytes::new() }
+impl Expected {
+    pub fn reply(read: Read) -> Expected {
+        Expected::Reply { read, message: Bytes::new() }
     }
 
     /// Handles a message that has used `bytes` of its stream's flow-control window. Returns a frame
     /// for a streamed message. A unary response is kept until its call ends.
     pub fn message(
         &mut self,
-        name: OpId,
+        op: OpId,
         message: Bytes,
         bytes: u64,
     ) -> Result<Option<ServerFrame>, DecodeError> {
         Ok(match self {
-            Awaited::Reply { message: reply, .. } => {
+            Expected::Reply { message: reply, .. } => {
                 *reply = message;
                 None
             }
-            Awaited::Items(kind) => {
-                Some(ServerFrame::Item(name, Box::new(read_item(*kind, message)?), bytes))
+            Expected::Items(kind) => {
+                Some(ServerFrame::Item(op, Box::new(read_item(*kind, message)?), bytes))
             }
         })
     }
 
     /// The frame that ends the call.
-    pub fn end(self, name: OpId, ending: Ending) -> Result<ServerFrame, DecodeError> {
+    pub fn end(self, op: OpId, ending: Ending) -> Result<ServerFrame, DecodeError> {
         Ok(match (self, ending) {
-            (_, Ending::Unprocessed) => ServerFrame::Unprocessed(name),
-            (Awaited::Reply { read, message }, Ending::Done) => {
-                ServerFrame::Reply(name, Box::new(Ok(read(message)?)), Code::Ok)
+            (_, Ending::Unprocessed) => ServerFrame::Unprocessed(op),
+            (Expected::Reply { read, message }, Ending::Done) => {
+                ServerFrame::Reply(op, Box::new(Ok(read(message)?)), Code::Ok)
             }
-            (Awaited::Reply { .. }, Ending::Failed(code, text)) => {
-                ServerFrame::Reply(name, Box::new(Err(error(code, text))), code)
+            (Expected::Reply { .. }, Ending::Failed(code, text)) => {
+                ServerFrame::Reply(op, Box::new(Err(error(code, text))), code)
             }
-            (Awaited::Items(_), Ending::Done) => ServerFrame::End(name, Ok(()), Code::Ok),
-            (Awaited::Items(_), Ending::Failed(code, text)) => {
-                ServerFrame::End(name, Err(error(code, text)), code)
+            (Expected::Items(_), Ending::Done) => ServerFrame::End(op, Ok(()), Code::Ok),
+            (Expected::Items(_), Ending::Failed(code, text)) => {
+                ServerFrame::End(op, Err(error(code, text)), code)
             }
         })
     }
@@ -84,6 +84,7 @@ impl Awaited {
 /// their codes are the same in all etcd releases. `CallError::Disk` is the only variant that holds
 /// free text, so it carries every error that is not one of etcd's known ones.
 pub(super) fn error(code: Code, text: String) -> CallError {
+    // gRPC carries no type of error, so the text identifies it, as in etcd's own client.
     if text == NOT_PRIMARY && code == Code::Unknown {
         return CallError::Disk(with_code("Unknown", &text));
     }
@@ -98,5 +99,6 @@ pub(super) fn error(code: Code, text: String) -> CallError {
 /// The error text for the history if a refusal has a different status code than etcd gives it.
 /// `None` if the code is right.
 pub(super) fn miscoded(code: Code, text: &str) -> Option<String> {
+    // The names of the variants of `Code` are those that the specification uses.
     Refusal::from_text(text)?.miscoded(&format!("{code:?}"))
 }

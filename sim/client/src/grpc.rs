@@ -8,7 +8,7 @@ use detcd::member::io::{CallOptions, Credentials};
 use detcd_wire::grpc::{self, Channel, ChannelEvent};
 use detsim_record::OpId;
 
-use super::answers::{Awaited, Unreadable};
+use super::answers::{Expected, Unreadable};
 use super::dialect::grpc::Habits;
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
@@ -36,7 +36,7 @@ pub struct Codec {
     channel: Channel,
     habits: Option<Habits>,
     /// The open calls, by HTTP/2 stream.
-    calls: BTreeMap<u32, (OpId, Awaited)>,
+    calls: BTreeMap<u32, (OpId, Expected)>,
     /// The stream of each open call.
     streams: BTreeMap<OpId, u32>,
 }
@@ -60,31 +60,31 @@ impl Codec {
     /// that the frame begins.
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match frame {
-            ClientFrame::Begin(name, Shape::Unary(request), options, timeout) => {
+            ClientFrame::Begin(op, Shape::Unary(request), options, timeout) => {
                 let question = grpc::question(&request);
-                let awaited = Awaited::reply(question.read);
-                let stream = self.begin(name, question.path, &options, timeout, awaited);
+                let expected = Expected::reply(question.read);
+                let stream = self.begin(op, question.path, &options, timeout, expected);
                 self.send(stream, question.message, true);
-                return Some((name, stream));
+                return Some((op, stream));
             }
-            ClientFrame::Begin(name, Shape::Stream(kind, message), options, timeout) => {
+            ClientFrame::Begin(op, Shape::Stream(kind, message), options, timeout) => {
                 let (method, bytes) = grpc::encode_message(&message);
-                let awaited = Awaited::Items(kind);
-                let stream = self.begin(name, method.path, &options, timeout, awaited);
+                let expected = Expected::Items(kind);
+                let stream = self.begin(op, method.path, &options, timeout, expected);
                 self.send(stream, bytes, method.has_single_request);
             }
             ClientFrame::Begin(_, Shape::Page(_), ..) => {
                 unreachable!("an HTTP GET is never sent over gRPC")
             }
-            ClientFrame::Message(name, message) => {
+            ClientFrame::Message(op, message) => {
                 let (method, bytes) = grpc::encode_message(&message);
-                self.send(*self.streams.get(&name)?, bytes, method.has_single_request);
+                self.send(*self.streams.get(&op)?, bytes, method.has_single_request);
             }
-            ClientFrame::Window(name, bytes) => {
-                self.channel.consumed(*self.streams.get(&name)?, bytes as u32);
+            ClientFrame::Window(op, bytes) => {
+                self.channel.consumed(*self.streams.get(&op)?, bytes as u32);
             }
-            ClientFrame::Cancel(name) => {
-                let stream = self.streams.remove(&name)?;
+            ClientFrame::Cancel(op) => {
+                let stream = self.streams.remove(&op)?;
                 self.calls.remove(&stream);
                 self.channel.cancel(stream);
             }
@@ -94,19 +94,19 @@ impl Codec {
 
     fn begin(
         &mut self,
-        name: OpId,
+        op: OpId,
         path: &'static str,
         options: &CallOptions,
         timeout: Option<Duration>,
-        awaited: Awaited,
+        expected: Expected,
     ) -> u32 {
         let fields = metadata(options, "token", "hasleader");
         let stream = match &mut self.habits {
             Some(habits) => habits.call(&mut self.channel, path, fields, timeout),
             None => self.channel.call(path, fields),
         };
-        self.calls.insert(stream, (name, awaited));
-        self.streams.insert(name, stream);
+        self.calls.insert(stream, (op, expected));
+        self.streams.insert(op, stream);
         stream
     }
 
@@ -137,14 +137,14 @@ impl Codec {
             ChannelEvent::GoAway => ServerFrame::GoAway,
             ChannelEvent::Message { stream, message, bytes } => {
                 let call = self.calls.get_mut(&stream);
-                let (name, awaited) = call.expect("the channel knows the same calls");
-                return Ok(awaited.message(*name, message, bytes.into())?);
+                let (op, expected) = call.expect("the channel knows the same calls");
+                return Ok(expected.message(*op, message, bytes.into())?);
             }
             ChannelEvent::Ended { stream, ending } => {
                 let call = self.calls.remove(&stream);
-                let (name, awaited) = call.expect("the channel knows the same calls");
-                self.streams.remove(&name);
-                awaited.end(name, ending)?
+                let (op, expected) = call.expect("the channel knows the same calls");
+                self.streams.remove(&op);
+                expected.end(op, ending)?
             }
         }))
     }

@@ -6,7 +6,7 @@ use detcd_wire::capture::{Capture, Captured, Events};
 use detcd_wire::grpc::{self, Ending};
 use detsim_record::OpId;
 
-use super::answers::{Awaited, Unreadable};
+use super::answers::{Expected, Unreadable};
 use super::dialect::http::{Habits, Purpose, Request, unpacked};
 use super::grpc::metadata;
 use super::{ClientFrame, Dialect, ServerFrame};
@@ -37,9 +37,9 @@ pub struct Codec {
     /// The number of requests sent so far. The capture identifies the last request by this number.
     requests: u32,
     /// The call in flight, and the response that it expects. That is `None` for an HTTP GET.
-    call: Option<(OpId, Option<Awaited>)>,
-    /// Whether the member closes the connection after its response. Nothing else may mark the
-    /// response's end then.
+    call: Option<(OpId, Option<Expected>)>,
+    /// Whether the member closes the connection after its response. The response may then have no
+    /// other end, so a unary call ends with its message.
     is_last: bool,
 }
 
@@ -61,8 +61,8 @@ impl Codec {
     }
 
     pub fn encode(&mut self, frame: ClientFrame) {
-        let (name, shape, options, timeout) = match frame {
-            ClientFrame::Begin(name, shape, options, timeout) => (name, shape, options, timeout),
+        let (op, shape, options, timeout) = match frame {
+            ClientFrame::Begin(op, shape, options, timeout) => (op, shape, options, timeout),
             ClientFrame::Cancel(_) => {
                 self.call = None;
                 return;
@@ -71,22 +71,22 @@ impl Codec {
             ClientFrame::Message(..) => unreachable!("a request has one body"),
         };
         assert!(self.call.is_none(), "a connection carries one call at a time");
-        let awaited = match &shape {
+        let expected = match &shape {
             Shape::Page(path) => {
-                self.call = Some((name, None));
+                self.call = Some((op, None));
                 return self.request(Request::page(path));
             }
-            Shape::Unary(request) => Awaited::reply(grpc::question(request).read),
-            Shape::Stream(kind, _) => Awaited::Items(*kind),
+            Shape::Unary(request) => Expected::reply(grpc::question(request).read),
+            Shape::Stream(kind, _) => Expected::Items(*kind),
         };
         let (path, body) =
             gateway_request(&shape).expect("only calls with a route use the gateway");
-        let purpose = match awaited {
-            Awaited::Reply { .. } => Purpose::Unary,
-            Awaited::Items(StreamKind::Watch | StreamKind::KeepAlive) => Purpose::Duplex,
-            Awaited::Items(_) => Purpose::Download,
+        let purpose = match expected {
+            Expected::Reply { .. } => Purpose::Unary,
+            Expected::Items(StreamKind::Watch | StreamKind::KeepAlive) => Purpose::Duplex,
+            Expected::Items(_) => Purpose::Download,
         };
-        self.call = Some((name, Some(awaited)));
+        self.call = Some((op, Some(expected)));
         let fields = metadata(&options, "authorization", "grpc-metadata-hasleader");
         self.request(Request {
             purpose,
@@ -117,9 +117,9 @@ impl Codec {
         let mut frames = Vec::from_iter(translated.is_last.then_some(ServerFrame::GoAway));
         frames.extend(self.read(&translated.bytes)?);
         if translated.is_refused
-            && let Some((name, _)) = self.call.take()
+            && let Some((op, _)) = self.call.take()
         {
-            frames.push(ServerFrame::Unprocessed(name));
+            frames.push(ServerFrame::Unprocessed(op));
         }
         Ok(frames)
     }
@@ -146,20 +146,20 @@ impl Codec {
                 }
                 Some(ServerFrame::Ready)
             }
-            (Captured::Page(status, body), Some((name, _))) => {
-                Some(ServerFrame::Page(name, status, unpacked(body).map_err(Unreadable::Dialect)?))
+            (Captured::Page(status, body), Some((op, _))) => {
+                Some(ServerFrame::Page(op, status, unpacked(body).map_err(Unreadable::Dialect)?))
             }
-            (Captured::Response(message), Some((name, Some(mut awaited)))) => {
+            (Captured::Response(message), Some((op, Some(mut expected)))) => {
                 let bytes = message.len() as u64;
-                let frame = awaited.message(name, message, bytes)?;
+                let frame = expected.message(op, message, bytes)?;
                 if frame.is_none() && self.is_last {
-                    return Ok(Some(awaited.end(name, Ending::Done)?));
+                    return Ok(Some(expected.end(op, Ending::Done)?));
                 }
-                self.call = Some((name, Some(awaited)));
+                self.call = Some((op, Some(expected)));
                 frame
             }
-            (Captured::Ended(ending), Some((name, Some(awaited)))) => {
-                Some(awaited.end(name, ending)?)
+            (Captured::Ended(ending), Some((op, Some(expected)))) => {
+                Some(expected.end(op, ending)?)
             }
             (event, call) => {
                 assert!(call.is_none(), "{event:?} does not answer {call:?}");

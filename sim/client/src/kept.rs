@@ -39,8 +39,11 @@ impl KeptResponses {
         self.0.insert(op, Kept { detail, method, code: None, content: Vec::new() });
     }
 
+    /// Notes the status code of an operation, if its response is kept.
     pub fn add_code(&mut self, op: OpId, code: Code) {
-        self.0.entry(op).and_modify(|kept| kept.code = Some(code));
+        if let Some(kept) = self.0.get_mut(&op) {
+            kept.code = Some(code);
+        }
     }
 
     /// Adds an HTTP body or an encoded message. `content` is called only if the operation's content
@@ -62,12 +65,9 @@ impl KeptResponses {
             _ if *detail == Detail::Code => {}
             None => raw.page = String::from_utf8_lossy(content).into_owned(),
             Some(path) => {
-                let message = DynamicMessage::decode(response_of(path), &content[..]);
-                flatten(
-                    "",
-                    &message.expect("the client has encoded this message itself"),
-                    &mut raw.fields,
-                );
+                let message = DynamicMessage::decode(response_of(path), &content[..])
+                    .expect("the client has encoded this message itself");
+                flatten("", &message, &mut raw.fields);
             }
         }
         raw

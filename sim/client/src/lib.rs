@@ -166,16 +166,22 @@ pub struct Clients {
 }
 
 impl Pending {
-    /// The outcome if no response arrives.
-    fn unanswered(&self, why: &str) -> Outcome {
-        unanswered(self.is_read || self.unsent.is_some(), why)
+    /// Whether the operation cannot have changed anything, whatever happens to it.
+    fn has_no_effect(&self) -> bool {
+        self.is_read || self.unsent.is_some()
     }
 
-    /// The outcome if the member returns `error`.
+    /// The outcome if no response arrives.
+    fn unanswered(&self, why: &str) -> Outcome {
+        unanswered(self.has_no_effect(), why)
+    }
+
+    /// The outcome if the member returns `error`. A refusal with the wrong status code is not
+    /// trusted, and counts like a missing response.
     fn refused(&self, error: &CallError) -> Outcome {
         match answers::miscoded(error.code_for(CompatVersion::V3_7), error.text()) {
             Some(text) if !self.is_relayed => self.unanswered(&text),
-            _ => refused(self.is_read || self.unsent.is_some(), error),
+            _ => refused(self.has_no_effect(), error),
         }
     }
 
@@ -245,11 +251,12 @@ impl Clients {
     }
 
     /// Applies a run's options for clients, in a world of real servers.
-    pub fn follow(&mut self, options: &Options, seed: u64) {
+    pub fn use_options(&mut self, options: &Options, seed: u64) {
         self.use_gateway = options.gateway();
         self.use_connections(options.connections());
         if options.dialects() {
-            self.use_dialects(Dialect::new(Streams::new(seed).stream("dialects"), false));
+            let is_secure = false;
+            self.use_dialects(Dialect::new(Streams::new(seed).stream("dialects"), is_secure));
         }
     }
 
@@ -283,6 +290,10 @@ impl Clients {
     }
 
     /// Sends an operation to an endpoint. A watch times out only until it is created.
+    ///
+    /// # Panics
+    ///
+    /// If `op` is still pending, or the call is `Call::Foreign`.
     pub fn invoke(
         &mut self,
         sockets: &mut impl Sockets,
@@ -346,10 +357,15 @@ impl Clients {
         let pending = self.pending.get_mut(&op).expect("only a pending operation begins");
         let Some(shape) = pending.unsent.take() else { return };
         let call = self.calls.get_mut(&pending.call).expect("an operation has a call");
-        let require_leader = call.watches.as_mut().is_some_and(|stream| stream.sent(op));
-        let frame = match (shape, std::mem::replace(&mut call.is_begun, true)) {
-            (Shape::Stream(_, message), true) => ClientFrame::Message(pending.call, message),
-            (shape, _) => {
+        let require_leader = match &mut call.watches {
+            Some(stream) => stream.sent(op),
+            None => false,
+        };
+        let frame = match shape {
+            Shape::Stream(_, message) if call.is_begun => {
+                ClientFrame::Message(pending.call, message)
+            }
+            shape => {
                 // As in etcd's client, a login carries no earlier token.
                 let is_login = match &shape {
                     Shape::Unary(request) => matches!(**request, Request::Authenticate(_)),
@@ -366,6 +382,7 @@ impl Clients {
                 ClientFrame::Begin(pending.call, shape, options, timeout)
             }
         };
+        call.is_begun = true;
         sockets.send(call.connection, frame);
     }
 
@@ -548,7 +565,11 @@ impl Clients {
     fn remove(&mut self, sockets: &mut impl Sockets, op: OpId) -> Pending {
         let pending = self.pending.remove(&op).expect("an operation ends once");
         let mut call = self.calls.remove(&pending.call).expect("an operation has a call");
-        if call.watches.as_mut().is_some_and(|stream| stream.leave(op)) {
+        let is_shared = match &mut call.watches {
+            Some(stream) => stream.leave(op),
+            None => false,
+        };
+        if is_shared {
             self.calls.insert(pending.call, call);
         } else {
             self.pool.release(sockets, call.connection, pending.call);

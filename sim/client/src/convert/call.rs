@@ -16,6 +16,8 @@ use super::reply::{alarm, permission};
 pub struct Inexpressible(&'static str);
 
 /// Converts a unary request to a call. Returns `None` for a malformed request that has no effect.
+/// An undefined enum value becomes the enum's first value, and a transaction loses its empty
+/// operations.
 ///
 /// # Errors
 ///

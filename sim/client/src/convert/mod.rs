@@ -2,7 +2,9 @@
 //! responses to replies, log entries to commands.
 //!
 //! Conversions never repair anything, because the checkers examine their results. As in protobuf, a
-//! missing message, such as a header, reads as one whose fields are all zero.
+//! missing message, such as a header, reads as one whose fields are all zero. An enum value
+//! that the API does not define reads as the enum's first value, and an empty operation or response
+//! within a transaction is left out, because the record's types can express neither.
 
 mod call;
 mod entry;

@@ -7,7 +7,7 @@ use httlib_hpack::Encoder;
 
 use super::Dialect;
 
-/// Frame types and flags (RFC 9113, section 6).
+// Frame types and flags (RFC 9113, section 6).
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const PRIORITY: u8 = 2;
@@ -42,7 +42,7 @@ pub struct DrawnFramer {
     usual_flags: Option<u8>,
 }
 
-fn write(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+fn write_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
     out.extend_from_slice(&[kind, flags]);
     out.extend_from_slice(&stream.to_be_bytes());
@@ -60,8 +60,8 @@ impl DrawnFramer {
     /// Occasionally writes a frame that must not affect any response.
     fn maybe_extra_frame(&mut self, out: &mut Vec<u8>, stream: u32) {
         match self.dialect.stream.below(32) {
-            0 => write(out, PRIORITY, 0, stream, &NO_DEPENDENCY),
-            1 => write(out, UNASSIGNED, 0xff, 0, b"ignored"),
+            0 => write_frame(out, PRIORITY, 0, stream, &NO_DEPENDENCY),
+            1 => write_frame(out, UNASSIGNED, 0xff, 0, b"ignored"),
             2 => {
                 // The settings are the HPACK table size for responses, the largest frame size, and
                 // an unknown one.
@@ -69,13 +69,14 @@ impl DrawnFramer {
                 let settings = [(1_u16, table), (5, 1 << 20), (0xfe03, 1)];
                 let each = settings
                     .map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat());
-                write(out, SETTINGS, 0, 0, &each.concat());
+                write_frame(out, SETTINGS, 0, 0, &each.concat());
             }
             _ => {}
         }
     }
 
-    fn block(&mut self, fields: &Fields) -> Vec<u8> {
+    /// Encodes header fields with HPACK, sometimes after a change of the table's size.
+    fn header_block(&mut self, fields: &Fields) -> Vec<u8> {
         let mut block = Vec::new();
         if self.dialect.one_in(32) || self.encoder.max_dynamic_size() > self.table_limit {
             let size = self.table_limit.min(*self.dialect.stream.pick(&TABLE_SIZES));
@@ -110,7 +111,7 @@ impl Framer for DrawnFramer {
 
     fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields) {
         self.maybe_extra_frame(out, stream);
-        let block = self.block(fields);
+        let block = self.header_block(fields);
         let parts = self.dialect.parts(&block);
         // Half a frame leaves room for a priority and for padding.
         let mut parts = parts.iter().flat_map(|part| part.chunks(PAYLOAD_MAX / 2)).peekable();
@@ -120,11 +121,11 @@ impl Framer for DrawnFramer {
             first = [&NO_DEPENDENCY[..], &first].concat();
             flags |= HAS_PRIORITY;
         }
-        let (first, padded) = self.padded(&first, usize::MAX);
-        write(out, HEADERS, flags | padded, stream, &first);
+        let (first, padded_flag) = self.padded(&first, usize::MAX);
+        write_frame(out, HEADERS, flags | padded_flag, stream, &first);
         while let Some(part) = parts.next() {
             let flags = if parts.peek().is_none() { END_HEADERS } else { 0 };
-            write(out, CONTINUATION, flags, stream, part);
+            write_frame(out, CONTINUATION, flags, stream, part);
         }
     }
 
@@ -142,9 +143,9 @@ impl Framer for DrawnFramer {
             parts.push(&[]);
         }
         for (count, part) in (1..).zip(&parts) {
-            let (payload, padded) = self.padded(part, spare - padding);
+            let (payload, padded_flag) = self.padded(part, spare - padding);
             let ends = if is_last && count == parts.len() { END_STREAM } else { 0 };
-            write(out, DATA, padded | ends, stream, &payload);
+            write_frame(out, DATA, padded_flag | ends, stream, &payload);
             padding += payload.len() - part.len();
         }
         padding

@@ -43,7 +43,7 @@ const fn extra(path: &'static str, body: &'static [u8], codes: &'static [Code]) 
     ExtraCall { path, field: None, body, codes }
 }
 
-const fn with(name: &'static str, value: &'static str, codes: &'static [Code]) -> ExtraCall {
+const fn with_field(name: &'static str, value: &'static str, codes: &'static [Code]) -> ExtraCall {
     ExtraCall { field: Some((name, value)), ..extra(STATUS, EMPTY, codes) }
 }
 
@@ -62,9 +62,9 @@ const EXTRA_CALLS: &[ExtraCall] = &[
     extra(STATUS, b"\0\x10\0\0\0", &[Code::ResourceExhausted]),
     extra(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
     extra(STATUS, b"\x02\0\0\0\x01\0", &[Code::Internal]),
-    with("grpc-encoding", "snappy", &[Code::Unimplemented]),
-    with("grpc-timeout", "5s", &[Code::Internal]),
-    with("grpc-timeout", "123456789S", &[Code::Internal]),
+    with_field("grpc-encoding", "snappy", &[Code::Unimplemented]),
+    with_field("grpc-timeout", "5s", &[Code::Internal]),
+    with_field("grpc-timeout", "123456789S", &[Code::Internal]),
 ];
 
 /// The randomly chosen behaviour of one gRPC connection.
@@ -195,6 +195,7 @@ impl Habits {
         let Some(capture) = &mut self.capture else { return Ok(()) };
         let mut captured = Events::new();
         capture.received(bytes, &mut captured).map_err(|opaque| opaque.to_string())?;
+        // In both sequences, `Ok` is a message of a stream, and `Err` is its end, good or bad.
         // The capture may have additional events, for calls whose cancellation has not been sent
         // yet.
         let mut captured = captured.into_iter().filter_map(|(stream, event)| match event {
@@ -228,10 +229,11 @@ impl Habits {
         let is_health = |stream: &u32| self.health_stream == Some(*stream);
         match event {
             ChannelEvent::Message { stream, message, .. } if is_health(stream) => {
-                if std::mem::replace(&mut self.health, message.clone()) == message {
+                if self.health == message {
                     return Err("a gRPC health watch got the same status twice in a row".to_owned());
                 }
                 check_health(message)?;
+                self.health = message.clone();
             }
             ChannelEvent::Message { stream, message, .. }
                 if self.extra_calls.contains_key(stream) =>
@@ -261,6 +263,7 @@ impl Habits {
         Ok(true)
     }
 
+    /// Sometimes pings, or widens the window, after the call of an operation has ended.
     fn replied(&mut self, stream: u32, ending: &Ending, channel: &mut Channel) {
         let is_due = self.pinged_after.is_some_and(|after| stream > after);
         if *ending == Ending::Done && is_due && self.dialect.one_in(8) {
@@ -287,7 +290,8 @@ fn check_ending(extra: &ExtraCall, ending: &Ending) -> Result<(), String> {
         Ending::Unprocessed => Ok(()),
         Ending::Done if extra.codes.contains(&Code::Ok) => Ok(()),
         Ending::Failed(code, _) if extra.codes.contains(code) => Ok(()),
-        // A learner refuses health checks like most other calls.
+        // A learner refuses health checks like most other calls. Only the text tells this refusal
+        // from other failures.
         Ending::Failed(_, why)
             if [CHECK, LIST].contains(&extra.path)
                 && why.ends_with("not supported for learner") =>

@@ -84,6 +84,7 @@ impl<'a> Request<'a> {
         h1::request(out, self.method, self.path, host, &fields, self.body.as_bytes());
     }
 
+    /// Writes the request line and the header. `more` has further header lines, each with its CRLF.
     fn write_head(&self, out: &mut Vec<u8>, host: &str, version: &str, more: &str) {
         let Request { method, path, .. } = self;
         out.extend(format!("{method} {path} HTTP/{version}\r\nHost: {host}\r\n").bytes());
@@ -108,11 +109,17 @@ pub struct Translated {
 #[derive(Debug)]
 enum Carrier {
     Http1,
-    /// HTTP/2, with the stream of the last request.
-    Http2(Box<Caller>, u32),
-    /// A WebSocket, with the received bytes that are not converted yet, and the message to send
-    /// once the upgrade is accepted.
-    WebSocket(BytesMut, Option<String>),
+    Http2 {
+        caller: Box<Caller>,
+        /// The stream of the last request.
+        stream: u32,
+    },
+    WebSocket {
+        /// The received bytes that are not converted yet.
+        input: BytesMut,
+        /// The message to send once the upgrade is accepted.
+        unsent: Option<String>,
+    },
 }
 
 /// The randomly chosen behaviour of one HTTP connection.
@@ -132,7 +139,10 @@ impl Habits {
         if dialect.is_secure && dialect.one_in(2) {
             let framer = Box::new(DrawnFramer::new(dialect.split()));
             let window_bytes = *dialect.stream.pick(&[1 << 10, 1 << 16]);
-            carrier = Carrier::Http2(Box::new(Caller::with_framer(window_bytes, framer)), 0);
+            carrier = Carrier::Http2 {
+                caller: Box::new(Caller::with_framer(window_bytes, framer)),
+                stream: 0,
+            };
         }
         let &(method, path, body, greeting) = dialect.stream.pick(GREETINGS);
         let mut habits = Habits { dialect, carrier, host, greeting };
@@ -153,6 +163,7 @@ impl Habits {
         }
     }
 
+    /// Writes a request to `out`, in a form that is drawn from those that its purpose allows.
     pub fn send(&mut self, mut request: Request<'_>, out: &mut Vec<u8>) {
         if let Some(left) = request.timeout
             && self.dialect.one_in(3)
@@ -164,7 +175,7 @@ impl Habits {
         }
         let host = self.host;
         let length = format!("Content-Length: {}\r\n", request.body.len());
-        if let Carrier::Http2(caller, stream) = &mut self.carrier {
+        if let Carrier::Http2 { caller, stream } = &mut self.carrier {
             let line = [(":method", request.method), (":scheme", "https"), (":authority", host)];
             let mut fields: Fields = line.map(|(name, value)| (name, value.into())).into();
             fields.push((":path", request.path.to_owned().into()));
@@ -173,6 +184,7 @@ impl Habits {
             caller.send(*stream, request.body.as_bytes(), true);
             return out.extend(caller.take_output());
         }
+        // The draw selects a form. If that form does not suit the request, plain HTTP/1.1 is used.
         match (self.dialect.stream.below(8), request.purpose) {
             // etcd forwards only the token from a WebSocket request, so a request with other fields
             // cannot use one.
@@ -216,7 +228,8 @@ impl Habits {
             "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
              Sec-WebSocket-Key: {WEBSOCKET_KEY}\r\n"
         );
-        self.carrier = Carrier::WebSocket(BytesMut::new(), Some(request.body.to_owned()));
+        self.carrier =
+            Carrier::WebSocket { input: BytesMut::new(), unsent: Some(request.body.to_owned()) };
         Request { method: "GET", ..request }.write_head(out, self.host, "1.1", &more);
     }
 
@@ -229,7 +242,7 @@ impl Habits {
         let mut translated = Translated::default();
         match &mut self.carrier {
             Carrier::Http1 => translated.bytes = bytes.to_vec(),
-            Carrier::Http2(caller, stream) => {
+            Carrier::Http2 { caller, stream } => {
                 let mut answers = Vec::new();
                 caller.receive(bytes, &mut answers).map_err(|broken| broken.to_string())?;
                 for answer in answers {
@@ -237,15 +250,17 @@ impl Habits {
                 }
                 out.extend(caller.take_output());
             }
-            Carrier::WebSocket(input, unsent) => {
+            Carrier::WebSocket { input, unsent } => {
                 input.extend_from_slice(bytes);
-                if let Some(text) = unsent
-                    && translated.add_upgrade(input)?
-                {
+                if let Some(text) = unsent {
+                    let is_accepted = translated.add_upgrade(input)?;
+                    if !is_accepted {
+                        return Ok(translated);
+                    }
                     send_message(&mut self.dialect, text, out);
                     *unsent = None;
                 }
-                while unsent.is_none() && translated.add_frame(input)? {}
+                while translated.add_frame(input)? {}
             }
         }
         Ok(translated)

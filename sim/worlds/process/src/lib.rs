@@ -292,7 +292,7 @@ impl ProcessWorld {
 
     /// Applies a run's options to the clients.
     pub fn use_options(&mut self, options: &detsim_world::options::Options, seed: u64) {
-        self.clients.follow(options, seed);
+        self.clients.use_options(options, seed);
         self.sockets.set_window(options.client_window());
     }
 

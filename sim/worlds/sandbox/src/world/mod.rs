@@ -109,7 +109,7 @@ impl SandboxWorld {
         let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
         let settings = Settings { window_bytes: options.tcp_window(), ..Settings::new(seed) };
         let mut world = SandboxWorld::empty(servers, settings, link, options.client_window());
-        world.testbed.clients.follow(&options, seed);
+        world.testbed.clients.use_options(&options, seed);
         world.starts_at_once = options.simultaneous_starts();
         world.cpu_costs = options.cpu_costs();
         world.variables = options.go_variables();

@@ -8,6 +8,7 @@ use std::ptr::null_mut;
 use aws_lc_sys as sys;
 use rustls::SignatureScheme;
 use x509_parser::asn1_rs::{Any, Oid, Tag, oid};
+use x509_parser::oid_registry as oids;
 use x509_parser::prelude::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 use x509_parser::signature_algorithm::RsaSsaPssParams;
@@ -41,21 +42,20 @@ impl KeyType {
     pub(crate) fn of(key: &SubjectPublicKeyInfo<'_>) -> Result<KeyType, &'static str> {
         let AlgorithmIdentifier { algorithm, parameters } = &key.algorithm;
         let bytes = &*key.subject_public_key.data;
-        if *algorithm == oid!(1.2.840.113549.1.1.1) {
-            // rsaEncryption, whose parameters must be NULL.
+        if *algorithm == oids::OID_PKCS1_RSAENCRYPTION {
+            // The parameters of an RSA key must be NULL.
             let has_null = parameters.as_ref().is_some_and(|value| value.tag() == Tag::Null);
             match key.parsed() {
                 Ok(PublicKey::RSA(key)) if has_null => Ok(KeyType::of_rsa(&key)),
                 _ => Err("invalid RSA public key"),
             }
-        } else if *algorithm == oid!(1.2.840.10045.2.1) {
-            // id-ecPublicKey. The curves are P-224, P-256, P-384 and P-521, with the bytes per
-            // coordinate.
+        } else if *algorithm == oids::OID_KEY_TYPE_EC_PUBLIC_KEY {
+            // Each curve has its OID and its bytes per coordinate. The first one is P-224.
             let curves = [
                 (oid!(1.3.132.0.33), 28),
-                (oid!(1.2.840.10045.3.1.7), 32),
-                (oid!(1.3.132.0.34), 48),
-                (oid!(1.3.132.0.35), 66),
+                (oids::OID_EC_P256, 32),
+                (oids::OID_NIST_EC_P384, 48),
+                (oids::OID_NIST_EC_P521, 66),
             ];
             let named = parameters.as_ref().and_then(|value| value.as_oid().ok());
             let curve = curves.iter().find(|(curve, _)| Some(curve) == named.as_ref());
@@ -63,8 +63,7 @@ impl KeyType {
             // An uncompressed point is the byte 4 and two coordinates.
             let is_uncompressed = bytes.len() == 1 + 2 * size && bytes[0] == 4;
             is_uncompressed.then_some(KeyType::Ecdsa).ok_or("compressed or invalid ECDSA key")
-        } else if *algorithm == oid!(1.3.101.112) {
-            // id-Ed25519.
+        } else if *algorithm == oids::OID_SIG_ED25519 {
             let is_valid = parameters.is_none() && bytes.len() == 32;
             is_valid.then_some(KeyType::Ed25519).ok_or("invalid Ed25519 public key")
         } else {
@@ -116,14 +115,14 @@ pub const SCHEMES: [(SignatureScheme, Algorithm); 10] = [
 
 /// The algorithms without parameters (RFC 4055, RFC 5758), and insecure ones by their names.
 const ALGORITHMS: [(Oid<'static>, Result<Algorithm, &str>); 9] = [
-    (oid!(1.2.840.113549.1.1.11), Ok(Algorithm::RsaPkcs1(Hash::Sha256))),
-    (oid!(1.2.840.113549.1.1.12), Ok(Algorithm::RsaPkcs1(Hash::Sha384))),
-    (oid!(1.2.840.113549.1.1.13), Ok(Algorithm::RsaPkcs1(Hash::Sha512))),
-    (oid!(1.2.840.10045.4.3.2), Ok(Algorithm::Ecdsa(Hash::Sha256))),
-    (oid!(1.2.840.10045.4.3.3), Ok(Algorithm::Ecdsa(Hash::Sha384))),
-    (oid!(1.2.840.10045.4.3.4), Ok(Algorithm::Ecdsa(Hash::Sha512))),
-    (oid!(1.2.840.113549.1.1.4), Err("the insecure algorithm MD5-RSA")),
-    (oid!(1.2.840.113549.1.1.5), Err("the insecure algorithm SHA1-RSA")),
+    (oids::OID_PKCS1_SHA256WITHRSA, Ok(Algorithm::RsaPkcs1(Hash::Sha256))),
+    (oids::OID_PKCS1_SHA384WITHRSA, Ok(Algorithm::RsaPkcs1(Hash::Sha384))),
+    (oids::OID_PKCS1_SHA512WITHRSA, Ok(Algorithm::RsaPkcs1(Hash::Sha512))),
+    (oids::OID_SIG_ECDSA_WITH_SHA256, Ok(Algorithm::Ecdsa(Hash::Sha256))),
+    (oids::OID_SIG_ECDSA_WITH_SHA384, Ok(Algorithm::Ecdsa(Hash::Sha384))),
+    (oids::OID_SIG_ECDSA_WITH_SHA512, Ok(Algorithm::Ecdsa(Hash::Sha512))),
+    (oids::OID_PKCS1_MD5WITHRSAENC, Err("the insecure algorithm MD5-RSA")),
+    (oids::OID_PKCS1_SHA1WITHRSA, Err("the insecure algorithm SHA1-RSA")),
     (oid!(1.2.840.10045.4.1), Err("the insecure algorithm ECDSA-SHA1")),
 ];
 
@@ -135,12 +134,11 @@ impl Algorithm {
     /// If the algorithm, or its parameters, are not accepted.
     pub fn of(identifier: &AlgorithmIdentifier<'_>) -> Result<Algorithm, UnsupportedAlgorithm> {
         let AlgorithmIdentifier { algorithm, parameters } = identifier;
-        if *algorithm == oid!(1.2.840.113549.1.1.10) {
-            // id-RSASSA-PSS.
+        if *algorithm == oids::OID_PKCS1_RSASSAPSS {
             let hash = parameters.as_ref().and_then(pss_hash);
             hash.map(Algorithm::RsaPss)
                 .ok_or(UnsupportedAlgorithm("RSA-PSS with an unsupported hash or salt length"))
-        } else if *algorithm == oid!(1.3.101.112) && parameters.is_none() {
+        } else if *algorithm == oids::OID_SIG_ED25519 && parameters.is_none() {
             Ok(Algorithm::Ed25519)
         } else {
             let known = ALGORITHMS.into_iter().find(|(known, _)| known == algorithm);
@@ -152,6 +150,7 @@ impl Algorithm {
     /// Whether TLS 1.3 lets `key` sign a handshake this way (RFC 8446, section 4.2.3): not with
     /// PKCS #1 padding, and each curve with one hash. P-224 has none.
     pub fn suits_tls_13(self, key: &SubjectPublicKeyInfo<'_>) -> bool {
+        // The size of a point, which is one byte and two coordinates, identifies its curve.
         let coordinate_bytes = key.subject_public_key.data.len() / 2;
         match self {
             Algorithm::RsaPkcs1(_) => false,
@@ -163,7 +162,8 @@ impl Algorithm {
         }
     }
 
-    /// Whether `signature` over `message` was made with `key`.
+    /// Whether `signature` over `message` was made with `key`. A key of another type than the
+    /// algorithm's, and any failure within AWS-LC, count as an invalid signature.
     pub fn verifies(
         self,
         key: &SubjectPublicKeyInfo<'_>,
@@ -189,6 +189,7 @@ impl Algorithm {
             let key = sys::EVP_parse_public_key(&mut encoded);
             let context = sys::EVP_MD_CTX_new();
             let mut options = null_mut();
+            // Each call returns 1 on success, and runs only if all before it have succeeded.
             let is_valid = !key.is_null()
                 && !context.is_null()
                 && sys::EVP_DigestVerifyInit(context, &mut options, digest, null_mut(), key) == 1
@@ -221,9 +222,9 @@ fn pss_hash(parameters: &Any<'_>) -> Option<Hash> {
     let mask = parameters.mask_gen_algorithm().ok()?;
     // Each hash has its OID and its size in bytes.
     let hashes = [
-        (oid!(2.16.840.1.101.3.4.2.1), 32, Hash::Sha256),
-        (oid!(2.16.840.1.101.3.4.2.2), 48, Hash::Sha384),
-        (oid!(2.16.840.1.101.3.4.2.3), 64, Hash::Sha512),
+        (oids::OID_NIST_HASH_SHA256, 32, Hash::Sha256),
+        (oids::OID_NIST_HASH_SHA384, 48, Hash::Sha384),
+        (oids::OID_NIST_HASH_SHA512, 64, Hash::Sha512),
     ];
     let (_, size, hash) = hashes.into_iter().find(|(known, ..)| known == named)?;
     // The OID is id-mgf1.

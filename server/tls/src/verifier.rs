@@ -114,7 +114,7 @@ impl Verifier {
         }
         let text = format!(
             "the handshake is not validly signed with the key of {}; present it with its own \
-                 key, which in TLS 1.3 cannot be on P-224",
+             key, which in TLS 1.3 cannot be on P-224",
             describe(&leaf)
         );
         Err(self.reject(Rejection { alert: CertificateError::BadSignature, text }))

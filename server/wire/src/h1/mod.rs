@@ -87,8 +87,9 @@ impl Head {
         self.field("sec-websocket-key").filter(|_| self.has_token("upgrade", "websocket"))
     }
 
+    /// Whether a comma-separated header lists `word`, on any of its lines.
     fn has_token(&self, name: &str, word: &str) -> bool {
-        let mut words = self.field(name).into_iter().flat_map(|value| value.split(','));
+        let mut words = self.values(name).flat_map(|value| value.split(','));
         words.any(|given| given.trim().eq_ignore_ascii_case(word))
     }
 
@@ -499,6 +500,12 @@ mod tests {
         assert!(messages[2].head.is_last() && !messages[0].head.is_last());
         response(&mut out, 200, &[], &[b'a'; 21]);
         assert_eq!(all(&mut Reader::of_responses(), &out[..]), Err(Malformed::TooLarge));
+    }
+
+    #[test]
+    fn a_token_counts_on_any_line_of_its_header() {
+        let text = b"GET / HTTP/1.1\r\nConnection: TE\r\nConnection: close\r\n\r\n";
+        assert!(all(&mut Reader::of_requests(), text).unwrap()[0].head.is_last());
     }
 
     #[test]

@@ -45,6 +45,11 @@ pub(crate) struct Frames {
 
 impl Frames {
     /// The next frame or whole header block, if the input has it.
+    ///
+    /// # Errors
+    ///
+    /// If a frame has an invalid size, or a header block is interrupted or cannot be decoded. The
+    /// reader is unusable afterwards.
     pub fn next(&mut self) -> Result<Option<Frame>, Broken> {
         while let Some(head) = self.input.first_chunk::<HEAD_BYTES>().map(Head::read) {
             if head.length > PAYLOAD_MAX {
@@ -56,20 +61,22 @@ impl Frames {
             self.input.advance(HEAD_BYTES);
             let payload = content(head, self.input.split_to(head.length).freeze());
             let payload = payload.ok_or(Broken("a frame is too short"))?;
-            if self.block.is_some() != (head.kind == Some(Kind::Continuation)) {
+            let continued = (head.kind == Some(Kind::Continuation)).then_some(head.stream);
+            if self.block.as_ref().map(|(first, _)| first.stream) != continued {
                 return Err(Broken("a header block is interrupted"));
             }
             if !matches!(head.kind, Some(Kind::Headers | Kind::Continuation)) {
                 return Ok(Some(Frame { head, payload, fields: Vec::new() }));
             }
-            let (_, block) = self.block.get_or_insert((head, Vec::new()));
+            let (first, mut block) = self.block.take().unwrap_or((head, Vec::new()));
             block.extend_from_slice(&payload);
-            if let Some((head, block)) = self.block.take_if(|_| head.has(flag::END_HEADERS)) {
+            if head.has(flag::END_HEADERS) {
                 let mut fields = Vec::new();
                 let read = self.decoder.decode(&block, usize::MAX, &mut fields);
                 read.map_err(|_| Broken("header fields cannot be read"))?;
-                return Ok(Some(Frame { head, payload: Bytes::new(), fields }));
+                return Ok(Some(Frame { head: first, payload: Bytes::new(), fields }));
             }
+            self.block = Some((first, block));
         }
         Ok(None)
     }
@@ -84,5 +91,21 @@ fn content(head: Head, payload: Bytes) -> Option<Bytes> {
         }
         Some(Kind::Headers | Kind::Data) => head.unpad(payload),
         _ => Some(payload),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::h2::testing::frame;
+
+    #[test]
+    fn a_header_block_continues_only_on_its_own_stream() {
+        for (stream, is_valid) in [(1, true), (3, false)] {
+            let mut frames = Frames::default();
+            frames.input.extend(frame(Kind::Headers, 0, 1, &[]));
+            frames.input.extend(frame(Kind::Continuation, flag::END_HEADERS, stream, &[]));
+            assert_eq!(frames.next().is_ok(), is_valid);
+        }
     }
 }

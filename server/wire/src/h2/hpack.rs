@@ -217,13 +217,14 @@ pub struct Encoder {
     table: VecDeque<(&'static str, &'static str)>,
     size: usize,
     capacity: usize,
-    /// A table size update must be sent.
-    must_send_size: bool,
+    /// The lowest capacity since the last block, if the capacity has changed. The next block must
+    /// announce it, and then the current one (section 4.2).
+    lowest_capacity: Option<usize>,
 }
 
 impl Default for Encoder {
     fn default() -> Encoder {
-        Encoder { table: VecDeque::new(), size: 0, capacity: TABLE_BYTES, must_send_size: false }
+        Encoder { table: VecDeque::new(), size: 0, capacity: TABLE_BYTES, lowest_capacity: None }
     }
 }
 
@@ -235,7 +236,9 @@ impl Encoder {
     /// Applies the peer's limit on the table size.
     pub fn limit(&mut self, bytes: u32) {
         let capacity = TABLE_BYTES.min(bytes as usize);
-        self.must_send_size |= capacity != self.capacity;
+        if capacity != self.capacity {
+            self.lowest_capacity = Some(capacity.min(self.lowest_capacity.unwrap_or(capacity)));
+        }
         self.capacity = capacity;
         self.evict(0);
     }
@@ -251,7 +254,11 @@ impl Encoder {
 
     /// Writes a block.
     pub fn encode(&mut self, fields: &[OwnField], out: &mut Vec<u8>) {
-        if std::mem::take(&mut self.must_send_size) {
+        if let Some(lowest) = self.lowest_capacity.take() {
+            // The leading bits 001 mark a table size update (section 6.3).
+            if lowest < self.capacity {
+                integer(out, 0x20, 5, lowest);
+            }
             integer(out, 0x20, 5, self.capacity);
         }
         for field in fields {
@@ -364,6 +371,16 @@ mod tests {
         let literal = "application/grpc".len() + 1;
         let again = lengths[1];
         assert_eq!(lengths, [again + literal, again, again + literal + 2, again + literal + 3]);
+    }
+
+    #[test]
+    fn the_lowest_of_several_limits_is_announced_before_the_last() {
+        let mut encoder = Encoder::default();
+        encoder.limit(0);
+        encoder.limit(30);
+        let mut block = Vec::new();
+        encoder.encode(&[], &mut block);
+        assert_eq!(block, [0x20, 0x20 | 30]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use detcd::config::CompatVersion;
 
 use super::{Captured, Events, Opaque};
 use crate::grpc::{Ending, Messages, Status, find_method, method_for_path};
-use crate::h2::{Frame, Frames, Kind};
+use crate::h2::{Field, Frame, Frames, Kind};
 
 #[derive(Debug, Default)]
 pub struct GrpcCapture {
@@ -41,14 +41,13 @@ impl GrpcCapture {
     }
 
     fn begin(&mut self, frame: &Frame, events: &mut Events) -> Result<(), Opaque> {
-        let field = |name: &str| frame.fields.iter().find(|field| field.name == name.as_bytes());
-        let text = |name| field(name).and_then(|field| str::from_utf8(&field.value).ok());
+        let text = |name| str::from_utf8(Field::find(&frame.fields, name)?).ok();
         // Headers without a readable path begin no call of etcd.
         let Some(path) = text(":path") else { return Ok(()) };
         if method_for_path(path).is_some() {
             return Err(Opaque::JsonOverHttp2);
         }
-        if let Ok(method) = find_method(path, CompatVersion::V3_7) {
+        if let Ok(method) = find_method(path, CompatVersion::NEWEST) {
             let requires_leader = text("hasleader") == Some("true");
             self.calls.insert(frame.head.stream, OpenCall::default());
             events.push((frame.head.stream, Captured::Began { method, requires_leader }));

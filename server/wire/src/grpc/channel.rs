@@ -214,8 +214,8 @@ impl Channel {
                     self.end(stream, Ending::of_trailers(&fields)?, received);
                 }
                 Answer::Fields { fields, .. } => {
-                    let kind = fields.iter().find(|field| field.name == "content-type".as_bytes());
-                    if !kind.is_some_and(|kind| kind.value.starts_with(b"application/grpc")) {
+                    let kind = Field::find(&fields, "content-type");
+                    if !kind.is_some_and(|kind| kind.starts_with(b"application/grpc")) {
                         return Err(Broken("a response is not gRPC"));
                     }
                 }
@@ -265,13 +265,12 @@ impl Channel {
 impl Ending {
     /// Reads the outcome of a call from its trailers.
     pub(crate) fn of_trailers(fields: &[Field]) -> Result<Ending, Broken> {
-        let field = |name: &str| fields.iter().find(|field| field.name == name.as_bytes());
-        let code = field("grpc-status").ok_or(Broken("a call has no status"))?;
-        if &*code.value == b"0" {
+        let code = Field::find(fields, "grpc-status").ok_or(Broken("a call has no status"))?;
+        if &**code == b"0" {
             return Ok(Ending::Done);
         }
-        let text = field("grpc-message").map_or(&b""[..], |field| &field.value);
-        let number = str::from_utf8(&code.value).ok().and_then(|digits| digits.parse().ok());
+        let text = Field::find(fields, "grpc-message").map_or(&b""[..], |text| text);
+        let number = str::from_utf8(code).ok().and_then(|digits| digits.parse().ok());
         let text = percent_decode(text).decode_utf8_lossy().into_owned();
         Ok(Ending::Failed(Code::of_number(number), text))
     }

@@ -44,6 +44,12 @@ pub struct Field {
 }
 
 impl Field {
+    /// The value of the first of `fields` with this name.
+    pub(crate) fn find<'a>(fields: &'a [Field], name: &str) -> Option<&'a Bytes> {
+        fields.iter().find(|field| field.name == name.as_bytes()).map(|field| &field.value)
+    }
+
+    /// The size as a table entry, by which header lists are limited too.
     pub(crate) fn size(&self) -> usize {
         self.name.len() + self.value.len() + ENTRY_BYTES
     }
@@ -75,7 +81,8 @@ impl Decoder {
         self.changes
     }
 
-    /// Decodes a block. Returns `false` if fields beyond `max_bytes` were decoded but dropped.
+    /// Decodes a block, and returns whether its fields fit into `max_bytes`. Those that do not fit
+    /// still update the table, but are left out of `fields`.
     ///
     /// # Errors
     ///
@@ -87,28 +94,28 @@ impl Decoder {
         max_bytes: usize,
         fields: &mut Vec<Field>,
     ) -> Result<bool, BadBlock> {
-        let mut left = Reader { bytes: block };
+        let mut reader = Reader { bytes: block };
         let mut size = 0;
         let mut may_resize = true;
-        while let Some(&first) = left.bytes.first() {
+        while let Some(&first) = reader.bytes.first() {
             // The leading bits select the representation (section 6): 1 is an indexed field, 01 a
             // literal to index, 001 a table size update, and 000 a literal that is not indexed.
             let field = match first.leading_zeros() {
-                0 => self.indexed(left.integer(7)?)?,
+                0 => self.indexed(reader.integer(7)?)?,
                 1 => {
-                    let field = self.literal(&mut left, 6)?;
+                    let field = self.literal(&mut reader, 6)?;
                     self.insert(field.clone());
                     field
                 }
                 2 => {
-                    let capacity = left.integer(5)?;
+                    let capacity = reader.integer(5)?;
                     if !may_resize || capacity > TABLE_BYTES {
                         return Err(BadBlock);
                     }
                     self.resize(capacity);
                     continue;
                 }
-                _ => self.literal(&mut left, 4)?,
+                _ => self.literal(&mut reader, 4)?,
             };
             may_resize = false;
             size += field.size();
@@ -130,12 +137,12 @@ impl Decoder {
         }
     }
 
-    fn literal(&self, left: &mut Reader<'_>, prefix: u32) -> Result<Field, BadBlock> {
-        let name = match left.integer(prefix)? {
-            0 => left.text()?,
+    fn literal(&self, reader: &mut Reader<'_>, prefix: u32) -> Result<Field, BadBlock> {
+        let name = match reader.integer(prefix)? {
+            0 => reader.text()?,
             index => self.indexed(index)?.name,
         };
-        Ok(Field { name, value: left.text()? })
+        Ok(Field { name, value: reader.text()? })
     }
 
     fn insert(&mut self, field: Field) {
@@ -257,23 +264,24 @@ impl Encoder {
         if let Some(lowest) = self.lowest_capacity.take() {
             // The leading bits 001 mark a table size update (section 6.3).
             if lowest < self.capacity {
-                integer(out, 0x20, 5, lowest);
+                write_integer(out, 0x20, 5, lowest);
             }
-            integer(out, 0x20, 5, self.capacity);
+            write_integer(out, 0x20, 5, self.capacity);
         }
         for field in fields {
-            self.field(field, out);
+            self.write_field(field, out);
         }
     }
 
     /// Writes a field as an index (0x80), as a literal to index (0x40), or as a plain literal.
-    fn field(&mut self, (name, value): &OwnField, out: &mut Vec<u8>) {
+    fn write_field(&mut self, (name, value): &OwnField, out: &mut Vec<u8>) {
         let is_same = |(known, constant): &(&str, &str)| known == name && *constant == &**value;
         let index = self.table.iter().position(is_same).map(|index| STATIC.len() + index);
         if let Some(index) = index.or_else(|| STATIC.iter().position(is_same)) {
-            return integer(out, 0x80, 7, index + 1);
+            return write_integer(out, 0x80, 7, index + 1);
         }
-        let named = STATIC.iter().position(|(known, _)| known == name).map_or(0, |at| at + 1);
+        // Indexes count from 1, and 0 means that the name follows as a literal.
+        let name_index = STATIC.iter().position(|(known, _)| known == name).map_or(0, |at| at + 1);
         match value {
             Cow::Borrowed(value) if entry_size((name, value)) <= self.capacity => {
                 let entry = (*name, *value);
@@ -281,19 +289,19 @@ impl Encoder {
                 self.size += entry_size(entry);
                 self.table.push_front(entry);
                 assert!(self.size <= self.capacity, "the table fits the peer's limit");
-                integer(out, 0x40, 6, named);
+                write_integer(out, 0x40, 6, name_index);
             }
-            _ => integer(out, 0, 4, named),
+            _ => write_integer(out, 0, 4, name_index),
         }
-        if named == 0 {
-            text(out, name);
+        if name_index == 0 {
+            write_text(out, name);
         }
-        text(out, value);
+        write_text(out, value);
     }
 }
 
 /// Writes an integer with a prefix of `prefix` bits, after the high bits in `first` (section 5.1).
-fn integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
+fn write_integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
     let full = (1 << prefix) - 1;
     if value < full {
         return out.push(first | value as u8);
@@ -307,8 +315,9 @@ fn integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
     out.push(rest as u8);
 }
 
-fn text(out: &mut Vec<u8>, text: &str) {
-    integer(out, 0, 7, text.len());
+/// Writes a string literal without Huffman coding (section 5.2).
+fn write_text(out: &mut Vec<u8>, text: &str) {
+    write_integer(out, 0, 7, text.len());
     out.extend_from_slice(text.as_bytes());
 }
 

@@ -15,18 +15,18 @@ pub struct Head {
     pub authority: Bytes,
     /// The regular header fields.
     pub fields: Vec<Field>,
-    /// The `content-length`, if present.
+    /// The first `content-length`, if any. Frames delimit the body, so this only serves as a check.
     pub(super) length: Option<u64>,
 }
 
 impl Head {
     /// The value of the first field with this name.
     pub fn field(&self, name: &str) -> Option<&Bytes> {
-        let field = self.fields.iter().find(|field| field.name == name.as_bytes());
-        field.map(|field| &field.value)
+        Field::find(&self.fields, name)
     }
 
-    /// Separates pseudo-headers from regular fields. Returns `None` for a malformed request.
+    /// Separates pseudo-headers from regular fields. Returns `None` for a malformed request, and
+    /// for a CONNECT request without a scheme and a path, which this server does not serve.
     pub(super) fn of(fields: Vec<Field>) -> Option<Head> {
         let mut head = Head::default();
         let mut scheme = None;
@@ -49,9 +49,10 @@ impl Head {
                 _ => return None,
             };
             // A pseudo-header must precede all regular fields, and appear only once.
-            if !head.fields.is_empty() || slot.replace(field.value).is_some() {
+            if !head.fields.is_empty() || slot.is_some() {
                 return None;
             }
+            *slot = Some(field.value);
         }
         // `:scheme` is mandatory, but nothing depends on its value.
         scheme?;

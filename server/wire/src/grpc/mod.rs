@@ -420,7 +420,7 @@ impl GrpcConnection {
         self.reset_ping_strikes();
         let mut fields = first_fields(http_status, answer_type(head));
         fields.extend(status.fields());
-        self.http.refuse(stream, &fields);
+        self.http.respond_without_body(stream, &fields);
     }
 
     fn data(&mut self, stream: u32, data: Bytes, is_last: bool, inputs: &mut Vec<Input>) {
@@ -597,7 +597,7 @@ impl GrpcConnection {
         } else {
             let mut fields = first_fields("200", call.kind.clone());
             fields.extend(status.fields());
-            self.http.refuse(stream, &fields);
+            self.http.respond_without_body(stream, &fields);
         }
     }
 }

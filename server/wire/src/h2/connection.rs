@@ -78,8 +78,8 @@ pub struct Connection {
     has_settings: bool,
     decoder: Decoder,
     pub(super) encoder: Encoder,
-    known: VecDeque<KnownBlock>,
-    block: Option<OpenBlock>,
+    known_blocks: VecDeque<KnownBlock>,
+    open_block: Option<OpenBlock>,
     pub(super) streams: BTreeMap<u32, Stream>,
     /// Recently closed streams.
     pub(super) ended: VecDeque<(u32, Ending)>,
@@ -92,11 +92,12 @@ pub struct Connection {
     receive_window: i64,
     pub(super) send_window: i64,
     /// The initial send window of a new stream.
-    first_window: i64,
+    initial_window: i64,
     pub(super) flood_budget: u32,
     /// New streams are refused.
     pub(super) is_closing: bool,
-    pub(super) is_over: bool,
+    /// A connection error has occurred, and further input is discarded.
+    pub(super) has_failed: bool,
     pub(super) output: Vec<u8>,
 }
 
@@ -116,8 +117,8 @@ impl Connection {
             has_settings: false,
             decoder: Decoder::default(),
             encoder: Encoder::default(),
-            known: VecDeque::new(),
-            block: None,
+            known_blocks: VecDeque::new(),
+            open_block: None,
             streams: BTreeMap::new(),
             ended: VecDeque::new(),
             newest: 0,
@@ -125,10 +126,10 @@ impl Connection {
             unsent_bytes: 0,
             receive_window: CONNECTION_WINDOW,
             send_window: WINDOW,
-            first_window: WINDOW,
+            initial_window: WINDOW,
             flood_budget: FLOOD_BUDGET,
             is_closing: false,
-            is_over: false,
+            has_failed: false,
             output,
         }
     }
@@ -140,7 +141,7 @@ impl Connection {
 
     /// Whether the connection is to be closed once its output is written.
     pub fn is_over(&self) -> bool {
-        self.is_over || self.is_closing && self.streams.is_empty()
+        self.has_failed || self.is_closing && self.streams.is_empty()
     }
 
     /// Body bytes queued for the client.
@@ -163,9 +164,9 @@ impl Connection {
         while self.receive_one(input, events) {}
     }
 
-    /// Processes one frame. Returns false if none is complete or the connection has failed.
+    /// Processes one frame. Returns false if none is complete, or the connection had failed before.
     pub fn receive_one(&mut self, input: &mut BytesMut, events: &mut Vec<Event>) -> bool {
-        if self.is_over {
+        if self.has_failed {
             input.clear();
             return false;
         }
@@ -197,7 +198,7 @@ impl Connection {
     fn frame(&mut self, input: &mut BytesMut, events: &mut Vec<Event>) -> Checked<bool> {
         if !self.has_preface {
             let known = PREFACE.len().min(input.len());
-            if input[..known] != PREFACE[..known] {
+            if input[..known_blocks] != PREFACE[..known_blocks] {
                 return Err(PROTOCOL);
             }
             if known < PREFACE.len() {
@@ -242,7 +243,7 @@ impl Connection {
             self.has_settings = true;
             return if is_first { Ok(()) } else { Err(PROTOCOL) };
         }
-        let expected = self.block.as_ref().map(|block| block.stream);
+        let expected = self.open_block.as_ref().map(|block| block.stream);
         let is_continued = head.kind == Some(Kind::Continuation);
         match expected {
             Some(stream) if !is_continued || stream != head.stream => Err(PROTOCOL),
@@ -263,17 +264,17 @@ impl Connection {
         self.flood_budget = (self.flood_budget + FLOOD_REFILL).min(FLOOD_BUDGET);
     }
 
-    /// The error for a frame on a stream that is not open, or `None` if the frame is just late.
-    fn not_open(&self, stream: u32) -> Option<Violation> {
+    /// Checks a frame on a stream that is not open. It passes if it is just late.
+    fn check_late(&self, stream: u32) -> Checked {
         if stream == 0 || stream > self.newest || stream.is_multiple_of(2) {
-            return Some(PROTOCOL);
+            return Err(PROTOCOL);
         }
         match self.ended.iter().rev().find(|(id, _)| *id == stream) {
             Some((_, Ending::Done | Ending::ResetByPeer)) => {
-                Some(Violation::Connection(ErrorCode::StreamClosed))
+                Err(Violation::Connection(ErrorCode::StreamClosed))
             }
             // The server reset the stream, or it closed too long ago to be remembered.
-            _ => None,
+            _ => Ok(()),
         }
     }
 
@@ -291,7 +292,7 @@ impl Connection {
         }
         let id = head.stream;
         if !self.streams.contains_key(&id) {
-            return self.not_open(id).map_or(Ok(()), Err);
+            return self.check_late(id);
         }
         let data = unpad(head, payload)?;
         let is_last = head.has(flag::END_STREAM);
@@ -341,7 +342,7 @@ impl Connection {
     }
 
     fn headers(&mut self, head: FrameHead, payload: Bytes, events: &mut Vec<Event>) -> Checked {
-        assert!(self.block.is_none(), "header blocks are not interleaved");
+        assert!(self.open_block.is_none(), "header blocks are not interleaved");
         let mut block = unpad(head, payload)?;
         if head.has(flag::PRIORITY) {
             let parent = block.first_chunk().ok_or(PROTOCOL)?;
@@ -356,9 +357,10 @@ impl Connection {
         }
         let ends_stream = head.has(flag::END_STREAM);
         if head.has(flag::END_HEADERS) {
-            return self.block(head.stream, ends_stream, block, events);
+            return self.complete_block(head.stream, ends_stream, block, events);
         }
-        self.block = Some(OpenBlock { stream: head.stream, ends_stream, bytes: block.to_vec() });
+        self.open_block =
+            Some(OpenBlock { stream: head.stream, ends_stream, bytes: block.to_vec() });
         Ok(())
     }
 
@@ -368,7 +370,7 @@ impl Connection {
         payload: &[u8],
         events: &mut Vec<Event>,
     ) -> Checked {
-        let mut block = self.block.take().expect("`check_order` has found an open block");
+        let mut block = self.open_block.take().expect("`check_order` has found an open block");
         assert_eq!(block.stream, head.stream, "a header block stays on its stream");
         if payload.is_empty() {
             self.charge_flood_budget()?;
@@ -379,27 +381,39 @@ impl Connection {
         }
         block.bytes.extend_from_slice(payload);
         if head.has(flag::END_HEADERS) {
-            return self.block(block.stream, block.ends_stream, block.bytes.into(), events);
+            return self.complete_block(
+                block.stream,
+                block.ends_stream,
+                block.bytes.into(),
+                events,
+            );
         }
-        self.block = Some(block);
+        self.open_block = Some(block);
         Ok(())
     }
 
     /// Handles a complete header block: request headers or trailers.
-    fn block(&mut self, id: u32, is_last: bool, block: Bytes, events: &mut Vec<Event>) -> Checked {
+    fn complete_block(
+        &mut self,
+        id: u32,
+        is_last: bool,
+        block: Bytes,
+        events: &mut Vec<Event>,
+    ) -> Checked {
         if id > self.newest {
             return self.request(id, is_last, block, events);
         }
         // Always decode, to keep the HPACK table in sync.
-        let (fields, _) = self.fields(&block)?;
+        let fields = self.decode_fields(&block)?;
         let Some(stream) = self.streams.get_mut(&id) else {
             let is_known = self.ended.iter().any(|(ended, _)| *ended == id);
-            return if is_known { self.not_open(id).map_or(Ok(()), Err) } else { Err(PROTOCOL) };
+            return if is_known { self.check_late(id) } else { Err(PROTOCOL) };
         };
         if !stream.is_open {
             return Err(Violation::Stream(id, ErrorCode::StreamClosed));
         }
-        if !is_last || !are_trailers(&fields) {
+        // Nothing reads trailers, so oversized ones are dropped unchecked.
+        if !is_last || fields.is_some_and(|fields| !are_trailers(&fields)) {
             return Err(Violation::Stream(id, ErrorCode::ProtocolError));
         }
         self.end_body(id)?;
@@ -407,12 +421,12 @@ impl Connection {
         Ok(())
     }
 
-    /// Decodes a header block. Also returns whether the fields fit `Limits::header_bytes`.
-    fn fields(&mut self, block: &[u8]) -> Checked<(Vec<Field>, bool)> {
+    /// Decodes a header block. Returns `None` if its fields exceed `Limits::header_bytes`.
+    fn decode_fields(&mut self, block: &[u8]) -> Checked<Option<Vec<Field>>> {
         let mut fields = Vec::new();
         let fits = self.decoder.decode(block, self.limits.header_bytes, &mut fields);
         let fits = fits.map_err(|_| Violation::Connection(ErrorCode::CompressionError))?;
-        Ok((fields, fits))
+        Ok(fits.then_some(fields))
     }
 
     fn request(
@@ -424,7 +438,7 @@ impl Connection {
     ) -> Checked {
         assert!(id > self.newest && id % 2 == 1, "a client's streams are odd, and ascend");
         self.newest = id;
-        let head = self.head(id, block)?;
+        let head = self.decode_head(id, block)?;
         if self.is_closing || self.streams.len() >= self.limits.streams as usize {
             return Err(Violation::Stream(id, ErrorCode::RefusedStream));
         }
@@ -434,7 +448,7 @@ impl Connection {
         let stream = Stream {
             is_open: !is_whole,
             receive_window: STREAM_WINDOW,
-            send_window: self.first_window,
+            send_window: self.initial_window,
             queue: VecDeque::new(),
             is_waiting: false,
             left: head.length,
@@ -446,20 +460,19 @@ impl Connection {
 
     /// Decodes request headers through a cache. Clients repeat the same block, which decodes
     /// identically while the HPACK table is unchanged.
-    fn head(&mut self, id: u32, block: Bytes) -> Checked<Rc<Head>> {
+    fn decode_head(&mut self, id: u32, block: Bytes) -> Checked<Rc<Head>> {
         let changes = self.decoder.changes();
         let is_known = |known: &&KnownBlock| known.changes == changes && known.block == block;
-        if let Some(known) = self.known.iter().find(is_known) {
+        if let Some(known) = self.known_blocks.iter().find(is_known) {
             return Ok(Rc::clone(&known.head));
         }
-        let (fields, fits) = self.fields(&block)?;
-        let head = Head::of(fields).filter(|_| fits);
+        let head = self.decode_fields(&block)?.and_then(Head::of);
         let head = Rc::new(head.ok_or(Violation::Stream(id, ErrorCode::ProtocolError))?);
         // A block that changed the table must be decoded every time.
         if self.decoder.changes() == changes && block.len() <= CACHED_BLOCK_BYTES_MAX {
-            self.known.truncate(BLOCKS_MAX - 1);
+            self.known_blocks.truncate(BLOCKS_MAX - 1);
             let block = Bytes::copy_from_slice(&block);
-            self.known.push_front(KnownBlock { block, changes, head: Rc::clone(&head) });
+            self.known_blocks.push_front(KnownBlock { block, changes, head: Rc::clone(&head) });
         }
         Ok(head)
     }
@@ -538,7 +551,8 @@ impl Connection {
 
     /// Applies a new initial window size, which also adjusts the windows of open streams.
     fn resize_windows(&mut self, window: i64) -> Checked {
-        let more = window - std::mem::replace(&mut self.first_window, window);
+        let more = window - self.initial_window;
+        self.initial_window = window;
         if more == 0 {
             return Ok(());
         }
@@ -555,7 +569,7 @@ impl Connection {
             due.push(*id);
         }
         for id in due {
-            self.wait(id);
+            self.schedule(id);
         }
         Ok(())
     }
@@ -599,7 +613,7 @@ impl Connection {
             if stream.send_window > WINDOW_MAX {
                 return Err(Violation::Stream(id, ErrorCode::FlowControlError));
             }
-            self.wait(id);
+            self.schedule(id);
         } else if id > self.newest {
             return Err(PROTOCOL);
         }

@@ -1,5 +1,8 @@
 //! The sending half of a connection: frames responses, subject to flow control and socket
 //! backpressure.
+//!
+//! A response is headers, then data, then its end; a call out of that order may panic. Parts of a
+//! response for a stream that has closed are dropped.
 
 use bytes::Bytes;
 
@@ -23,15 +26,15 @@ impl Connection {
     pub fn respond(&mut self, stream: u32, fields: &Fields) {
         if self.streams.contains_key(&stream) {
             assert!(!self.has_unsent(stream), "headers precede the body");
-            self.write_block(stream, fields, false);
+            self.write_block(stream, fields, 0);
         }
     }
 
     /// Sends a headers-only response.
-    pub fn refuse(&mut self, stream: u32, fields: &Fields) {
+    pub fn respond_without_body(&mut self, stream: u32, fields: &Fields) {
         if self.streams.contains_key(&stream) {
             assert!(!self.has_unsent(stream), "a response of headers alone has no body");
-            self.write_block(stream, fields, true);
+            self.write_block(stream, fields, flag::END_STREAM);
             self.finish(stream);
         }
     }
@@ -75,7 +78,7 @@ impl Connection {
     /// Ends a response after its body, with `trailers` unless they are empty.
     pub fn end(&mut self, stream: u32, trailers: Fields, events: &mut Vec<Event>) {
         if !trailers.is_empty() && self.unblocked_stream(stream).is_some() {
-            self.write_block(stream, &trailers, true);
+            self.write_block(stream, &trailers, flag::END_STREAM);
             return self.finish(stream);
         }
         let chunk = if trailers.is_empty() { Chunk::End } else { Chunk::Trailers(trailers) };
@@ -90,7 +93,7 @@ impl Connection {
             self.unsent_bytes += chunk.size();
             stream.queue.push_back(chunk);
         }
-        self.wait(id);
+        self.schedule(id);
         self.resume(events);
     }
 
@@ -100,7 +103,7 @@ impl Connection {
     }
 
     /// Schedules a stream for sending if it can make progress.
-    pub(super) fn wait(&mut self, id: u32) {
+    pub(super) fn schedule(&mut self, id: u32) {
         if let Some(stream) = self.streams.get_mut(&id)
             && !stream.is_waiting
             && stream.is_due()
@@ -138,7 +141,7 @@ impl Connection {
                 }
                 Some(Chunk::Trailers(_)) => {
                     if let Some(Chunk::Trailers(fields)) = stream.queue.pop_front() {
-                        self.write_block(id, &fields, true);
+                        self.write_block(id, &fields, flag::END_STREAM);
                         self.finish(id);
                     }
                 }
@@ -156,7 +159,7 @@ impl Connection {
             }
             if let Some(stream) = self.streams.get_mut(&id) {
                 stream.is_waiting = false;
-                self.wait(id);
+                self.schedule(id);
             }
         }
     }
@@ -166,7 +169,8 @@ impl Connection {
     fn write_data(&mut self, id: u32, window: usize, events: &mut Vec<Event>) {
         let stream = self.streams.get_mut(&id).expect("only an open stream sends");
         let start = self.output.len();
-        // Growing step by step would copy a large response once more.
+        // Growing step by step would copy a large response once more. The margin covers the frame
+        // headers, and the last frame, which may reach beyond `OUTPUT_BYTES`.
         let ahead = self.unsent_bytes.min(window).min(OUTPUT_BYTES - start);
         if ahead > PAYLOAD_MAX {
             self.output.reserve(ahead + 2 * PAYLOAD_MAX);
@@ -188,19 +192,19 @@ impl Connection {
         }
     }
 
-    /// Encodes a header block in place. Only a block that exceeds one frame is copied.
-    fn write_block(&mut self, stream: u32, fields: &Fields, is_last: bool) {
+    /// Encodes a header block in place, with `flags` on its HEADERS frame. Only a block that
+    /// exceeds one frame is copied.
+    fn write_block(&mut self, stream: u32, fields: &Fields, flags: u8) {
         let start = self.output.len();
         write_head(&mut self.output, 0, Kind::Headers, 0, stream);
         self.encoder.encode(fields, &mut self.output);
         let length = self.output.len() - start - HEAD_BYTES;
-        let ends = if is_last { flag::END_STREAM } else { 0 };
         if length <= PAYLOAD_MAX {
-            return complete_head(&mut self.output[start..], length, ends | flag::END_HEADERS);
+            return complete_head(&mut self.output[start..], length, flags | flag::END_HEADERS);
         }
         let block = self.output.split_off(start + HEAD_BYTES);
         self.output.truncate(start);
-        write_header_block(&mut self.output, ends, stream, &block);
+        write_header_block(&mut self.output, flags, stream, &block);
     }
 
     /// Closes a stream after its response. Resets it with NO_ERROR if the client is still sending.
@@ -217,7 +221,8 @@ impl Connection {
             self.unsent_bytes -= stream.queue.iter().map(Chunk::size).sum::<usize>();
         }
         assert!(self.unsent_bytes == 0 || !self.streams.is_empty(), "unsent bytes have a stream");
-        // A stalled client must not be able to fill the queue with closed streams.
+        // A stalled client must not be able to fill the queue with closed streams. Sweeping only
+        // once they are the majority keeps the cost per closed stream constant.
         if self.waiting.len() > 2 * self.streams.len() + ENDED_MAX {
             self.waiting.retain(|id| self.streams.contains_key(id));
         }
@@ -248,7 +253,7 @@ impl Connection {
 
     /// Terminates the connection because of a protocol violation by the client.
     pub fn fail(&mut self, code: ErrorCode, text: &[u8]) {
-        self.is_over = true;
+        self.has_failed = true;
         self.go_away(code, text);
     }
 

@@ -298,7 +298,7 @@ fn late_frames_on_long_closed_streams_are_ignored() {
     let mut client = client();
     for stream in (1..400).step_by(2) {
         client.open(stream);
-        client.server.refuse(stream, &vec![(":status", "200".into())]);
+        client.server.respond_without_body(stream, &vec![(":status", "200".into())]);
     }
     client.frame(Kind::Data, flag::END_STREAM, 1, b"");
     client.frame(Kind::Data, flag::END_STREAM, 399, b"");

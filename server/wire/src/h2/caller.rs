@@ -1,5 +1,9 @@
 //! The subset of an HTTP/2 client (RFC 9113) that gRPC needs, without I/O. Response data is
 //! delivered as it arrives; the application replenishes stream windows explicitly.
+//!
+//! The client does not observe the server's limit on concurrent streams: the server refuses the
+//! excess. It does not report padding either, so a server that pads its data uses up stream
+//! windows. Neither etcd nor detcd pads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,11 +125,11 @@ pub struct Caller {
     /// responses.
     sending: BTreeSet<u32>,
     /// The ID of the next stream.
-    next: u32,
+    next_stream: u32,
     /// The connection's send window.
     window: i64,
     /// The initial send window of a new stream.
-    first_window: i64,
+    initial_window: i64,
     /// Bytes received since the last connection-level window update.
     unacknowledged: u32,
 }
@@ -143,7 +147,8 @@ impl Caller {
             &mut output,
             &[(setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, window_bytes)],
         );
-        // Otherwise the connection's window would hold wide streams back.
+        // Otherwise the connection's window would hold wide streams back. Streams of up to twice
+        // its size leave it at the default.
         if i64::from(window_bytes) > 2 * WINDOW {
             write_window_update(&mut output, 0, window_bytes - WINDOW as u32);
         }
@@ -154,9 +159,9 @@ impl Caller {
             is_ready: false,
             requests: BTreeMap::new(),
             sending: BTreeSet::new(),
-            next: 1,
+            next_stream: 1,
             window: WINDOW,
-            first_window: WINDOW,
+            initial_window: WINDOW,
             unacknowledged: 0,
         }
     }
@@ -166,18 +171,19 @@ impl Caller {
         std::mem::take(&mut self.output)
     }
 
-    /// Starts a request and returns its stream id.
+    /// Starts a request and returns its stream id. A connection has ids for 2^30 requests.
     pub fn begin(&mut self, fields: &Fields) -> u32 {
-        let stream = self.next;
-        self.next += 2;
+        let stream = self.next_stream;
+        self.next_stream += 2;
         self.framer.headers(&mut self.output, stream, fields);
         let request =
-            OpenRequest { window: self.first_window, unsent: BytesMut::new(), is_ending: false };
+            OpenRequest { window: self.initial_window, unsent: BytesMut::new(), is_ending: false };
         self.requests.insert(stream, request);
         stream
     }
 
-    /// Queues request data and sends as much as flow control allows.
+    /// Queues request data and sends as much as flow control allows. Nothing may follow the data
+    /// that `is_last`. Data for a closed stream is dropped.
     pub fn send(&mut self, stream: u32, data: &[u8], is_last: bool) {
         if let Some(request) = self.requests.get_mut(&stream) {
             request.unsent.extend_from_slice(data);
@@ -207,7 +213,8 @@ impl Caller {
         write(&mut self.output, Kind::Ping, 0, 0, &[0; 8]);
     }
 
-    /// Sets INITIAL_WINDOW_SIZE. The receive windows of open streams change by the same amount.
+    /// Sets INITIAL_WINDOW_SIZE. The receive windows of open streams change by the same amount, but
+    /// that of the connection does not.
     pub fn set_window(&mut self, window_bytes: u32) {
         write_settings(&mut self.output, &[(setting::INITIAL_WINDOW_SIZE, window_bytes)]);
     }
@@ -234,8 +241,11 @@ impl Caller {
         }
         match head.kind {
             Some(Kind::Data) => self.data(frame, answers)?,
-            Some(Kind::Headers) if self.advance_stream(id, is_last) => {
+            Some(Kind::Headers) if self.requests.contains_key(&id) => {
                 answers.push(Answer::Fields { stream: id, fields: frame.fields, is_last });
+                if is_last {
+                    self.requests.remove(&id);
+                }
             }
             Some(Kind::ResetStream) => {
                 let code = frame.number()?;
@@ -275,18 +285,16 @@ impl Caller {
         if self.unacknowledged >= WINDOW_UPDATE_THRESHOLD {
             write_window_update(&mut self.output, 0, std::mem::take(&mut self.unacknowledged));
         }
-        if id == 0 || id >= self.next {
+        if id == 0 || id >= self.next_stream {
             return Err(Broken("a frame on an idle stream"));
         }
-        if self.advance_stream(id, is_last) {
+        if self.requests.contains_key(&id) {
             answers.push(Answer::Data { stream: id, data, is_last });
         }
+        if is_last {
+            self.requests.remove(&id);
+        }
         Ok(())
-    }
-
-    /// Records a frame on a stream, which closes if `is_last` is set. Returns whether it was open.
-    fn advance_stream(&mut self, id: u32, is_last: bool) -> bool {
-        if is_last { self.requests.remove(&id).is_some() } else { self.requests.contains_key(&id) }
     }
 
     fn settings(&mut self, payload: &[u8], answers: &mut Vec<Answer>) -> Result<(), Broken> {
@@ -296,8 +304,8 @@ impl Caller {
             match identifier {
                 setting::HEADER_TABLE_SIZE => self.framer.limit_table(value),
                 setting::INITIAL_WINDOW_SIZE => {
-                    let more = i64::from(value) - self.first_window;
-                    self.first_window = value.into();
+                    let more = i64::from(value) - self.initial_window;
+                    self.initial_window = value.into();
                     for request in self.requests.values_mut() {
                         request.window += more;
                     }
@@ -306,7 +314,8 @@ impl Caller {
             }
         }
         write(&mut self.output, Kind::Settings, flag::ACK, 0, &[]);
-        if !std::mem::replace(&mut self.is_ready, true) {
+        if !self.is_ready {
+            self.is_ready = true;
             answers.push(Answer::Ready);
         }
         self.flush();
@@ -326,7 +335,8 @@ impl Caller {
         }
     }
 
-    /// Returns whether the request has nothing left to send.
+    /// Sends as much of one request as the windows allow. Returns whether it has nothing left
+    /// to send.
     fn flush_request(&mut self, id: u32) -> bool {
         let Some(request) = self.requests.get_mut(&id) else { return true };
         while !request.unsent.is_empty() || request.is_ending {
@@ -336,7 +346,10 @@ impl Caller {
                 return false;
             }
             let part = request.unsent.split_to(length);
-            let ends = request.unsent.is_empty() && std::mem::take(&mut request.is_ending);
+            let ends = request.unsent.is_empty() && request.is_ending;
+            if ends {
+                request.is_ending = false;
+            }
             let spare = window - length;
             let padding = self.framer.data(&mut self.output, id, &part, ends, spare);
             assert!(padding <= spare, "data fits both windows");

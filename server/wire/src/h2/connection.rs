@@ -9,9 +9,9 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::event::{Event, Limits};
 use super::frame::{
-    ErrorCode, HEAD_BYTES, Head as FrameHead, Kind, PAYLOAD_LIMIT, PAYLOAD_MAX, PRIORITY_BYTES,
-    WINDOW, WINDOW_MAX, flag, read_settings, read_u31, setting, write, write_settings,
-    write_window_update,
+    ErrorCode, FRAME_SIZE_SETTING_MAX, HEAD_BYTES, Head as FrameHead, Kind, PAYLOAD_MAX,
+    PRIORITY_BYTES, WINDOW, WINDOW_MAX, flag, read_settings, read_u31, setting, write,
+    write_settings, write_window_update,
 };
 use super::hpack::{Decoder, Encoder, Field};
 use super::request::{Head, are_trailers};
@@ -534,7 +534,9 @@ impl Connection {
                     return Err(FLOW_CONTROL);
                 }
                 setting::INITIAL_WINDOW_SIZE => window = Some(i64::from(value)),
-                setting::MAX_FRAME_SIZE if value < PAYLOAD_MAX as u32 || value > PAYLOAD_LIMIT => {
+                setting::MAX_FRAME_SIZE
+                    if value < PAYLOAD_MAX as u32 || value > FRAME_SIZE_SETTING_MAX =>
+                {
                     return Err(PROTOCOL);
                 }
                 // A larger maximum frame size is ignored: such frames would delay other streams.

@@ -5,11 +5,11 @@ use bytes::{Buf, BufMut, Bytes};
 /// The size of a frame header.
 pub(super) const HEAD_BYTES: usize = 9;
 
-/// The default maximum frame payload.
+/// The default maximum frame payload. This implementation neither sends nor accepts more.
 pub(super) const PAYLOAD_MAX: usize = 16_384;
 
 /// The upper bound of `SETTINGS_MAX_FRAME_SIZE`.
-pub(super) const PAYLOAD_LIMIT: u32 = (1 << 24) - 1;
+pub(super) const FRAME_SIZE_SETTING_MAX: u32 = (1 << 24) - 1;
 
 /// The largest window.
 pub(super) const WINDOW_MAX: i64 = (1 << 31) - 1;
@@ -32,7 +32,7 @@ macro_rules! codes {
 
         impl $name {
             /// The code with this number.
-            #[cfg_attr(not(test), allow(dead_code, reason = "of some, only tests read the number"))]
+            #[cfg_attr(not(test), allow(dead_code, reason = "only tests decode an `ErrorCode`"))]
             pub(super) fn of(number: $type) -> Option<$name> {
                 match number { $($value => Some($name::$code),)* _ => None }
             }
@@ -151,10 +151,15 @@ pub(super) fn write_head(out: &mut Vec<u8>, length: usize, kind: Kind, flags: u8
 }
 
 /// Patches the length and flags into a frame header that is already written.
+///
+/// # Panics
+///
+/// If `length` exceeds `PAYLOAD_MAX`, or is not that of the payload in `frame`.
 pub(super) fn complete_head(frame: &mut [u8], length: usize, flags: u8) {
     assert!(length <= PAYLOAD_MAX, "no frame exceeds the size that every client accepts");
     assert_eq!(frame.len(), HEAD_BYTES + length, "a frame is as long as its header says");
     let [_, size @ ..] = (length as u32).to_be_bytes();
+    // Three bytes of length and one of the kind precede the flags.
     frame[..3].copy_from_slice(&size);
     frame[4] = flags;
 }
@@ -180,7 +185,7 @@ pub(super) fn write_window_update(out: &mut Vec<u8>, stream: u32, bytes: u32) {
 }
 
 /// Writes a header block as a HEADERS frame with `flags`, and as many CONTINUATION frames as it
-/// needs.
+/// needs. The block must not be empty.
 pub(super) fn write_header_block(out: &mut Vec<u8>, mut flags: u8, stream: u32, block: &[u8]) {
     let mut kind = Kind::Headers;
     let mut parts = block.chunks(PAYLOAD_MAX).peekable();

@@ -1,7 +1,8 @@
-//! The server's side of HTTP/2 (RFC 9113) as a state machine: bytes in, requests and bytes out.
+//! HTTP/2 (RFC 9113) as state machines without sockets or clocks: bytes in, events and bytes out.
 //!
-//! This module uses no sockets or clocks. Everything a peer can inflate is bounded: header blocks,
-//! streams and unproductive frames.
+//! `Connection` is the server's side. It bounds the header blocks, streams and unproductive frames
+//! of a client. `Caller`, the client's side, and `Frames`, which captures use too, trust their peer
+//! and have no such bounds.
 
 mod caller;
 mod connection;

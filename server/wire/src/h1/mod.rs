@@ -8,13 +8,14 @@ use thiserror::Error;
 pub use self::writing::*;
 use crate::target;
 
-/// The maximum size of a message head, in bytes: the default of Go's HTTP server.
+/// The most bytes to buffer of an incomplete message head: the default of Go's HTTP server. A
+/// longer head passes if the read that exceeds the limit also completes it.
 pub(crate) const HEAD_MAX: usize = 1 << 20;
 
 /// The maximum number of header fields. `httparse` needs a bound, and real clients send far fewer.
 pub const FIELDS_MAX: usize = 100;
 
-/// The maximum size of a chunk-size or trailer line, in bytes, as in Go.
+/// The most bytes to buffer of an incomplete chunk-size or trailer line, as in Go.
 const LINE_MAX: usize = 4096;
 
 /// A malformed or oversized HTTP message.
@@ -24,6 +25,7 @@ pub enum Malformed {
     Head(#[from] httparse::Error),
     #[error("malformed request target")]
     Target,
+    /// The head, or a line of the chunked encoding, is too long.
     #[error("the head of an HTTP message is too large")]
     TooLong,
     #[error("invalid or ambiguous HTTP body length")]
@@ -204,7 +206,7 @@ impl Reader {
         }
     }
 
-    /// A reader for the client side.
+    /// A reader for the client side. It cannot read responses to `HEAD`, whose body is left out.
     pub fn of_responses() -> Reader {
         Reader { reads_requests: false, ..Reader::of_requests() }
     }
@@ -255,6 +257,10 @@ impl Reader {
     /// # Errors
     ///
     /// If the chunked encoding is malformed, or one of its lines is too long.
+    ///
+    /// # Panics
+    ///
+    /// Unless `is_in_body`.
     pub fn part(&mut self, input: &mut BytesMut) -> Result<(Bytes, bool), Malformed> {
         let mut part = BytesMut::new();
         let is_whole = self.body(input, &mut part)?;
@@ -301,32 +307,10 @@ impl Reader {
         if seen > 0 && input.get(seen..).is_some_and(|new| !new.contains(&b'\n')) {
             return incomplete_head(input);
         }
-        let mut slots = [httparse::EMPTY_HEADER; FIELDS_MAX];
-        let (start, version, fields, length) = if self.reads_requests {
-            let mut request = httparse::Request::new(&mut slots);
-            let httparse::Status::Complete(length) = request.parse(input)? else {
-                return incomplete_head(input);
-            };
-            let method = request.method.expect("the head is complete").to_owned();
-            let target = target::normalize(request.path.expect("the head is complete"));
-            let (host, target) = target.ok_or(Malformed::Target)?;
-            let mut fields = owned(request.headers);
-            // The host of an absolute URL overrides the `Host` header.
-            if let Some(host) = host {
-                fields.insert(0, ("Host".to_owned(), host.to_owned()));
-            }
-            (Start::Request { method, target }, request.version, fields, length)
-        } else {
-            let mut response = httparse::Response::new(&mut slots);
-            let httparse::Status::Complete(length) = response.parse(input)? else {
-                return incomplete_head(input);
-            };
-            let start = Start::Response { status: response.code.expect("the head is complete") };
-            (start, response.version, owned(response.headers), length)
-        };
+        let parsed = if self.reads_requests { parse_request(input) } else { parse_response(input) };
+        let Some((head, length)) = parsed? else { return incomplete_head(input) };
         input.advance(length);
         self.seen = 0;
-        let head = Head { start, is_http_1_0: version == Some(0), fields };
         self.left = Some(body_length(&head)?);
         self.must_send_continue = head.has_token("expect", "100-continue")
             && !head.is_http_1_0
@@ -339,6 +323,10 @@ impl Reader {
     /// # Errors
     ///
     /// If the chunked encoding is malformed, or one of its lines is too long.
+    ///
+    /// # Panics
+    ///
+    /// Unless `is_in_body`.
     pub fn body(&mut self, input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, Malformed> {
         loop {
             let left = self.left.expect("a head comes before its body");
@@ -391,6 +379,33 @@ impl Reader {
     }
 }
 
+/// Parses the head of a request, if it is complete. Also returns its length in bytes.
+fn parse_request(input: &[u8]) -> Result<Option<(Head, usize)>, Malformed> {
+    let mut slots = [httparse::EMPTY_HEADER; FIELDS_MAX];
+    let mut request = httparse::Request::new(&mut slots);
+    let httparse::Status::Complete(length) = request.parse(input)? else { return Ok(None) };
+    let method = request.method.expect("the head is complete").to_owned();
+    let target = target::normalize(request.path.expect("the head is complete"));
+    let (host, target) = target.ok_or(Malformed::Target)?;
+    let mut fields = owned(request.headers);
+    // The host of an absolute URL overrides the `Host` header.
+    if let Some(host) = host {
+        fields.insert(0, ("Host".to_owned(), host.to_owned()));
+    }
+    let start = Start::Request { method, target };
+    Ok(Some((Head { start, is_http_1_0: request.version == Some(0), fields }, length)))
+}
+
+/// Like `parse_request`, for a response.
+fn parse_response(input: &[u8]) -> Result<Option<(Head, usize)>, Malformed> {
+    let mut slots = [httparse::EMPTY_HEADER; FIELDS_MAX];
+    let mut response = httparse::Response::new(&mut slots);
+    let httparse::Status::Complete(length) = response.parse(input)? else { return Ok(None) };
+    let start = Start::Response { status: response.code.expect("the head is complete") };
+    let fields = owned(response.headers);
+    Ok(Some((Head { start, is_http_1_0: response.version == Some(0), fields }, length)))
+}
+
 /// Moves up to `left` bytes from `input` to `body`, and returns how many it moved.
 fn take(input: &mut BytesMut, body: &mut BytesMut, left: u64) -> u64 {
     let size = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
@@ -402,7 +417,8 @@ fn incomplete_head(input: &BytesMut) -> Result<Option<Head>, Malformed> {
     unfinished(input, HEAD_MAX).map(|_| None)
 }
 
-/// Fails if an incomplete line or head exceeds `max` bytes.
+/// Fails if an incomplete line or head exceeds `max` bytes, and otherwise returns false, which is
+/// how `Reader::body` asks for more input.
 fn unfinished(input: &BytesMut, max: usize) -> Result<bool, Malformed> {
     if input.len() > max { Err(Malformed::TooLong) } else { Ok(false) }
 }

@@ -1,5 +1,6 @@
 //! Decodes captured JSON gateway traffic over HTTP/1. Calls are numbered in request order, and
-//! responses are matched to them in that order.
+//! responses are matched to them in that order. A response whose body lasts until the connection
+//! closes never ends its call.
 
 use std::collections::VecDeque;
 
@@ -62,28 +63,27 @@ impl Direction {
         Direction { reader, input: BytesMut::new(), body: BytesMut::new() }
     }
 
-    /// Appends the newly received bytes of a body to `body`. Returns those bytes, and whether the
-    /// body has ended.
-    fn part(&mut self) -> Result<(Bytes, bool), Opaque> {
-        let (part, is_whole) = self.reader.part(&mut self.input)?;
+    /// Appends the newly received bytes of a body to `body`, and returns them.
+    fn read_part(&mut self) -> Result<Bytes, Opaque> {
+        let (part, _) = self.reader.part(&mut self.input)?;
         self.body.extend_from_slice(&part);
-        Ok((part, is_whole))
+        Ok(part)
     }
 
-    /// Returns the newly completed JSON values of a body, and whether the body has ended. Text that
-    /// is not JSON, such as a plain error message, stays in `body`.
-    fn values(&mut self) -> Result<(Vec<Value>, bool), Opaque> {
-        let (part, is_whole) = self.part()?;
+    /// Returns the newly completed JSON values of a body. Text that is not JSON, such as a plain
+    /// error message, stays in `body`.
+    fn read_values(&mut self) -> Result<Vec<Value>, Opaque> {
+        let part = self.read_part()?;
         // Parse only where a value may have ended, or a large value would be parsed again for each
         // TCP segment. Streams end each value with a newline.
-        if !is_whole && !part.contains(&b'\n') && !part.ends_with(b"}") {
-            return Ok((Vec::new(), false));
+        if self.reader.is_in_body() && !part.contains(&b'\n') && !part.ends_with(b"}") {
+            return Ok(Vec::new());
         }
         let mut stream = serde_json::Deserializer::from_slice(&self.body).into_iter::<Value>();
         let values = stream.by_ref().map_while(Result::ok).collect();
         let read = stream.byte_offset();
         self.body.advance(read);
-        Ok((values, is_whole))
+        Ok(values)
     }
 
     /// The head of the next message, once it is complete. The previous body must have ended.
@@ -94,6 +94,7 @@ impl Direction {
 }
 
 impl GatewayCapture {
+    /// See `Capture::sent`.
     pub fn sent(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), Opaque> {
         self.requests.input.extend_from_slice(bytes);
         loop {
@@ -101,7 +102,8 @@ impl GatewayCapture {
                 let Some(head) = self.requests.head()? else { return Ok(()) };
                 self.begin(&head, events)?;
             }
-            let (values, is_whole) = self.requests.values()?;
+            let values = self.requests.read_values()?;
+            let is_whole = !self.requests.reader.is_in_body();
             if let Call { number, gateway: Some(gateway) } = &self.last {
                 for value in values {
                     events.push((*number, Captured::Request(decoded(gateway.request(value))?)));
@@ -127,7 +129,7 @@ impl GatewayCapture {
         }
         let call = Call { number: self.last.number + 1, gateway: Gateway::find(head.path()) };
         if let Some(gateway) = &call.gateway
-            && let Ok(method) = find_method(gateway.method, CompatVersion::V3_7)
+            && let Ok(method) = find_method(gateway.method, CompatVersion::NEWEST)
         {
             let requires_leader = head.field("grpc-metadata-hasleader") == Some("true");
             events.push((call.number, Captured::Began { method, requires_leader }));
@@ -138,6 +140,7 @@ impl GatewayCapture {
         Ok(())
     }
 
+    /// See `Capture::received`.
     pub fn received(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), Opaque> {
         self.responses.input.extend_from_slice(bytes);
         loop {
@@ -150,26 +153,21 @@ impl GatewayCapture {
                     events.push((call.number, Captured::Last));
                 }
             }
-            let is_whole = match self.unanswered.front() {
-                Some(Call { number, gateway: Some(gateway) }) => {
-                    let (values, is_whole) = self.responses.values()?;
-                    for value in values {
-                        events.push((*number, answer(gateway, self.status, value)?));
-                    }
-                    is_whole
+            if let Some(Call { number, gateway: Some(gateway) }) = self.unanswered.front() {
+                for value in self.responses.read_values()? {
+                    events.push((*number, answer(gateway, self.status, value)?));
                 }
-                _ => {
-                    let (_, is_whole) = self.responses.part()?;
-                    is_whole
-                }
-            };
-            if !is_whole {
+            } else {
+                self.responses.read_part()?;
+            }
+            if self.responses.reader.is_in_body() {
                 return Ok(());
             }
             // An informational response (1xx) precedes the real one, and ends no call.
-            if let Some(Call { number, gateway }) =
-                self.unanswered.pop_front_if(|_| self.status >= 200)
+            if self.status >= 200
+                && let Some(Call { number, gateway }) = self.unanswered.pop_front()
             {
+                // If the body had an error, the call has ended already and this end comes second.
                 let end = match (gateway, self.status) {
                     (None, status) => Captured::Page(status, self.responses.body.split().freeze()),
                     (_, 200) => Captured::Ended(Ending::Done),

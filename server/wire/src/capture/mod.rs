@@ -35,8 +35,9 @@ pub enum Captured {
     Last,
 }
 
-/// Events, each with the number of its call. Events may follow the end of a call. A request that
-/// names no etcd method has events but no `Began`.
+/// Events, each with the number of its call. Events may follow the end of a call, including a
+/// second `Ended`; the first one counts. An HTTP/1 request that names no etcd method has events but
+/// no `Began`, and a gRPC one has none at all.
 pub type Events = Vec<(u32, Captured)>;
 
 /// Why the rest of a connection cannot be read.

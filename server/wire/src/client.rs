@@ -63,7 +63,8 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    /// Creates a connection. `number` must be unique within the process.
+    /// Creates a connection. `number` must be unique within the process. `is_secure` says that it
+    /// uses TLS; on a port that accepts both, `secured` tells that later.
     pub fn new(
         number: u32,
         settings: ClientSettings,
@@ -164,7 +165,7 @@ impl ClientConnection {
         }
     }
 
-    /// Takes the trace data of the calls finished since the last invocation.
+    /// Takes the trace data of the gRPC calls finished since the last invocation.
     pub fn take_traced(&mut self) -> Vec<(Handled, Traced)> {
         match &mut self.protocol {
             Protocol::Grpc(grpc) => std::mem::take(&mut grpc.traced),
@@ -172,15 +173,15 @@ impl ClientConnection {
         }
     }
 
-    /// Takes the unary calls that were slow. A call that has just finished is timed up to `now`.
+    /// Takes the unary gRPC calls that were slow. One that has just finished is timed up to `now`.
     pub fn take_slow(&mut self, now: Monotonic) -> Vec<UnaryCall> {
         let Protocol::Grpc(grpc) = &mut self.protocol else { return Vec::new() };
         grpc.time_calls(now);
         std::mem::take(&mut grpc.slow)
     }
 
-    /// The handler of a non-gRPC request.
-    fn http_of(&mut self, id: u64) -> Option<&mut HttpConnection> {
+    /// The handler of the request or stream with this id, unless it is gRPC.
+    fn http_handler(&mut self, id: u64) -> Option<&mut HttpConnection> {
         match &mut self.protocol {
             Protocol::None(_) => None,
             Protocol::Grpc(grpc) => {
@@ -221,9 +222,14 @@ impl ClientConnection {
         }
     }
 
-    /// Sets up the handler of the detected protocol, or rejects the connection if its port does not
-    /// serve that protocol.
-    fn start_protocol(&mut self, is_http2: bool) {
+    /// Sets up the handler of the protocol that the client's first bytes show, or rejects the
+    /// connection if its port does not serve that protocol. Does nothing if the bytes are too few.
+    fn detect_protocol(&mut self, bytes: &[u8]) {
+        let known = PREFACE.len().min(bytes.len());
+        let is_http2 = bytes[..known] == PREFACE[..known];
+        if is_http2 && known < DECISIVE_BYTES {
+            return;
+        }
         if is_http2 && (self.is_secure || matches!(self.role, PortRole::All | PortRole::Grpc)) {
             let caller = std::mem::take(&mut self.caller);
             let mut grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
@@ -244,15 +250,13 @@ impl ClientConnection {
         }
     }
 
-    /// Processes received bytes.
+    /// Processes received bytes. What is not consumed stays in `bytes`, and must be passed again.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         if self.is_new() {
-            let known = PREFACE.len().min(bytes.len());
-            let is_http2 = bytes[..known] == PREFACE[..known];
-            if is_http2 && known < DECISIVE_BYTES {
-                return;
-            }
-            self.start_protocol(is_http2);
+            self.detect_protocol(bytes);
+        }
+        if self.is_new() {
+            return;
         }
         match &mut self.protocol {
             Protocol::None(_) => {}
@@ -317,7 +321,7 @@ impl ClientConnection {
         result: Result<Answer, CallError>,
         inputs: &mut Vec<Input>,
     ) {
-        if let Some(http) = self.http_of(id.0) {
+        if let Some(http) = self.http_handler(id.0) {
             http.reply(id, result, inputs);
         } else if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.reply(id, result);
@@ -326,14 +330,16 @@ impl ClientConnection {
 
     /// Answers a client request that is served as a peer call (`/version`).
     pub fn peer_answer(&mut self, id: CallId, result: &Result<PeerAnswer, PeerCallError>) {
-        if let Some(http) = self.http_of(id.0) {
+        if let Some(http) = self.http_handler(id.0) {
             http.peer_answer(id, result);
         }
     }
 
     /// Sends a message on a stream.
+    ///
+    /// `bytes` is what the message took of the member's window for the stream.
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
-        if let Some(http) = self.http_of(id.0) {
+        if let Some(http) = self.http_handler(id.0) {
             http.item(id, item, bytes, inputs);
         } else if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.item(id, item, bytes, inputs);
@@ -347,8 +353,8 @@ impl ClientConnection {
         shared: &mut SharedResponses,
         inputs: &mut Vec<Input>,
     ) {
-        if let Some(http) = self.http_of(to.stream.0) {
-            for message in shared.lazily(to.watch_id) {
+        if let Some(http) = self.http_handler(to.stream.0) {
+            for message in shared.for_gateway(to.watch_id) {
                 let bytes = (message.len() - PREFIX_BYTES) as u64;
                 http.message(to.stream, message, bytes, inputs);
             }
@@ -359,7 +365,7 @@ impl ClientConnection {
 
     /// Ends a stream.
     pub fn stream_end(&mut self, id: StreamId, result: &Result<(), CallError>) {
-        if let Some(http) = self.http_of(id.0) {
+        if let Some(http) = self.http_handler(id.0) {
             http.stream_end(id, result);
         } else if let Protocol::Grpc(grpc) = &mut self.protocol {
             grpc.stream_end(id, result);

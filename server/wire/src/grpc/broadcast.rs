@@ -86,7 +86,7 @@ impl SharedResponses {
 
     /// The responses for a recipient of the JSON gateway, which converts them as its client reads.
     /// The encoded events are shared, not copied.
-    pub(crate) fn lazily(&self, watch_id: i64) -> impl Iterator<Item = Framed> {
+    pub(crate) fn for_gateway(&self, watch_id: i64) -> impl Iterator<Item = Framed> {
         self.all.iter().map(move |(response, events)| {
             let mut first = Vec::new();
             write_head(&mut first, response, watch_id, events.len());

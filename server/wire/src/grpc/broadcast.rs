@@ -20,32 +20,34 @@ pub struct Broadcasts {
 }
 
 impl Broadcasts {
-    /// Whether `next` can join this batch. It cannot if two watchers share a stream, because the
-    /// stream's revisions would be out of order.
+    /// Whether `next` can join this batch. It must go to the same watchers, and no two of them may
+    /// share a stream, because the stream's revisions would be out of order.
     pub fn accepts(&self, next: &Broadcast) -> bool {
         let watcher = |to: &Recipient| (to.stream, to.watch_id);
         let is_same =
             || self.recipients.iter().map(watcher).eq(next.recipients.iter().map(watcher));
-        let mut streams = BTreeSet::new();
+        let streams = || self.recipients.iter().map(|to| to.stream).collect::<BTreeSet<_>>();
         match self.responses.all.len() {
             0 => true,
             // The first broadcast to join checks for all later ones that the streams are distinct.
-            1 => is_same() && self.recipients.iter().all(|to| streams.insert(to.stream)),
+            1 => is_same() && streams().len() == self.recipients.len(),
             _ => is_same(),
         }
     }
 
-    /// Whether the batch has no broadcast.
+    /// Whether the batch has no recipient.
     pub fn is_empty(&self) -> bool {
         self.recipients.is_empty()
     }
 
-    /// Adds a broadcast for which `accepts` returned true.
+    /// Adds a broadcast for which `accepts` returned true. Its response must have the watch id 0.
     pub fn push(&mut self, Broadcast { mut response, mut recipients }: Broadcast) {
         for (to, earlier) in recipients.iter_mut().zip(&self.recipients) {
             to.bytes += earlier.bytes;
         }
         self.recipients = recipients;
+        // Without its header, and with the watch id 0, a response encodes to the part that all
+        // recipients share.
         let header = response.header.take();
         let events = response.encode_to_vec().into();
         self.responses.all.push((WatchResponse { header, ..response }, events));
@@ -75,7 +77,7 @@ impl SharedResponses {
         self.all.len() as u64
     }
 
-    /// The responses and their lengths, for a recipient that needs them compressed.
+    /// The responses and their lengths, for a recipient that cannot use `messages`.
     pub fn items(&self, watch_id: i64) -> impl Iterator<Item = (StreamItem, u64)> {
         self.all.iter().map(move |(response, _)| {
             let response = WatchResponse { watch_id, ..response.clone() };
@@ -91,17 +93,19 @@ impl SharedResponses {
             let mut first = Vec::new();
             write_head(&mut first, response, watch_id, events.len());
             let bytes = events.len();
-            let mut rest = events.clone();
-            let part =
-                move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(PART_BYTES)));
-            let later = Some(Later::new(bytes, std::iter::from_fn(part)));
+            let events = events.clone();
+            let parts = (0..bytes)
+                .step_by(PART_BYTES)
+                .map(move |start| events.slice(start..bytes.min(start + PART_BYTES)));
+            let later = Some(Later::new(bytes, parts));
             Framed { first: first.into(), later }
         })
     }
 
     /// The gRPC messages for a recipient, in parts. Large events are not copied.
     pub(super) fn messages(&mut self, watch_id: i64) -> &[Bytes] {
-        if self.encoded_for.replace(watch_id) != Some(watch_id) {
+        if self.encoded_for != Some(watch_id) {
+            self.encoded_for = Some(watch_id);
             self.encoded.clear();
             let mut part = Vec::new();
             for (response, events) in &self.all {

@@ -1,4 +1,5 @@
-//! Backpressure: limits a connection's unsent responses by delaying calls, never by failing them.
+//! Backpressure: limits a connection's unsent responses by delaying calls. A call fails only if
+//! the requests that wait exceed their own limit, which `GrpcConnection` enforces.
 //!
 //! A write cannot be repeated, so it waits for buffer space before the member executes it. A read
 //! starts at once, because the size of its response is unknown. If the response does not fit, it is
@@ -91,13 +92,14 @@ impl Backlog {
         Claim { bytes, is_waiting }
     }
 
-    /// Whether a read's response of `bytes` fits its claim or the buffer.
+    /// Whether a read's response of `bytes` may be sent: it fits its claim, or its lane is not yet
+    /// over the limit. One response may therefore exceed the limit by its whole size.
     pub fn has_room(&mut self, bytes: usize, claim: Claim, unsent: usize) -> bool {
         bytes <= GROWTH_FACTOR * claim.bytes || unsent <= self.lane(bytes).limit
     }
 
     /// The stream of a waiting call that has room now.
-    pub fn next(&self, unsent: usize) -> Option<u32> {
+    pub fn next_ready(&self, unsent: usize) -> Option<u32> {
         let mut open = [&self.small, &self.lists]
             .into_iter()
             .filter(|lane| unsent + lane.granted <= lane.limit);
@@ -125,13 +127,17 @@ fn max_values(request: &Request) -> usize {
         Request::Put(put) => usize::from(put.prev_kv),
         Request::DeleteRange(delete) => deleted_values(delete),
         Request::Txn(txn) if !check::is_read_only(txn) => txn_values(txn),
+        // A user or a role, or a list of them, is estimated at one value.
         Request::Auth(_) => 1,
         _ => 0,
     }
 }
 
 fn deleted_values(delete: &pb::DeleteRangeRequest) -> usize {
-    usize::from(delete.prev_kv) * if delete.range_end.is_empty() { 1 } else { LIST_MESSAGES }
+    if !delete.prev_kv {
+        return 0;
+    }
+    if delete.range_end.is_empty() { 1 } else { LIST_MESSAGES }
 }
 
 fn txn_values(txn: &pb::TxnRequest) -> usize {

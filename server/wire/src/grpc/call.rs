@@ -28,11 +28,11 @@ pub const STREAM_WINDOW: u64 = 1 << 20;
 
 /// The outcome of processing request data.
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum Progress {
     /// The call stays open.
-    More,
+    Open,
     /// The call is complete.
-    All,
+    Complete,
     /// The client asked the health service; only a `Watch` stays open.
     Health { is_last: bool },
 }
@@ -56,7 +56,7 @@ pub(super) struct Call {
     /// Trace data, if calls are timed.
     pub traced: Option<Traced>,
     /// The content type of the response.
-    pub kind: Cow<'static, str>,
+    pub content_type: Cow<'static, str>,
     messages: Messages,
     /// Messages of the client that are not yet counted in the metrics.
     pub counts: MessageCounts,
@@ -81,12 +81,12 @@ pub(super) struct Call {
     /// The response headers were sent.
     pub has_begun: bool,
     /// The client has half-closed the stream.
-    is_whole: bool,
+    is_half_closed: bool,
     /// Lease keep-alive requests that await a response.
     unanswered: u32,
     unsent: VecDeque<Unsent>,
     /// Window credit for sent messages that is not yet returned to the member.
-    taken: u64,
+    credit: u64,
 }
 
 impl Call {
@@ -130,7 +130,7 @@ impl Call {
             options,
             deadline: None,
             traced: None,
-            kind: answer_type(head),
+            content_type: answer_type(head),
             messages: Messages::default(),
             counts: MessageCounts::default(),
             question: None,
@@ -143,19 +143,20 @@ impl Call {
             is_dispatched: false,
             compresses,
             has_begun: false,
-            is_whole: false,
+            is_half_closed: false,
             unanswered: 0,
             unsent: VecDeque::new(),
-            taken: 0,
+            credit: 0,
         })
     }
 
     /// Returns the response headers, only once.
     pub fn begin_answer(&mut self) -> Option<Fields> {
-        if std::mem::replace(&mut self.has_begun, true) {
+        if self.has_begun {
             return None;
         }
-        let mut fields = first_fields("200", self.kind.clone());
+        self.has_begun = true;
+        let mut fields = first_fields("200", self.content_type.clone());
         if self.compresses {
             fields.push(("grpc-encoding", "gzip".into()));
         }
@@ -165,10 +166,10 @@ impl Call {
     /// Opens a bidirectional stream in the member without waiting for the first request.
     pub fn open(&mut self, id: StreamId) -> Option<Input> {
         let Method::Streaming(method) = self.method else { return None };
-        (!method.has_single_request).then(|| self.opened(id, method.kind))
+        (!method.has_single_request).then(|| self.open_stream(id, method.kind))
     }
 
-    fn opened(&mut self, id: StreamId, kind: StreamKind) -> Input {
+    fn open_stream(&mut self, id: StreamId, kind: StreamKind) -> Input {
         assert!(!self.is_dispatched, "a stream is opened once");
         self.is_dispatched = true;
         let options = std::mem::take(&mut self.options);
@@ -179,42 +180,44 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// The status that ends the call, if a message is too large or undecodable, or the request ends
-    /// early.
-    pub fn take(
+    /// The status that ends the call, if a message is too large or undecodable, a transaction has
+    /// too many operations, a health check names a service, or the request ends early.
+    pub fn receive(
         &mut self,
         data: Bytes,
         is_last: bool,
         id: u64,
         settings: &GrpcSettings,
         inputs: &mut Vec<Input>,
-    ) -> Result<Taken, Status> {
-        let mut next = if data.is_empty() { None } else { self.messages.push(data) };
+    ) -> Result<Progress, Status> {
+        let mut unbuffered = if data.is_empty() { None } else { self.messages.push(data) };
         loop {
-            if next.is_none() {
-                next = self.messages.next(settings.message_bytes)?;
-            }
-            let Some(message) = next.take() else { break };
+            let next = match unbuffered.take() {
+                None => self.messages.next(settings.message_bytes)?,
+                message => message,
+            };
+            let Some(message) = next else { break };
             self.counts.received += 1;
             self.counts.received_bytes += message.len() as u64;
             if let Method::HealthCheck | Method::HealthList | Method::HealthWatch = self.method {
                 // Requests after the first are ignored.
-                if std::mem::replace(&mut self.is_dispatched, true) {
+                if self.is_dispatched {
                     continue;
                 }
+                self.is_dispatched = true;
                 self.question = Some(Question::of(self.method, message)?);
-                return Ok(Taken::Health { is_last: !self.method.is_stream() });
+                return Ok(Progress::Health { is_last: !self.method.is_stream() });
             }
             if self.method.path() == txn::PATH && txn::is_too_large(&message, settings.txn_ops) {
                 return Err(Status::of(&ApiError::TooManyOps.into(), settings.compat));
             }
-            self.message(message, id, inputs)?;
+            self.dispatch(message, id, inputs)?;
         }
-        self.is_whole |= is_last;
+        self.is_half_closed |= is_last;
         if is_last {
             self.check_end()?;
         }
-        Ok(if self.is_over() { Taken::All } else { Taken::More })
+        Ok(if self.is_over() { Progress::Complete } else { Progress::Open })
     }
 
     /// Takes the number of bytes decompressed since the last invocation.
@@ -276,10 +279,11 @@ impl Call {
     /// half-close.
     fn is_over(&self) -> bool {
         let Method::Streaming(method) = self.method else { return false };
-        self.is_whole && method.kind == StreamKind::KeepAlive && self.unanswered == 0
+        self.is_half_closed && method.kind == StreamKind::KeepAlive && self.unanswered == 0
     }
 
-    fn message(&mut self, message: Bytes, id: u64, inputs: &mut Vec<Input>) -> Result<(), Status> {
+    /// Decodes a message. A stream's goes to the member, and a unary call's waits in `arrived`.
+    fn dispatch(&mut self, message: Bytes, id: u64, inputs: &mut Vec<Input>) -> Result<(), Status> {
         match self.method {
             // A unary call ignores messages after the first.
             Method::Unary(_) if self.request.is_some() => {}
@@ -293,7 +297,7 @@ impl Call {
             Method::Streaming(method) => {
                 let id = StreamId(id);
                 if !self.is_dispatched {
-                    inputs.push(self.opened(id, method.kind));
+                    inputs.push(self.open_stream(id, method.kind));
                 }
                 // Copy: the request lives as long as the stream and must not pin the receive
                 // buffer.
@@ -307,8 +311,9 @@ impl Call {
         Ok(())
     }
 
-    /// Records a response to one of the client's messages. Returns whether the call is complete.
-    pub fn answered(&mut self) -> bool {
+    /// Records a response on a stream. Returns whether the call is complete, which only a
+    /// keep-alive stream can be; other streams count no requests.
+    pub fn record_response(&mut self) -> bool {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.is_over()
     }
@@ -320,7 +325,7 @@ impl Call {
 
     /// Records sent bytes. Returns window credit for the member once it reaches a quarter of the
     /// window or the queue is empty.
-    pub fn sent(&mut self, mut bytes: u64) -> Option<u64> {
+    pub fn record_sent(&mut self, mut bytes: u64) -> Option<u64> {
         while let Some(Unsent { left, counted }) = self.unsent.front_mut() {
             let part = bytes.min(*left);
             *left -= part;
@@ -328,11 +333,11 @@ impl Call {
             if *left > 0 {
                 break;
             }
-            self.taken += *counted;
+            self.credit += *counted;
             self.unsent.pop_front();
         }
-        let is_enough = self.taken >= STREAM_WINDOW / 4 || self.unsent.is_empty();
-        (is_enough && self.taken > 0).then(|| std::mem::take(&mut self.taken))
+        let is_enough = self.credit >= STREAM_WINDOW / 4 || self.unsent.is_empty();
+        (is_enough && self.credit > 0).then(|| std::mem::take(&mut self.credit))
     }
 }
 

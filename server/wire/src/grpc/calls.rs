@@ -18,7 +18,7 @@ pub(super) struct Calls {
     calls: BTreeMap<u32, Box<Call>>,
     /// Deadlines, and the streams of their calls.
     deadlines: BTreeSet<(Monotonic, u32)>,
-    /// Buffered bytes of incomplete messages, and of requests that wait.
+    /// The sum of `Call::unfinished`: bytes of incomplete messages, and of requests that wait.
     pub unfinished: usize,
     /// The buffer space that the calls have reserved for their responses, or are waiting for.
     pub backlog: Backlog,
@@ -33,6 +33,8 @@ impl Calls {
         self.calls.is_empty()
     }
 
+    /// The caller must not change the call's deadline or claim, which are indexed here, and must
+    /// apply any change of `Call::unfinished` to `unfinished`.
     pub fn get_mut(&mut self, stream: u32) -> Option<&mut Call> {
         self.calls.get_mut(&stream).map(Box::as_mut)
     }
@@ -76,7 +78,7 @@ impl Calls {
 
     /// Starts the delayed calls whose responses now fit, given `unsent` queued response bytes.
     pub fn resume(&mut self, connection: u32, unsent: usize, inputs: &mut Vec<Input>) {
-        while let Some(stream) = self.backlog.next(unsent) {
+        while let Some(stream) = self.backlog.next_ready(unsent) {
             let mut call = self.remove(stream).expect("only an open call waits");
             inputs.push(call.resume(ids::join(connection, stream)));
             self.insert(stream, call);

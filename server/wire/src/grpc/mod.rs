@@ -39,7 +39,7 @@ use self::backlog::Backlog;
 pub use self::broadcast::{Broadcasts, SharedResponses};
 pub use self::call::STREAM_WINDOW;
 pub(crate) use self::call::bearer;
-use self::call::{Call, Taken};
+use self::call::{Call, Progress};
 use self::calls::Calls;
 pub use self::channel::{Channel, ChannelEvent, Ending};
 pub use self::health::Health;
@@ -172,18 +172,20 @@ pub struct GrpcConnection {
     /// The bytes that `receive` has decompressed. Beyond `INFLATED_BYTES_MAX`, `receive` pauses
     /// until `tick` resets this count.
     inflated: usize,
+    /// HTTP/2 events that sending has caused, until `receive` or `drained` handles them.
     events: Vec<Event>,
     /// When the last ping arrived. Cleared whenever a response is sent.
     pinged_at: Option<Monotonic>,
+    /// The pings that came too early since a response was last sent.
     strikes: u32,
-    silence: KeepAliveState,
+    keep_alive: KeepAliveState,
     health: Health,
     pub log: CallLog,
     pub(crate) tally: Tally,
     /// Trace data of finished calls.
     pub traced: Vec<(Handled, Traced)>,
     /// Unary calls that have ended since the last `drained`.
-    ended: Vec<UnaryCall>,
+    untimed: Vec<UnaryCall>,
     /// Slow unary calls that have ended and are not logged yet.
     pub slow: Vec<UnaryCall>,
 }
@@ -204,12 +206,12 @@ impl GrpcConnection {
             events: Vec::new(),
             pinged_at: None,
             strikes: 0,
-            silence: KeepAliveState::New,
+            keep_alive: KeepAliveState::New,
             health: Health::Serving,
             log: CallLog::default(),
             tally: Tally::default(),
             traced: Vec::new(),
-            ended: Vec::new(),
+            untimed: Vec::new(),
             slow: Vec::new(),
         }
     }
@@ -236,7 +238,7 @@ impl GrpcConnection {
             && !self.is_paused()
             && self.http.receive_one(bytes, &mut events)
         {
-            self.silence = KeepAliveState::ReceivedAt(now);
+            self.keep_alive = KeepAliveState::ReceivedAt(now);
             self.handle(&mut events, now, inputs);
         }
         self.events = events;
@@ -261,11 +263,11 @@ impl GrpcConnection {
         self.time_calls(now);
     }
 
-    /// Moves the slow calls from `ended` to `slow`, taking `now` as their end. They are timed here
+    /// Moves the slow calls from `untimed` to `slow`, taking `now` as their end. They are timed here
     /// and not in `reply`, because the step that produced the response may itself have been slow.
     pub fn time_calls(&mut self, now: Monotonic) {
         let is_slow = |call: &UnaryCall| now.since(call.began_at) > self.settings.slow_after;
-        self.slow.extend(self.ended.drain(..).filter(is_slow));
+        self.slow.extend(self.untimed.drain(..).filter(is_slow));
     }
 
     /// Cancels all open calls after the socket has closed.
@@ -274,7 +276,7 @@ impl GrpcConnection {
             bridge.sweep(&|_| false, &mut self.log, &mut self.tally, inputs);
         }
         while let Some((stream, call)) = self.calls.pop() {
-            self.ended(&call, Code::Cancelled);
+            self.record_end(&call, Code::Cancelled);
             inputs.extend(cancellation(self.id(stream), &call));
         }
     }
@@ -284,25 +286,25 @@ impl GrpcConnection {
         if self.is_paused() {
             return Some(Monotonic::ZERO);
         }
-        let silence = self.silence.due(self.settings.keep_alive);
+        let keep_alive = self.keep_alive.due(self.settings.keep_alive);
         let http_requests = self.bridge.as_ref().and_then(|bridge| bridge.next_deadline());
-        self.calls.next_deadline().into_iter().chain(silence).chain(http_requests).min()
+        self.calls.next_deadline().into_iter().chain(keep_alive).chain(http_requests).min()
     }
 
     /// Whether a keepalive ping timed out. Such a client will not read pending output either.
     pub fn is_timed_out(&self) -> bool {
-        self.silence == KeepAliveState::TimedOut
+        self.keep_alive == KeepAliveState::TimedOut
     }
 
-    /// Fails calls past their deadline and runs the keepalive timer.
+    /// Ends a pause of `receive`, runs the keepalive timer, and fails calls past their deadline.
     pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         self.inflated = 0;
-        if self.silence.due(self.settings.keep_alive).is_some_and(|due| due <= now) {
-            if let KeepAliveState::ReceivedAt(_) = self.silence {
+        if self.keep_alive.due(self.settings.keep_alive).is_some_and(|due| due <= now) {
+            if let KeepAliveState::ReceivedAt(_) = self.keep_alive {
                 self.http.send_ping();
-                self.silence = KeepAliveState::PingedAt(now);
+                self.keep_alive = KeepAliveState::PingedAt(now);
             } else {
-                self.silence = KeepAliveState::TimedOut;
+                self.keep_alive = KeepAliveState::TimedOut;
             }
         }
         if let Some(bridge) = &mut self.bridge {
@@ -312,7 +314,7 @@ impl GrpcConnection {
             inputs.extend(cancellation(self.id(stream), &call));
             if self.http.has_unsent(stream) {
                 // Trailers would queue behind data that the client is not reading.
-                self.ended(&call, Code::DeadlineExceeded);
+                self.record_end(&call, Code::DeadlineExceeded);
                 self.http.reset(stream, ErrorCode::Cancel);
             } else {
                 self.end(stream, &call, Status::DEADLINE_EXCEEDED);
@@ -328,7 +330,7 @@ impl GrpcConnection {
     fn handle(&mut self, events: &mut Vec<Event>, now: Monotonic, inputs: &mut Vec<Input>) {
         for event in events.drain(..) {
             if let Some(bridge) = &mut self.bridge
-                && bridge.take(&event, &mut self.http, now, inputs)
+                && bridge.try_handle(&event, &mut self.http, now, inputs)
             {
                 continue;
             }
@@ -341,15 +343,18 @@ impl GrpcConnection {
                 }
                 Event::Reset { stream } => {
                     if let Some(call) = self.calls.remove(stream) {
-                        self.ended(&call, Code::Cancelled);
+                        self.record_end(&call, Code::Cancelled);
                         inputs.extend(cancellation(self.id(stream), &call));
                     }
                 }
                 Event::Sent { stream, bytes } => {
                     self.reset_ping_strikes();
                     let id = StreamId(self.id(stream));
-                    let taken = self.calls.get_mut(stream).and_then(|call| call.sent(bytes));
-                    inputs.extend(taken.map(|bytes| Input::StreamWindow { id, bytes }));
+                    if let Some(call) = self.calls.get_mut(stream)
+                        && let Some(bytes) = call.record_sent(bytes)
+                    {
+                        inputs.push(Input::StreamWindow { id, bytes });
+                    }
                 }
                 Event::Ping => self.ping(now),
             }
@@ -427,19 +432,19 @@ impl GrpcConnection {
         let id = self.id(stream);
         let Some(call) = self.calls.get_mut(stream) else { return };
         let before = call.unfinished();
-        let mut taken = call.take(data, is_last, id, &self.settings, inputs);
+        let mut progress = call.receive(data, is_last, id, &self.settings, inputs);
         self.inflated += call.take_inflated();
         self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
         let unfinished = call.unfinished();
         self.calls.unfinished = self.calls.unfinished + unfinished - before;
         inputs.extend(self.calls.admit(stream, id, self.http.unsent_bytes()));
         if self.calls.unfinished > self.settings.kept_max() {
-            taken = Err(Status::too_much_kept());
+            progress = Err(Status::too_much_kept());
         }
-        match taken {
-            Ok(Taken::More) => {}
-            Ok(Taken::All) => self.finish_stream(stream, inputs),
-            Ok(Taken::Health { is_last }) => {
+        match progress {
+            Ok(Progress::Open) => {}
+            Ok(Progress::Complete) => self.finish_stream(stream, inputs),
+            Ok(Progress::Health { is_last }) => {
                 self.send_health(stream);
                 if is_last {
                     self.finish_stream(stream, inputs);
@@ -456,7 +461,8 @@ impl GrpcConnection {
 
     /// Changes what the health service reports, and tells its watchers.
     pub fn set_health(&mut self, health: Health) {
-        if std::mem::replace(&mut self.health, health) != health {
+        if self.health != health {
+            self.health = health;
             for stream in self.calls.health_watches() {
                 self.send_health(stream);
             }
@@ -508,7 +514,7 @@ impl GrpcConnection {
         self.end(stream, &call, Status::OK);
     }
 
-    /// Sends a message on a stream.
+    /// Sends a message on a stream. `bytes` is what it took of the member's window.
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
@@ -517,7 +523,7 @@ impl GrpcConnection {
         let message = self.compressor.apply(message, call.compresses);
         call.record_queued(message.len() as u64, bytes);
         let fields = call.begin_answer();
-        let is_done = call.answered();
+        let is_done = call.record_response();
         self.send(stream, fields, message);
         if is_done {
             self.finish_stream(stream, inputs);
@@ -576,14 +582,14 @@ impl GrpcConnection {
     }
 
     /// Records a finished call for the metrics, the slow-request log and traces.
-    fn ended(&mut self, call: &Call, code: Code) {
+    fn record_end(&mut self, call: &Call, code: Code) {
         let handled = Handled { path: call.method.path(), code };
         self.log.handled.push(handled);
         if let Method::Unary(method) = call.method
             && let Some(request) = call.request.clone()
         {
             let Call { began_at, answer, .. } = *call;
-            self.ended.push(UnaryCall { method, request, began_at, answer });
+            self.untimed.push(UnaryCall { method, request, began_at, answer });
         }
         self.traced.extend(call.traced.map(|traced| (handled, traced)));
     }
@@ -591,11 +597,11 @@ impl GrpcConnection {
     /// Ends a call, with a trailers-only response if no headers were sent yet.
     fn end(&mut self, stream: u32, call: &Call, status: Status) {
         self.reset_ping_strikes();
-        self.ended(call, status.code);
+        self.record_end(call, status.code);
         if call.has_begun {
             self.http.end(stream, status.fields(), &mut self.events);
         } else {
-            let mut fields = first_fields("200", call.kind.clone());
+            let mut fields = first_fields("200", call.content_type.clone());
             fields.extend(status.fields());
             self.http.respond_without_body(stream, &fields);
         }

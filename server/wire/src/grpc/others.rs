@@ -19,8 +19,8 @@ pub(crate) trait OtherStreams: Any + Debug {
     /// The earliest request deadline.
     fn next_deadline(&self) -> Option<Monotonic>;
 
-    /// Handles a request event. Returns false if the event is for the gRPC layer.
-    fn take(
+    /// Handles an event unless it is for the gRPC layer. Returns whether it did.
+    fn try_handle(
         &mut self,
         event: &Event,
         frames: &mut h2::Connection,

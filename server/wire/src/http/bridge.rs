@@ -158,7 +158,7 @@ impl OtherStreams for Bridge {
         self.requests.values().filter_map(|bridged| bridged.http.next_deadline()).min()
     }
 
-    fn take(
+    fn try_handle(
         &mut self,
         event: &Event,
         frames: &mut h2::Connection,

@@ -61,7 +61,7 @@ impl Codec {
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match frame {
             ClientFrame::Begin(op, Shape::Unary(request), options, timeout) => {
-                let question = grpc::question(&request);
+                let question = grpc::encode_request(&request);
                 let expected = Expected::reply(question.read);
                 let stream = self.begin(op, question.path, &options, timeout, expected);
                 self.send(stream, question.message, true);

@@ -76,7 +76,7 @@ impl Codec {
                 self.call = Some((op, None));
                 return self.request(Request::page(path));
             }
-            Shape::Unary(request) => Expected::reply(grpc::question(request).read),
+            Shape::Unary(request) => Expected::reply(grpc::encode_request(request).read),
             Shape::Stream(kind, _) => Expected::Items(*kind),
         };
         let (path, body) =

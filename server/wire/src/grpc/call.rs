@@ -14,7 +14,7 @@ use prost::DecodeError;
 use super::backlog::{self, Claim};
 use super::health::Question;
 use super::message::Messages;
-use super::methods::{self, Method};
+use super::methods::{Method, find_method};
 use super::opening::{answer_type, first_fields};
 use super::status::Status;
 use super::trace::Traced;
@@ -105,7 +105,7 @@ impl Call {
         let Ok(path) = str::from_utf8(&head.path) else {
             return Err(Status::new(Code::Unimplemented, "malformed method name"));
         };
-        let method = methods::find(path, compat)
+        let method = find_method(path, compat)
             .map_err(|error| Status::new(Code::Unimplemented, error.to_string()))?;
         let compresses = match head.field("grpc-encoding").map(|value| &**value) {
             None | Some(b"identity") => false,

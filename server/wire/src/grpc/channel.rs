@@ -298,7 +298,7 @@ mod tests {
     use detcd::time::Monotonic;
 
     use super::*;
-    use crate::grpc::{GrpcConnection, GrpcSettings, encode_message, question, read_item};
+    use crate::grpc::{GrpcConnection, GrpcSettings, encode_message, encode_request, read_item};
 
     /// A client connected to the real server-side connection.
     struct Both {
@@ -368,7 +368,7 @@ mod tests {
             value: vec![b'v'; 300_000].into(),
             ..pb::PutRequest::default()
         });
-        let question = question(&put);
+        let question = encode_request(&put);
         let stream = both.channel.call(question.path, Fields::new());
         both.channel.send(stream, &question.message, true);
         assert_eq!(both.exchange(), []);
@@ -393,7 +393,7 @@ mod tests {
     #[test]
     fn errors_carry_the_servers_message() {
         let mut both = Both::with_window(65_535);
-        let question = question(&Request::Put(pb::PutRequest::default()));
+        let question = encode_request(&Request::Put(pb::PutRequest::default()));
         for error in [CallError::Api(ApiError::EmptyKey), CallError::Disk("50% voll, é".to_owned())]
         {
             let stream = both.channel.call(question.path, Fields::new());
@@ -447,7 +447,7 @@ mod tests {
         let mut both = Both::with_window(65_535);
         let (incoming, _) = both.watch();
         both.server.shut_down();
-        let question = question(&Request::Put(pb::PutRequest::default()));
+        let question = encode_request(&Request::Put(pb::PutRequest::default()));
         let unheard = both.channel.call(question.path, Fields::new());
         both.channel.send(unheard, &question.message, true);
         let received = both.exchange();

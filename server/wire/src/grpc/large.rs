@@ -41,7 +41,9 @@ impl Answer {
     /// The size of the response for the log, and its gRPC message.
     pub(crate) fn framed(self) -> (AnswerSize, Framed) {
         match self.0 {
-            Form::Typed(response) => (AnswerSize::of(&response), methods::answer(response)),
+            Form::Typed(response) => {
+                (AnswerSize::of(&response), methods::encode_response(response))
+            }
             Form::Measured(size, framed) => (size, framed),
         }
     }

@@ -18,9 +18,9 @@ pub enum UnknownMethod {
     /// No service has this name.
     #[error("unknown service {0}")]
     Service(String),
-    /// The service exists but lacks the method. The fields are the method and the service.
-    #[error("unknown method {0} for service {1}")]
-    Method(String, String),
+    /// The service exists but lacks the method.
+    #[error("unknown method {method} for service {service}")]
+    Method { method: String, service: String },
 }
 
 /// A method with one request and one response.
@@ -100,7 +100,7 @@ fn authenticated(answer: pb::AuthenticateResponse) -> Response {
 }
 
 /// Handles all auth responses whose only field is the header.
-fn done(answer: pb::AuthEnableResponse) -> AuthResponse {
+fn header_only(answer: pb::AuthEnableResponse) -> AuthResponse {
     AuthResponse::Done(answer.header)
 }
 
@@ -117,6 +117,8 @@ macro_rules! reader {
     };
 }
 
+/// Defines `UNARY` and `encode_request`. A row has the path, the variant of `Request` with its
+/// message, and optionally the constructor of the `Response`.
 macro_rules! unary {
     ($($path:literal $request:ident($message:ty) $($answer:ident)?;)*) => {
         /// Unary methods, the most frequently called first.
@@ -127,7 +129,7 @@ macro_rules! unary {
         },)*];
 
         /// Encodes a request on the client side.
-        pub fn question(request: &Request) -> EncodedRequest {
+        pub fn encode_request(request: &Request) -> EncodedRequest {
             match request {
                 $(Request::$request(message) => EncodedRequest {
                     path: $path,
@@ -140,6 +142,8 @@ macro_rules! unary {
     };
 }
 
+/// Defines `AUTH` and `encode_auth_request`. A row has the method's name, the variant of
+/// `AuthRequest`, and the constructor of the `AuthResponse`.
 macro_rules! auth {
     ($($method:literal $request:ident $answer:expr;)*) => {
         const AUTH: &[Unary] = &[$(Unary {
@@ -164,11 +168,11 @@ macro_rules! auth {
 }
 
 macro_rules! streaming {
-    ($($path:literal $kind:ident($message:ty) $has_single_request:literal;)*) => {
+    ($($path:literal $kind:ident($message:ty), has_single_request: $single:literal;)*) => {
         &[$(Streaming {
             path: $path,
             kind: StreamKind::$kind,
-            has_single_request: $has_single_request,
+            has_single_request: $single,
             decode: |bytes| <$message>::decode(bytes).map(StreamMessage::$kind),
         },)*]
     };
@@ -206,30 +210,30 @@ unary! {
 }
 
 auth! {
-    "AuthEnable" Enable done;
-    "AuthDisable" Disable done;
+    "AuthEnable" Enable header_only;
+    "AuthDisable" Disable header_only;
     "AuthStatus" Status AuthResponse::Status;
-    "UserAdd" UserAdd done;
+    "UserAdd" UserAdd header_only;
     "UserGet" UserGet AuthResponse::UserGet;
     "UserList" UserList AuthResponse::UserList;
-    "UserDelete" UserDelete done;
-    "UserChangePassword" UserChangePassword done;
-    "UserGrantRole" UserGrantRole done;
-    "UserRevokeRole" UserRevokeRole done;
-    "RoleAdd" RoleAdd done;
+    "UserDelete" UserDelete header_only;
+    "UserChangePassword" UserChangePassword header_only;
+    "UserGrantRole" UserGrantRole header_only;
+    "UserRevokeRole" UserRevokeRole header_only;
+    "RoleAdd" RoleAdd header_only;
     "RoleGet" RoleGet AuthResponse::RoleGet;
     "RoleList" RoleList AuthResponse::RoleList;
-    "RoleDelete" RoleDelete done;
-    "RoleGrantPermission" RoleGrantPermission done;
-    "RoleRevokePermission" RoleRevokePermission done;
+    "RoleDelete" RoleDelete header_only;
+    "RoleGrantPermission" RoleGrantPermission header_only;
+    "RoleRevokePermission" RoleRevokePermission header_only;
 }
 
 const STREAMING: &[Streaming] = streaming! {
-    "/etcdserverpb.Watch/Watch" Watch(pb::WatchRequest) false;
-    "/etcdserverpb.Lease/LeaseKeepAlive" KeepAlive(pb::LeaseKeepAliveRequest) false;
-    "/etcdserverpb.Maintenance/Snapshot" Snapshot(pb::SnapshotRequest) true;
-    "/etcdserverpb.KV/RangeStream" Range(pb::RangeRequest) true;
-    "/v3electionpb.Election/Observe" Observe(v3electionpb::LeaderRequest) true;
+    "/etcdserverpb.Watch/Watch" Watch(pb::WatchRequest), has_single_request: false;
+    "/etcdserverpb.Lease/LeaseKeepAlive" KeepAlive(pb::LeaseKeepAliveRequest), has_single_request: false;
+    "/etcdserverpb.Maintenance/Snapshot" Snapshot(pb::SnapshotRequest), has_single_request: true;
+    "/etcdserverpb.KV/RangeStream" Range(pb::RangeRequest), has_single_request: true;
+    "/v3electionpb.Election/Observe" Observe(v3electionpb::LeaderRequest), has_single_request: true;
 };
 
 /// Encodes a client's stream message with its length prefix; also returns its method.
@@ -265,7 +269,8 @@ pub fn method_paths(compat: CompatVersion) -> impl Iterator<Item = &'static str>
     methods(compat).map(Method::path)
 }
 
-/// All methods that an etcd of this version has, the most frequently called first.
+/// All methods that an etcd of this version has. The unary ones come first, so that a search finds
+/// the most frequent ones early.
 fn methods(compat: CompatVersion) -> impl Iterator<Item = Method> {
     let is_there = move |method: &&Streaming| {
         method.kind != StreamKind::Range || compat >= CompatVersion::V3_7
@@ -280,7 +285,7 @@ fn methods(compat: CompatVersion) -> impl Iterator<Item = Method> {
 /// # Errors
 ///
 /// If the path is malformed, or this version lacks the service or the method.
-pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> {
+pub fn find_method(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> {
     if let Some(method) = methods(compat).find(|method| method.path() == path) {
         return Ok(method);
     }
@@ -290,15 +295,15 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> 
     };
     let prefix = &path[..path.len() - method.len()];
     Err(if method_paths(compat).any(|path| path.starts_with(prefix)) {
-        UnknownMethod::Method(method.to_owned(), service.to_owned())
+        UnknownMethod::Method { method: method.to_owned(), service: service.to_owned() }
     } else {
         UnknownMethod::Service(service.to_owned())
     })
 }
 
 /// Encodes a response.
-pub(super) fn answer(response: Response) -> Framed {
-    macro_rules! any {
+pub(super) fn encode_response(response: Response) -> Framed {
+    macro_rules! encode_with_small {
         ($($kind:ident)*) => {
             match response {
                 Response::Range(message) => frame_in_parts(message),
@@ -307,18 +312,19 @@ pub(super) fn answer(response: Response) -> Framed {
                 Response::LeaseTimeToLive(message) => frame_in_parts(message),
                 $(Response::$kind(message) => frame(&message).into(),)*
                 Response::Status(message) => frame(&*message).into(),
-                Response::Auth(message) => auth_answer(&message).into(),
+                Response::Auth(message) => encode_auth_response(&message).into(),
             }
         };
     }
-    any! {
+    // These responses hold no list of keys, so each is encoded in one piece.
+    encode_with_small! {
         Put Compact LeaseGrant LeaseRevoke LeaseLeases MemberAdd
         MemberRemove MemberUpdate MemberPromote MemberList Alarm Defragment Hash HashKv MoveLeader
         Downgrade Lock Unlock Campaign Proclaim Leader Resign
     }
 }
 
-fn auth_answer(response: &AuthResponse) -> Bytes {
+fn encode_auth_response(response: &AuthResponse) -> Bytes {
     match response {
         // These responses all encode alike: their only field is the header.
         AuthResponse::Done(header) => frame(&pb::AuthEnableResponse { header: *header }),
@@ -332,7 +338,7 @@ fn auth_answer(response: &AuthResponse) -> Bytes {
 }
 
 /// Encodes a stream response.
-pub(crate) fn item(item: StreamItem) -> Framed {
+pub(crate) fn framed_item(item: StreamItem) -> Framed {
     match item {
         StreamItem::Watch(message) => frame_in_parts(message),
         StreamItem::KeepAlive(message) => frame(&message).into(),
@@ -348,9 +354,12 @@ mod tests {
 
     #[test]
     fn paths_resolve_or_report_the_unknown_service_or_method() {
-        let refusal = |path| find(path, CompatVersion::V3_6).unwrap_err().to_string();
-        assert!(matches!(find("/etcdserverpb.KV/Put", CompatVersion::V3_6), Ok(Method::Unary(_))));
-        let newer = find("/etcdserverpb.KV/RangeStream", CompatVersion::V3_7);
+        let refusal = |path| find_method(path, CompatVersion::V3_6).unwrap_err().to_string();
+        assert!(matches!(
+            find_method("/etcdserverpb.KV/Put", CompatVersion::V3_6),
+            Ok(Method::Unary(_))
+        ));
+        let newer = find_method("/etcdserverpb.KV/RangeStream", CompatVersion::V3_7);
         assert!(matches!(newer, Ok(Method::Streaming(_))));
         assert_eq!(
             refusal("/etcdserverpb.KV/RangeStream"),

@@ -48,10 +48,10 @@ use self::keepalive::KeepAliveState;
 pub use self::large::{Answer, LargeResponses};
 pub use self::message::{Compressor, PREFIX_BYTES, frame as framed};
 pub(crate) use self::message::{Framed, Messages};
-pub(crate) use self::methods::item as framed_item;
+pub(crate) use self::methods::framed_item;
 pub use self::methods::{
-    EncodedRequest, Method, Streaming, Unary, UnknownMethod, encode_message, find as find_method,
-    method_paths, question, read_item,
+    EncodedRequest, Method, Streaming, Unary, UnknownMethod, encode_message, encode_request,
+    find_method, method_paths, read_item,
 };
 pub(crate) use self::opening::parse_timeout;
 use self::opening::{Refusal, answer_type, first_fields};
@@ -518,7 +518,7 @@ impl GrpcConnection {
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
-        let message = methods::item(item);
+        let message = framed_item(item);
         self.tally.of(call.method.path()).send(1, message.len());
         let message = self.compressor.apply(message, call.compresses);
         call.record_queued(message.len() as u64, bytes);

@@ -112,7 +112,7 @@ impl Shape {
         match self {
             Shape::Page(_) => None,
             Shape::Unary(request) => {
-                let question = grpc::question(request);
+                let question = grpc::encode_request(request);
                 Some((question.path, question.message))
             }
             Shape::Stream(_, message) => {

@@ -18,7 +18,7 @@ use super::methods::{Method, find_method};
 use super::opening::{answer_type, first_fields};
 use super::status::Status;
 use super::trace::Traced;
-use super::unary::AnswerSize;
+use super::unary::AnswerSummary;
 use super::{GrpcSettings, txn};
 use crate::h2::{Fields, Head};
 use crate::tally::MessageCounts;
@@ -72,8 +72,8 @@ pub(super) struct Call {
     pub is_repeatable: bool,
     /// The buffer space reserved for the response. `Backlog` keeps the connection's total.
     pub claim: Claim,
-    /// The size of the response, for the log.
-    pub answer: Option<AnswerSize>,
+    /// The summary of the response, for the log.
+    pub answer: Option<AnswerSummary>,
     /// The call was passed to the member, or its health request was answered.
     pub is_dispatched: bool,
     /// The client uses gzip, so responses do too.

@@ -11,7 +11,7 @@ use detcd::id::RequestId;
 use super::message::Framed;
 use super::methods;
 use super::parts::{Divisible, Parts};
-use super::unary::AnswerSize;
+use super::unary::AnswerSummary;
 
 /// One step measures or frees this many times `Config::step_keys_max` keys, which takes 2 to 5 ms.
 const BATCH_FACTOR: usize = 16;
@@ -23,7 +23,7 @@ pub struct Answer(Form);
 #[derive(Debug)]
 enum Form {
     Typed(Response),
-    Measured(AnswerSize, Framed),
+    Measured(AnswerSummary, Framed),
 }
 
 impl From<Response> for Answer {
@@ -33,18 +33,18 @@ impl From<Response> for Answer {
 }
 
 impl Answer {
-    /// The response, unless it is a large one.
+    /// The response; `None` if it is a large one, which `LargeResponses` has taken apart.
     pub(crate) fn typed(self) -> Option<Response> {
         if let Form::Typed(response) = self.0 { Some(response) } else { None }
     }
 
-    /// The size of the response for the log, and its gRPC message.
-    pub(crate) fn framed(self) -> (AnswerSize, Framed) {
+    /// The summary of the response for the log, and its gRPC message.
+    pub(crate) fn framed(self) -> (AnswerSummary, Framed) {
         match self.0 {
             Form::Typed(response) => {
-                (AnswerSize::of(&response), methods::encode_response(response))
+                (AnswerSummary::of(&response), methods::encode_response(response))
             }
-            Form::Measured(size, framed) => (size, framed),
+            Form::Measured(summary, framed) => (summary, framed),
         }
     }
 }
@@ -53,7 +53,7 @@ impl Answer {
 #[derive(Debug)]
 struct Unmeasured {
     id: RequestId,
-    size: AnswerSize,
+    summary: AnswerSummary,
     parts: Parts,
 }
 
@@ -81,7 +81,7 @@ impl LargeResponses {
     /// Keeps a large response for `advance`, and returns any other.
     #[inline]
     pub fn admit(&mut self, id: RequestId, response: Response) -> Option<Answer> {
-        let size = AnswerSize::of(&response);
+        let summary = AnswerSummary::of(&response);
         let is_large = |keys| keys > self.keys_max;
         let parts = match response {
             Response::Range(list) if is_large(list.elements()) => Parts::of(list),
@@ -90,7 +90,7 @@ impl LargeResponses {
             Response::LeaseTimeToLive(list) if is_large(list.elements()) => Parts::of(list),
             small => return Some(small.into()),
         };
-        self.unmeasured.push_back(Unmeasured { id, size, parts });
+        self.unmeasured.push_back(Unmeasured { id, summary, parts });
         None
     }
 
@@ -104,15 +104,21 @@ impl LargeResponses {
     pub fn advance(&mut self) -> Option<(RequestId, Answer)> {
         let batch = self.keys_max.saturating_mul(BATCH_FACTOR);
         let mut budget = batch;
-        self.measured
-            .retain(|parts| Arc::strong_count(parts) > 1 || !locked(parts).discard(&mut budget));
-        budget = batch;
+        self.measured.retain(|parts| {
+            if Arc::strong_count(parts) > 1 {
+                return true;
+            }
+            let is_freed = locked(parts).discard(&mut budget);
+            !is_freed
+        });
+        let mut budget = batch;
         let length = self.unmeasured.front_mut()?.parts.measure(&mut budget)?;
-        let Unmeasured { id, size, parts } = self.unmeasured.pop_front()?;
+        let Unmeasured { id, summary, parts } =
+            self.unmeasured.pop_front().expect("it was just measured");
         let parts = Arc::new(Mutex::new(parts));
         self.measured.push(Arc::clone(&parts));
         let framed = Framed::of_parts(length, std::iter::from_fn(move || locked(&parts).next()));
-        Some((id, Answer(Form::Measured(size, framed))))
+        Some((id, Answer(Form::Measured(summary, framed))))
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) use self::paths::PATHS;
 pub use self::paths::method_for_path;
 pub use self::status::Status;
 pub use self::trace::{Parent, Traced};
-pub use self::unary::{AnswerSize, UnaryCall};
+pub use self::unary::{AnswerSummary, UnaryCall};
 pub use crate::h2::Fields;
 use crate::h2::{self, ErrorCode, Event, Head, Limits};
 use crate::ids;
@@ -491,7 +491,7 @@ impl GrpcConnection {
     pub fn reply(&mut self, id: RequestId, result: Result<Answer, CallError>) {
         let (_, stream) = ids::split(id.0);
         let Some(mut call) = self.calls.remove(stream) else { return };
-        let (size, answer) = match result {
+        let (summary, answer) = match result {
             Ok(answer) => answer.framed(),
             Err(error) => return self.end(stream, &call, Status::of(&error, self.settings.compat)),
         };
@@ -508,7 +508,7 @@ impl GrpcConnection {
             return self.calls.insert(stream, call);
         }
         self.tally.of(call.method.path()).send(1, answer.len());
-        call.answer = Some(AnswerSize { bytes: answer.len() - PREFIX_BYTES, ..size });
+        call.answer = Some(AnswerSummary { bytes: answer.len() - PREFIX_BYTES, ..summary });
         let answer = self.compressor.apply(answer, call.compresses);
         self.send(stream, call.begin_answer(), answer);
         self.end(stream, &call, Status::OK);

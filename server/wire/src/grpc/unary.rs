@@ -15,13 +15,13 @@ pub struct UnaryCall {
     pub request: Bytes,
     /// When the request headers arrived.
     pub began_at: Monotonic,
-    /// The size of the response; `None` if the call failed.
-    pub answer: Option<AnswerSize>,
+    /// The summary of the response; `None` if the call failed.
+    pub answer: Option<AnswerSummary>,
 }
 
-/// How large a response was.
+/// What the log of slow calls shows of a response.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct AnswerSize {
+pub struct AnswerSummary {
     /// The response's encoded length.
     pub bytes: usize,
     /// The keys that a range has counted, or a deletion has deleted.
@@ -32,19 +32,19 @@ pub struct AnswerSize {
     pub has_succeeded: bool,
 }
 
-impl AnswerSize {
+impl AnswerSummary {
     /// Summarizes a response. `bytes` stays 0 until the response is encoded.
-    pub(super) fn of(response: &Response) -> AnswerSize {
-        let mut size = AnswerSize::default();
+    pub(super) fn of(response: &Response) -> AnswerSummary {
+        let mut summary = AnswerSummary::default();
         match response {
             Response::Range(range) => {
-                size.count = range.count;
-                size.pairs = range.kvs.len();
+                summary.count = range.count;
+                summary.pairs = range.kvs.len();
             }
-            Response::DeleteRange(delete) => size.count = delete.deleted,
-            Response::Txn(txn) => size.has_succeeded = txn.succeeded,
+            Response::DeleteRange(delete) => summary.count = delete.deleted,
+            Response::Txn(txn) => summary.has_succeeded = txn.succeeded,
             _ => {}
         }
-        size
+        summary
     }
 }

@@ -22,7 +22,7 @@ use detcd::time::{Monotonic, Now};
 use jiff::Timestamp;
 use prost::Message as _;
 
-use crate::grpc::{AnswerSize, UnaryCall};
+use crate::grpc::{AnswerSummary, UnaryCall};
 
 /// A call that took longer than `--warning-unary-request-duration` or `--warning-apply-duration`.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl SlowLog {
         let took = ended_at.since(call.began_at);
         let request = (call.method.decode)(call.request.clone()).expect("it was decoded before");
         if let Request::Range(request) = &request {
-            let shown = |size: AnswerSize| {
+            let shown = |size: AnswerSummary| {
                 format!("range_response_count:{} size:{}", size.pairs, size.bytes)
             };
             self.apply(took, "read-only range ", range(request), call.answer.map(shown));
@@ -125,7 +125,7 @@ impl SlowLog {
 /// than range, put, delete and txn report -1 and no text.
 fn statistics(request: &Request, call: &UnaryCall) -> ([i64; 4], String) {
     // A call that failed reports an empty response.
-    let AnswerSize { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
+    let AnswerSummary { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
     let (operations, size, content) = match request {
         Request::Range(request) => (0, call.request.len(), range(request)),
         Request::Put(request) => (1, call.request.len(), put(request)),

@@ -51,7 +51,7 @@ struct Call {
     /// The remaining receive window, as advertised to the server.
     window: u32,
     /// Bytes of messages delivered to the application but not yet consumed.
-    untaken: u32,
+    unconsumed: u32,
     /// Bytes consumed but not yet returned in a window update.
     unacknowledged: u32,
     /// Extra window granted in advance so that a large message can complete.
@@ -63,11 +63,12 @@ impl Call {
     /// a partial message needs more window and the application has nothing else to read.
     fn window_increment(&mut self, window_bytes: u32) -> u32 {
         let missing = self.messages.missing() as u32;
-        let lacking = if self.untaken == 0 { missing.saturating_sub(self.window) } else { 0 };
+        let lacking = if self.unconsumed == 0 { missing.saturating_sub(self.window) } else { 0 };
         if lacking == 0 && self.unacknowledged < window_bytes / 4 {
             return 0;
         }
         let more = lacking.max(self.unacknowledged);
+        // Whatever exceeds the consumed bytes is granted in advance.
         self.ahead += more - self.unacknowledged;
         self.window += more;
         self.unacknowledged = 0;
@@ -79,7 +80,7 @@ impl Call {
         let paid = self.ahead.min(bytes);
         self.ahead -= paid;
         self.unacknowledged += bytes - paid;
-        self.untaken = self.untaken.saturating_sub(bytes);
+        self.unconsumed = self.unconsumed.saturating_sub(bytes);
     }
 }
 
@@ -98,15 +99,15 @@ impl Channel {
     /// Creates a connection. The server may send up to `window_bytes` of unconsumed data per
     /// stream.
     pub fn new(window_bytes: u32) -> Channel {
-        Channel::over(Caller::new(window_bytes), window_bytes)
+        Channel::with_caller(Caller::new(window_bytes), window_bytes)
     }
 
     /// Like [`Channel::new`], but `framer` decides how requests are split into frames.
     pub fn with_framer(window_bytes: u32, framer: Box<dyn Framer>) -> Channel {
-        Channel::over(Caller::with_framer(window_bytes, framer), window_bytes)
+        Channel::with_caller(Caller::with_framer(window_bytes, framer), window_bytes)
     }
 
-    fn over(caller: Caller, window_bytes: u32) -> Channel {
+    fn with_caller(caller: Caller, window_bytes: u32) -> Channel {
         Channel {
             caller,
             calls: BTreeMap::new(),
@@ -121,10 +122,12 @@ impl Channel {
         self.window_bytes
     }
 
-    /// Raises the receive window of all streams, including open ones. A smaller value is ignored.
+    /// Raises the receive window of all streams, including open ones, but not that of the
+    /// connection. A smaller value is ignored.
     pub fn widen(&mut self, window_bytes: u32) {
         if window_bytes > self.window_bytes {
-            let more = window_bytes - std::mem::replace(&mut self.window_bytes, window_bytes);
+            let more = window_bytes - self.window_bytes;
+            self.window_bytes = window_bytes;
             for call in self.calls.values_mut() {
                 call.window += more;
             }
@@ -161,7 +164,7 @@ impl Channel {
         stream
     }
 
-    /// Sends a message that already has its length prefix.
+    /// Sends a message that already has its length prefix. `is_last` ends the request after it.
     pub fn send(&mut self, stream: u32, message: &[u8], is_last: bool) {
         self.caller.send(stream, message, is_last);
     }
@@ -252,7 +255,7 @@ impl Channel {
         call.window = window.ok_or(Broken("the flow-control window was exceeded"))?;
         let fed = call.messages.feed(data, |message, bytes| {
             let bytes = bytes as u32;
-            call.untaken += bytes;
+            call.unconsumed += bytes;
             received.push(ChannelEvent::Message { stream, message, bytes });
         });
         fed.map_err(|_| Broken("a message cannot be read"))?;

@@ -54,7 +54,7 @@ impl Compressor {
         }
         self.spent_bytes.store(spent, Relaxed);
         let (_, parts) = message.into_payload();
-        pack(&parts.collect::<Vec<_>>().concat()).into()
+        compress(&parts.collect::<Vec<_>>().concat()).into()
     }
 }
 
@@ -109,23 +109,23 @@ impl From<Bytes> for Framed {
 /// Reassembles messages from received chunks.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
-    parts: BytesMut,
+    buffer: BytesMut,
     /// How many bytes were decompressed. A failed attempt counts as the maximum message size.
     pub inflated: usize,
 }
 
 impl Messages {
     /// Adds a chunk. If it is exactly one uncompressed message and nothing is buffered, returns
-    /// that message instead.
+    /// that message instead, without a copy and without a check of its size.
     pub fn push(&mut self, mut part: Bytes) -> Option<Bytes> {
-        if self.parts.is_empty()
-            && let Some((PLAIN, length)) = prefix(&part)
+        if self.buffer.is_empty()
+            && let Some((PLAIN, length)) = read_prefix(&part)
             && part.len() == PREFIX_BYTES + length
         {
             part.advance(PREFIX_BYTES);
             return Some(part);
         }
-        self.parts.extend_from_slice(&part);
+        self.buffer.extend_from_slice(&part);
         None
     }
 
@@ -135,28 +135,28 @@ impl Messages {
     ///
     /// If the message exceeds `max_bytes`, or its compression is unknown or damaged.
     pub fn next(&mut self, max_bytes: usize) -> Result<Option<Bytes>, Status> {
-        let Some((compressed, length)) = prefix(&self.parts) else { return Ok(None) };
+        let Some((flag, length)) = read_prefix(&self.buffer) else { return Ok(None) };
         if length > max_bytes {
             return Err(too_large(length, max_bytes));
         }
-        if self.parts.len() < PREFIX_BYTES + length {
+        if self.buffer.len() < PREFIX_BYTES + length {
             return Ok(None);
         }
-        self.parts.advance(PREFIX_BYTES);
-        let message = self.parts.split_to(length).freeze();
-        if self.parts.is_empty() {
+        self.buffer.advance(PREFIX_BYTES);
+        let message = self.buffer.split_to(length).freeze();
+        if self.buffer.is_empty() {
             // Let the allocation be freed with the message.
-            self.parts = BytesMut::new();
+            self.buffer = BytesMut::new();
         }
-        match compressed {
+        match flag {
             PLAIN => Ok(Some(message)),
             COMPRESSED => {
-                let unpacked = unpack(&message, max_bytes);
-                self.inflated += unpacked.as_ref().map_or(max_bytes, Bytes::len);
-                unpacked.map(Some)
+                let plain = decompress(&message, max_bytes);
+                self.inflated += plain.as_ref().map_or(max_bytes, Bytes::len);
+                plain.map(Some)
             }
             _ => {
-                let text = format!("grpc: received unexpected payload format {compressed}");
+                let text = format!("grpc: received unexpected payload format {flag}");
                 Err(Status::new(Code::Internal, text))
             }
         }
@@ -169,38 +169,38 @@ impl Messages {
     ///
     /// As [`Messages::next`].
     pub fn feed(&mut self, part: Bytes, mut each: impl FnMut(Bytes, usize)) -> Result<(), Status> {
-        let mut unread = self.parts.len() + part.len();
+        let mut unread = self.buffer.len() + part.len();
         if let Some(message) = self.push(part) {
             each(message, unread);
         }
         while let Some(message) = self.next(MESSAGE_MAX)? {
-            each(message, unread - self.parts.len());
-            unread = self.parts.len();
+            each(message, unread - self.buffer.len());
+            unread = self.buffer.len();
         }
         Ok(())
     }
 
     /// Buffered bytes of an incomplete message.
     pub fn unfinished(&self) -> usize {
-        self.parts.len()
+        self.buffer.len()
     }
 
     /// Bytes still missing from a message whose prefix has arrived.
     pub fn missing(&self) -> usize {
-        let whole = prefix(&self.parts).map_or(0, |(_, length)| PREFIX_BYTES + length);
-        whole.saturating_sub(self.parts.len())
+        let whole = read_prefix(&self.buffer).map_or(0, |(_, length)| PREFIX_BYTES + length);
+        whole.saturating_sub(self.buffer.len())
     }
 
     /// Whether a message is incomplete. A partial prefix does not count.
     pub fn is_truncated(&self) -> bool {
-        self.parts.len() >= PREFIX_BYTES
+        self.buffer.len() >= PREFIX_BYTES
     }
 }
 
 /// The compression flag and the length of the message that `part` starts with, if both are there.
-fn prefix(part: &[u8]) -> Option<(u8, usize)> {
-    let [compressed, length @ ..] = *part.first_chunk::<PREFIX_BYTES>()?;
-    Some((compressed, u32::from_be_bytes(length) as usize))
+fn read_prefix(part: &[u8]) -> Option<(u8, usize)> {
+    let [flag, length @ ..] = *part.first_chunk::<PREFIX_BYTES>()?;
+    Some((flag, u32::from_be_bytes(length) as usize))
 }
 
 fn too_large(bytes: usize, max_bytes: usize) -> Status {
@@ -208,12 +208,13 @@ fn too_large(bytes: usize, max_bytes: usize) -> Status {
     Status::new(Code::ResourceExhausted, text)
 }
 
-fn unpack(message: &[u8], max_bytes: usize) -> Result<Bytes, Status> {
-    let mut unpacked = Vec::new();
-    let read = GzDecoder::new(message).take(max_bytes as u64 + 1).read_to_end(&mut unpacked);
+fn decompress(message: &[u8], max_bytes: usize) -> Result<Bytes, Status> {
+    let mut plain = Vec::new();
+    let read = GzDecoder::new(message).take(max_bytes as u64 + 1).read_to_end(&mut plain);
     match read {
+        // As in grpc-go, reading stops one byte beyond the limit, and that is the size reported.
         Ok(bytes) if bytes > max_bytes => Err(too_large(bytes, max_bytes)),
-        Ok(_) => Ok(unpacked.into()),
+        Ok(_) => Ok(plain.into()),
         Err(error) => {
             let text = format!("grpc: failed to decompress the received message: {error}");
             Err(Status::new(Code::Internal, text))
@@ -234,7 +235,8 @@ fn frame_whole(message: &impl prost::Message, length: usize) -> Bytes {
     framed.into()
 }
 
-/// The prefix of an uncompressed message.
+/// The prefix of an uncompressed message. The length is valid only up to `MESSAGE_MAX`, which
+/// `Framed::checked` tests.
 pub(super) fn uncompressed_prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
     let [a, b, c, d] = (bytes as u32).to_be_bytes();
     [PLAIN, a, b, c, d]
@@ -254,10 +256,11 @@ pub(super) fn frame_in_parts(message: impl Divisible + 'static) -> Framed {
 }
 
 /// Compresses an encoded message, and adds its prefix.
-fn pack(message: &[u8]) -> Bytes {
+fn compress(message: &[u8]) -> Bytes {
     // The length in the prefix is filled in below.
-    let mut packer = GzEncoder::new(vec![COMPRESSED; PREFIX_BYTES], Compression::fast());
-    let mut framed = packer.write_all(message).and(packer.finish()).expect("a vector grows");
+    let mut encoder = GzEncoder::new(vec![COMPRESSED; PREFIX_BYTES], Compression::fast());
+    encoder.write_all(message).expect("a vector grows");
+    let mut framed = encoder.finish().expect("a vector grows");
     let length = (framed.len() - PREFIX_BYTES) as u32;
     framed[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     framed.into()

@@ -18,15 +18,15 @@ pub(super) struct Refusal {
 }
 
 /// Response headers with this status and content type.
-pub(super) fn first_fields(http_status: &'static str, kind: Cow<'static, str>) -> Fields {
-    vec![(":status", http_status.into()), ("content-type", kind)]
+pub(super) fn first_fields(http_status: &'static str, content_type: Cow<'static, str>) -> Fields {
+    vec![(":status", http_status.into()), ("content-type", content_type)]
 }
 
 /// The content type of the response. It echoes the request's gRPC subtype, if any.
 pub(super) fn answer_type(head: &Head) -> Cow<'static, str> {
     match subtype(head) {
         None | Some(b"") => GRPC.into(),
-        Some(subtype) => format!("{GRPC}+{}", text(subtype).to_lowercase()).into(),
+        Some(subtype) => format!("{GRPC}+{}", lossy(subtype).to_lowercase()).into(),
     }
 }
 
@@ -43,20 +43,21 @@ fn subtype(head: &Head) -> Option<&[u8]> {
 /// Validates request headers. Returns the client's timeout, if any.
 pub(super) fn check(head: &Head) -> Result<Option<Duration>, Refusal> {
     if subtype(head).is_none() {
-        let kind = head.field("content-type").map_or(Cow::default(), |kind| text(kind));
-        let text = format!("invalid gRPC request content-type {kind:?}");
+        let content_type =
+            head.field("content-type").map_or(Cow::default(), |content_type| lossy(content_type));
+        let text = format!("invalid gRPC request content-type {content_type:?}");
         return Err(Refusal {
             http_status: "415",
             status: Status::new(Code::InvalidArgument, text),
         });
     }
     let timeout = head.field("grpc-timeout").map(|field| parse_timeout(field)).transpose();
-    let timeout = timeout.map_err(|wrong| {
-        let text = format!("malformed grpc-timeout: {wrong}");
+    let timeout = timeout.map_err(|why| {
+        let text = format!("malformed grpc-timeout: {why}");
         Refusal { http_status: "400", status: Status::new(Code::Internal, text) }
     })?;
     if &*head.method != b"POST" {
-        let method = text(&head.method);
+        let method = lossy(&head.method);
         let text = format!("Received a HEADERS frame with :method {method:?} which should be POST");
         return Err(Refusal { http_status: "405", status: Status::new(Code::Internal, text) });
     }
@@ -68,17 +69,22 @@ pub(super) fn check(head: &Head) -> Result<Option<Duration>, Refusal> {
     }
 }
 
-fn text(field: &[u8]) -> Cow<'_, str> {
+fn lossy(field: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(field)
 }
 
-/// Parses a `grpc-timeout` (at most eight digits and a unit).
+/// Parses a `grpc-timeout` (at most eight digits and a unit). It saturates at `u64::MAX`
+/// nanoseconds.
+///
+/// # Errors
+///
+/// The text of grpc-go for a malformed value, which is only passed on to the client.
 pub(crate) fn parse_timeout(field: &[u8]) -> Result<Duration, String> {
-    let wrong = |what| Err(format!("transport: timeout {what}: {:?}", text(field)));
+    let invalid = |what| Err(format!("transport: timeout {what}: {:?}", lossy(field)));
     let (number, unit) = match field {
-        [] | [_] => return wrong("string is too short"),
+        [] | [_] => return invalid("string is too short"),
         [number @ .., unit] if number.len() <= 8 => (number, unit),
-        _ => return wrong("string is too long"),
+        _ => return invalid("string is too long"),
     };
     let unit_ns = match unit {
         b'H' => 3_600_000_000_000,
@@ -87,9 +93,9 @@ pub(crate) fn parse_timeout(field: &[u8]) -> Result<Duration, String> {
         b'm' => 1_000_000,
         b'u' => 1_000,
         b'n' => 1,
-        _ => return wrong("unit is not recognized"),
+        _ => return invalid("unit is not recognized"),
     };
-    let number = text(number);
+    let number = lossy(number);
     match number.parse::<u64>() {
         Ok(count) if !number.starts_with('+') => {
             Ok(Duration::from_nanos(count.saturating_mul(unit_ns)))

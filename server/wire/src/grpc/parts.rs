@@ -11,7 +11,8 @@ use detcd::proto::mvccpb::{Event, KeyValue};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
-/// Values of at least this size are sent from the member's buffers without copying.
+/// Values of at least this size are sent from the member's buffers without copying, except within
+/// watch events.
 pub(super) const SHARED_BYTES: usize = 4 << 10;
 
 /// A part ends once it has this size.
@@ -37,7 +38,9 @@ pub(super) trait Divisible: Message {
     /// How many elements the message's repeated fields have.
     fn elements(&self) -> usize;
 
-    /// Adds the message's fields to `parts`, in the order of their protobuf field numbers.
+    /// Adds the message's fields to `parts`, in the order of their protobuf field numbers. The
+    /// implementations repeat those numbers from the `.proto` files, and a test compares the result
+    /// with `prost`'s encoding.
     fn divide(self, parts: &mut Parts);
 }
 
@@ -49,15 +52,15 @@ impl Parts {
     }
 
     /// Measures further elements, and takes them off the budget. Returns the length of the message
-    /// once all are measured. No part may be taken until then.
+    /// once all are measured. Taking a part before that may panic or spoil the length.
     pub fn measure(&mut self, budget: &mut usize) -> Option<usize> {
         // A field's length depends on the fields nested in it, so the pieces are measured from last
-        // to first. `from[i]` is the total size of the pieces from index `i` on.
-        let mut from = vec![0; self.0.len() + 1];
+        // to first. `size_from[i]` is the total size of the pieces from index `i` on.
+        let mut size_from = vec![0; self.0.len() + 1];
         for (at, piece) in self.0.iter_mut().enumerate().rev() {
             if let Piece::Head { tag, end } = *piece {
                 let mut head = Vec::new();
-                field(tag, from[at + 1] - from[end], &mut head);
+                write_field_head(tag, size_from[at + 1] - size_from[end], &mut head);
                 *piece = Piece::Bytes(head.into());
             }
             let bytes = match piece {
@@ -65,9 +68,9 @@ impl Parts {
                 Piece::List(list) => list.measure(budget)?,
                 Piece::Head { .. } => unreachable!("it was just replaced"),
             };
-            from[at] = from[at + 1] + bytes;
+            size_from[at] = size_from[at + 1] + bytes;
         }
-        Some(from[0])
+        Some(size_from[0])
     }
 
     /// Frees elements that will not be sent, and takes them off the budget. Returns whether none is
@@ -84,20 +87,21 @@ impl Parts {
         true
     }
 
-    fn fields(&mut self, message: &impl Message) {
+    /// Adds the fields that are set in `message`, encoded at once.
+    fn push_fields(&mut self, message: &impl Message) {
         self.0.push_back(Piece::Bytes(message.encode_to_vec().into()));
     }
 
-    /// A field whose value is what `inner` adds.
-    fn nested(&mut self, tag: u32, inner: impl FnOnce(&mut Parts)) {
+    /// Adds a field whose value is what `inner` adds.
+    fn push_nested(&mut self, tag: u32, inner: impl FnOnce(&mut Parts)) {
         let at = self.0.len();
         self.0.push_back(Piece::Bytes(Bytes::new()));
         inner(self);
         self.0[at] = Piece::Head { tag, end: self.0.len() };
     }
 
-    /// A repeated field. `tag` is its number in the protobuf definition.
-    fn list(&mut self, tag: u32, elements: Vec<impl Element>) {
+    /// Adds a repeated field. `tag` is its number in the protobuf definition.
+    fn push_list(&mut self, tag: u32, elements: Vec<impl Element>) {
         let rest = elements.into_iter();
         let list =
             Repeated { tag, rest, measured: 0, measured_bytes: 0, value: None, tail: Vec::new() };
@@ -129,7 +133,8 @@ impl std::fmt::Debug for Parts {
     }
 }
 
-fn field(tag: u32, length: usize, bytes: &mut Vec<u8>) {
+/// Writes the key and the length that precede the value of a field.
+fn write_field_head(tag: u32, length: usize, bytes: &mut Vec<u8>) {
     encode_key(tag, WireType::LengthDelimited, bytes);
     encode_varint(length as u64, bytes);
 }
@@ -179,7 +184,7 @@ impl<T: Element> List for Repeated<T> {
             && self.value.is_none()
             && let Some(element) = self.rest.next()
         {
-            field(self.tag, element.length(), &mut part);
+            write_field_head(self.tag, element.length(), &mut part);
             self.value = element.write(&mut part, &mut self.tail);
         }
         part.into()
@@ -201,7 +206,8 @@ impl Element for KeyValue {
     }
 
     fn write(self, part: &mut Vec<u8>, tail: &mut Vec<u8>) -> Option<Bytes> {
-        if self.encode_around_value(part, tail).len() >= SHARED_BYTES {
+        let value_bytes = self.encode_around_value(part, tail).len();
+        if value_bytes >= SHARED_BYTES {
             return Some(self.value);
         }
         part.extend_from_slice(&self.value);
@@ -239,9 +245,9 @@ impl Divisible for pb::RangeResponse {
 
     fn divide(self, parts: &mut Parts) {
         let pb::RangeResponse { header, kvs, more, count } = self;
-        parts.fields(&pb::RangeResponse { header, ..Default::default() });
-        parts.list(2, kvs);
-        parts.fields(&pb::RangeResponse { more, count, ..Default::default() });
+        parts.push_fields(&pb::RangeResponse { header, ..Default::default() });
+        parts.push_list(2, kvs);
+        parts.push_fields(&pb::RangeResponse { more, count, ..Default::default() });
     }
 }
 
@@ -252,7 +258,7 @@ impl Divisible for pb::RangeStreamResponse {
 
     fn divide(self, parts: &mut Parts) {
         let pb::RangeStreamResponse { range_response: Some(range) } = self else { return };
-        parts.nested(1, |parts| range.divide(parts));
+        parts.push_nested(1, |parts| range.divide(parts));
     }
 }
 
@@ -266,8 +272,8 @@ macro_rules! divisible {
 
             fn divide(mut self, parts: &mut Parts) {
                 let list = std::mem::take(&mut self.$list);
-                parts.fields(&self);
-                parts.list($tag, list.into_iter().collect());
+                parts.push_fields(&self);
+                parts.push_list($tag, list.into_iter().collect());
             }
         }
     )*};
@@ -293,18 +299,18 @@ impl Divisible for pb::TxnResponse {
 
     fn divide(mut self, parts: &mut Parts) {
         let operations = std::mem::take(&mut self.responses);
-        parts.fields(&self);
+        parts.push_fields(&self);
         for operation in operations {
             // The numbers are those of `TxnResponse.responses` and of the variants of `ResponseOp`.
-            parts.nested(3, |parts| match operation.response {
+            parts.push_nested(3, |parts| match operation.response {
                 Some(Response::ResponseRange(range)) => {
-                    parts.nested(1, |parts| range.divide(parts))
+                    parts.push_nested(1, |parts| range.divide(parts))
                 }
-                Some(Response::ResponsePut(put)) => parts.nested(2, |parts| put.divide(parts)),
+                Some(Response::ResponsePut(put)) => parts.push_nested(2, |parts| put.divide(parts)),
                 Some(Response::ResponseDeleteRange(delete)) => {
-                    parts.nested(3, |parts| delete.divide(parts))
+                    parts.push_nested(3, |parts| delete.divide(parts))
                 }
-                Some(Response::ResponseTxn(txn)) => parts.nested(4, |parts| txn.divide(parts)),
+                Some(Response::ResponseTxn(txn)) => parts.push_nested(4, |parts| txn.divide(parts)),
                 None => {}
             });
         }

@@ -24,8 +24,7 @@ impl CipherPolicy {
             provider.cipher_suites.retain(|suite| {
                 let name =
                     suite.suite().as_str().expect("rustls names the suites that it implements");
-                // Go also accepts the names of the ChaCha20 suites without their `_SHA256`. Names
-                // that Go does not know are not rejected here: that is up to the flags' checks.
+                // Go also accepts the names of the ChaCha20 suites without their `_SHA256`.
                 let is_selected = |requested: &String| {
                     name.strip_prefix(requested.as_str())
                         .is_some_and(|end| matches!(end, "" | "_SHA256"))

@@ -229,11 +229,16 @@ auth! {
 }
 
 const STREAMING: &[Streaming] = streaming! {
-    "/etcdserverpb.Watch/Watch" Watch(pb::WatchRequest), has_single_request: false;
-    "/etcdserverpb.Lease/LeaseKeepAlive" KeepAlive(pb::LeaseKeepAliveRequest), has_single_request: false;
-    "/etcdserverpb.Maintenance/Snapshot" Snapshot(pb::SnapshotRequest), has_single_request: true;
-    "/etcdserverpb.KV/RangeStream" Range(pb::RangeRequest), has_single_request: true;
-    "/v3electionpb.Election/Observe" Observe(v3electionpb::LeaderRequest), has_single_request: true;
+    "/etcdserverpb.Watch/Watch" Watch(pb::WatchRequest),
+        has_single_request: false;
+    "/etcdserverpb.Lease/LeaseKeepAlive" KeepAlive(pb::LeaseKeepAliveRequest),
+        has_single_request: false;
+    "/etcdserverpb.Maintenance/Snapshot" Snapshot(pb::SnapshotRequest),
+        has_single_request: true;
+    "/etcdserverpb.KV/RangeStream" Range(pb::RangeRequest),
+        has_single_request: true;
+    "/v3electionpb.Election/Observe" Observe(v3electionpb::LeaderRequest),
+        has_single_request: true;
 };
 
 /// Encodes a client's stream message with its length prefix; also returns its method.

@@ -263,8 +263,8 @@ impl GrpcConnection {
         self.time_calls(now);
     }
 
-    /// Moves the slow calls from `untimed` to `slow`, taking `now` as their end. They are timed here
-    /// and not in `reply`, because the step that produced the response may itself have been slow.
+    /// Moves the slow calls from `untimed` to `slow`, taking `now` as their end. They are not timed
+    /// in `reply`, because the step that produced the response may itself have been slow.
     pub fn time_calls(&mut self, now: Monotonic) {
         let is_slow = |call: &UnaryCall| now.since(call.began_at) > self.settings.slow_after;
         self.slow.extend(self.untimed.drain(..).filter(is_slow));

@@ -94,12 +94,11 @@ impl Transport for Wire {
                 self.broadcast(node);
                 self.clients.stream_end(id, &result);
             }
-            Output::PeerAnswer { id, result } => match ids::split(id.0) {
-                // A call from the peer port has the connection number 0 in its id. Any other is a
-                // client's request for `/version`.
-                (0, _) => self.peers.peer_answer(id, &result, self.compat),
-                _ => self.clients.peer_answer(id, &result),
-            },
+            // A client's request for `/version` is served as a peer call too.
+            Output::PeerAnswer { id, result } if ids::is_of_client(id.0) => {
+                self.clients.peer_answer(id, &result);
+            }
+            Output::PeerAnswer { id, result } => self.peers.peer_answer(id, &result, self.compat),
             output => self.with_peers(node, |peers, context| peers.perform_action(context, output)),
         }
     }

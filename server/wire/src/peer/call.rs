@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use super::dial::{MIME_PROTOBUF, error, hex};
 use crate::h1::{self, Head, Message};
 
-/// Writes the request for a call.
+const MIME_JSON: &str = "application/json";
+
+/// Writes the request for a call. `read_call` is the inverse.
 pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
     let mut fields = Vec::new();
     let mut cluster = None;
@@ -56,7 +58,7 @@ pub struct NoCall {
 ///
 /// # Errors
 ///
-/// If the path is unknown or the body unreadable.
+/// If the path is unknown, the body is unreadable, or the ID of a member to promote is no number.
 pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, NoCall> {
     let path = head.path();
     let unreadable = || NoCall { status: 400, text: "error unmarshalling request".to_owned() };
@@ -93,7 +95,7 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, NoCall> {
     })
 }
 
-/// The cluster ID in a request. A malformed ID matches no cluster.
+/// The cluster ID in a request. A malformed ID reads as 0, which matches no cluster.
 fn named_cluster(head: &Head) -> Option<ClusterId> {
     let field = head.field("X-Etcd-Cluster-ID").filter(|field| !field.is_empty())?;
     Some(ClusterId(hex(field).unwrap_or_default()))
@@ -121,40 +123,30 @@ pub fn answer(
         Err(PeerCallError::Unreachable(text)) => return error(out, 503, text),
         Ok(reply) => reply,
     };
-    let json = |out: &mut Vec<u8>, fields: &[(&str, &str)], mut body: String| {
-        body.push('\n');
-        let mut all = vec![("Content-Type", "application/json")];
-        all.extend_from_slice(fields);
-        h1::response(out, 200, &all, body.as_bytes());
-    };
-    let protobuf = |out: &mut Vec<u8>, body: Vec<u8>| {
-        h1::response(out, 200, &[("Content-Type", MIME_PROTOBUF)], &body);
-    };
-    match reply {
+    let mut cluster_id = None;
+    let (content_type, body) = match reply {
         PeerAnswer::Members { cluster, members } => {
-            let cluster = cluster.to_string();
-            json(out, &[("X-Etcd-Cluster-Id", &cluster)], encode_members(members));
+            cluster_id = Some(cluster.to_string());
+            (MIME_JSON, (encode_members(members) + "\n").into_bytes())
         }
-        PeerAnswer::Promoted(members) => json(out, &[], encode_members(members)),
+        PeerAnswer::Promoted(members) => (MIME_JSON, (encode_members(members) + "\n").into_bytes()),
         PeerAnswer::Version { server, cluster } => {
-            let body = version(server, cluster, compat);
-            h1::response(out, 200, &[("Content-Type", "application/json")], body.as_bytes());
+            (MIME_JSON, version(server, cluster, compat).into_bytes())
         }
         PeerAnswer::DowngradeEnabled(is_enabled) => {
-            let fields = [("Content-Type", "text/plain")];
-            h1::response(out, 200, &fields, is_enabled.to_string().as_bytes());
+            ("text/plain", is_enabled.to_string().into_bytes())
         }
-        PeerAnswer::LeaseKeepAlive(response) => protobuf(out, response.encode_to_vec()),
+        PeerAnswer::LeaseKeepAlive(response) => (MIME_PROTOBUF, response.encode_to_vec()),
         PeerAnswer::LeaseTimeToLive(response) => {
             let response =
                 pb::LeaseInternalResponse { lease_time_to_live_response: Some(response.clone()) };
-            protobuf(out, response.encode_to_vec());
+            (MIME_PROTOBUF, response.encode_to_vec())
         }
-        PeerAnswer::HashKv(response) => {
-            let fields = [("Content-Type", "application/json")];
-            h1::response(out, 200, &fields, hash_kv(response).as_bytes());
-        }
-    }
+        PeerAnswer::HashKv(response) => (MIME_JSON, hash_kv_json(response).into_bytes()),
+    };
+    let mut fields = vec![("Content-Type", content_type)];
+    fields.extend(cluster_id.as_deref().map(|id| ("X-Etcd-Cluster-Id", id)));
+    h1::response(out, 200, &fields, &body);
 }
 
 /// The body of `/version`, on both the client and the peer port.
@@ -168,7 +160,7 @@ pub fn version(server: &str, cluster: &str, compat: CompatVersion) -> String {
 }
 
 /// Encodes as JSON, omitting zero fields. The header has only its revision.
-fn hash_kv(response: &pb::HashKvResponse) -> String {
+fn hash_kv_json(response: &pb::HashKvResponse) -> String {
     let mut text = String::from("{");
     if let Some(header) = &response.header {
         text += &format!(r#""header":{{"revision":{}}}"#, header.revision);
@@ -190,7 +182,8 @@ fn hash_kv(response: &pb::HashKvResponse) -> String {
 ///
 /// # Errors
 ///
-/// If the status is not one of success, or the body is not an answer to this call.
+/// `Refused` if the status is not one of success. `Unreachable` if the body is not an answer to
+/// this call, because the caller then knows as little as if the peer had not answered.
 pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, PeerCallError> {
     let body = &message.body;
     let status = message.head.status();

@@ -77,6 +77,7 @@ pub fn fields(header: &PeerHeader) -> Vec<(&'static str, String)> {
     fields
 }
 
+/// Parses the ID of a member or a cluster.
 pub(super) fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
@@ -173,7 +174,9 @@ fn error_with(out: &mut Vec<u8>, status: u16, text: &str, more: Option<(&str, &s
     h1::response(out, status, &fields, format!("{text}\n").as_bytes());
 }
 
-/// Parses a refusal. Returns `None` if it is not a known one.
+/// Parses a refusal that `refuse` or etcd has written. The protocol distinguishes those with status
+/// 412 only by their text. Any other response, including `NotServing`, gives `None`, and counts as
+/// an ordinary failure.
 pub fn read_refusal(status: u16, body: &[u8]) -> Option<DialRefusal> {
     match (status, body.trim_ascii()) {
         (410, _) => Some(DialRefusal::Removed),
@@ -214,5 +217,27 @@ pub fn read_snapshot(body: &mut BytesMut) -> Result<Option<RaftMessage>, Snapsho
     match message.snapshot_index() {
         0 => Err(SnapshotStartError::WrongType),
         _ => Ok(Some(message)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_round_trip() {
+        for refusal in [
+            DialRefusal::IncompatibleVersion,
+            DialRefusal::ClusterIdMismatch,
+            DialRefusal::Removed,
+            DialRefusal::SenderNotFound,
+            DialRefusal::ToMismatch,
+        ] {
+            let mut out = Vec::new();
+            refuse(&mut out, refusal);
+            let mut bytes = BytesMut::from(&out[..]);
+            let message = h1::Reader::of_responses().next(&mut bytes, BODY_MAX).unwrap().unwrap();
+            assert_eq!(read_refusal(message.head.status(), &message.body), Some(refusal));
+        }
     }
 }

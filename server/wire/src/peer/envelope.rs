@@ -16,7 +16,8 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Builds the envelope for a request to the member `own`.
+    /// Builds the envelope for a request to the member `own`. Without `own`, the response does not
+    /// identify the member. The paths below are those whose handlers in etcd do so.
     pub fn of(head: &Head, own: Option<PeerHeader>) -> Envelope {
         let mut envelope = Envelope { framing: Framing::of(head), ..Envelope::default() };
         let Some(own) = own else { return envelope };
@@ -35,7 +36,7 @@ impl Envelope {
         envelope
     }
 
-    /// Writes a response, with the fields after its status line.
+    /// Copies a complete HTTP/1.1 `response` to `out`, with the fields after its status line.
     pub fn write(&self, out: &mut Vec<u8>, response: &[u8]) {
         let line = response
             .split_inclusive(|byte| *byte == b'\n')

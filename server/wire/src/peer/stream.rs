@@ -40,7 +40,7 @@ struct LogPosition {
 }
 
 impl LogPosition {
-    fn behind(message: &raftpb::Message) -> LogPosition {
+    fn after(message: &raftpb::Message) -> LogPosition {
         let last = message.entries.last().map_or(message.index(), raftpb::Entry::index);
         LogPosition { term: message.term(), index: last }
     }
@@ -71,7 +71,8 @@ impl StreamWriter {
         }
     }
 
-    /// Writes a message.
+    /// Writes a message. On the append stream it must be a `MsgApp`, because a compact frame has no
+    /// type.
     pub fn write(&mut self, message: &RaftMessage, out: &mut Vec<u8>) {
         let message = message.to_raftpb();
         if self.kind == Stream::Message {
@@ -89,7 +90,7 @@ impl StreamWriter {
             out.push(WHOLE);
             write_with_length(&message, out);
         }
-        self.position = LogPosition::behind(&message);
+        self.position = LogPosition::after(&message);
     }
 }
 
@@ -134,16 +135,16 @@ impl StreamReader {
     /// type.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<RaftMessage>, StreamError> {
         loop {
-            let Some(end) = self.end(input)? else { return Ok(None) };
+            let Some(end) = self.scan_to_end(input)? else { return Ok(None) };
             self.scan = None;
             let whole = input.split_to(end);
             let mut left = &whole[..];
-            let message = self.message(&mut left)?;
+            let message = self.decode(&mut left)?;
             assert!(left.is_empty(), "a message ends where its scan did");
             // A link heartbeat has no recipient.
             if message.to.is_some_and(|to| to != 0) {
                 if self.kind == Stream::Append {
-                    self.position = LogPosition::behind(&message);
+                    self.position = LogPosition::after(&message);
                 }
                 return Ok(Some(RaftMessage::from_raftpb(message)?));
             }
@@ -152,7 +153,7 @@ impl StreamReader {
 
     /// The end offset of the next message, once it is complete. Each part is scanned only once,
     /// however slowly it arrives.
-    fn end(&mut self, input: &[u8]) -> Result<Option<usize>, StreamError> {
+    fn scan_to_end(&mut self, input: &[u8]) -> Result<Option<usize>, StreamError> {
         // Only the append stream begins a frame with its type.
         let (kind, start) = match (self.kind, input.first()) {
             (_, None) => return Ok(None),
@@ -182,23 +183,23 @@ impl StreamReader {
         Ok((input.len() >= end).then_some(end))
     }
 
-    /// Decodes a message that `end` has found to be complete, so its lengths need no further
-    /// checks.
-    fn message(&self, left: &mut &[u8]) -> Result<raftpb::Message, StreamError> {
+    /// Decodes a message that `scan_to_end` has found to be complete, so its lengths need no
+    /// further checks.
+    fn decode(&self, left: &mut &[u8]) -> Result<raftpb::Message, StreamError> {
         let kind = if self.kind == Stream::Message { WHOLE } else { left.get_u8() };
         match kind {
             KEEP_ALIVE => Ok(raftpb::Message::default()),
-            ENTRIES => self.entries(left),
-            WHOLE => Ok(raftpb::Message::decode(part(left))?),
+            ENTRIES => self.decode_entries(left),
+            WHOLE => Ok(raftpb::Message::decode(take_part(left))?),
             other => Err(StreamError::Kind(other)),
         }
     }
 
     /// Decodes a compact frame, whose entries continue those of the previous message.
-    fn entries(&self, left: &mut &[u8]) -> Result<raftpb::Message, StreamError> {
+    fn decode_entries(&self, left: &mut &[u8]) -> Result<raftpb::Message, StreamError> {
         let mut entries = Vec::new();
         for _ in 0..left.get_u64() {
-            entries.push(raftpb::Entry::decode(part(left))?);
+            entries.push(raftpb::Entry::decode(take_part(left))?);
         }
         let LogPosition { term, index } = self.position;
         Ok(raftpb::Message {
@@ -222,7 +223,7 @@ fn number_at(input: &[u8], offset: usize) -> Option<u64> {
 
 /// Reads a length-prefixed part. It is copied because entry data stays in the log and must not pin
 /// the receive buffer.
-fn part(left: &mut &[u8]) -> Bytes {
+fn take_part(left: &mut &[u8]) -> Bytes {
     let length = left.get_u64() as usize;
     left.copy_to_bytes(length)
 }

@@ -459,7 +459,7 @@ impl PeerConnections {
                 Some(Upload::Database(id)) => {
                     self.inbound.remove(&id);
                     context.disk.abandon(id);
-                    self.counts.received_snapshots.end(id.0, false, context.now.monotonic);
+                    self.counts.received_snapshots.abort(id.0);
                 }
                 Some(Upload::Begun { id, from, .. }) => self.undecodable_snapshot(id, from),
                 Some(Upload::Unwanted) | None => {}
@@ -493,8 +493,13 @@ impl PeerConnections {
         }
     }
 
+    /// Handles the end of a post, which may have carried a snapshot.
     fn posted(&mut self, context: &mut PeerContext<'_>, number: u64, result: Posted) {
-        self.counts.sent_snapshots.end(number, result == Posted::Accepted, context.now.monotonic);
+        if result == Posted::Accepted {
+            self.counts.sent_snapshots.complete(number, context.now.monotonic);
+        } else {
+            self.counts.sent_snapshots.abort(number);
+        }
         // The result of a cancelled post is ignored.
         self.change(context, |peers, out| peers.posted(number, result, out));
     }

@@ -13,30 +13,36 @@ use super::page::{Histogram, Kind, Page};
 pub struct Transfers {
     /// The peer and start time of each transfer in progress, by request number.
     active: LiteMap<u64, (MemberId, Monotonic)>,
+    /// The number of active transfers by peer. Unlike `active`, it keeps a peer that has none left.
     in_flight: LiteMap<MemberId, u64>,
     succeeded: LiteMap<MemberId, Histogram>,
     failed: LiteMap<Option<MemberId>, u64>,
 }
 
 impl Transfers {
+    /// Records the start of a transfer, which `complete` or `abort` ends.
     pub fn begin(&mut self, request: u64, peer: MemberId, now: Monotonic) {
         self.active.insert(request, (peer, now));
         *self.in_flight.entry(peer).or_default() += 1;
     }
 
-    /// Records the end of a transfer. Does nothing if the request is not an active transfer.
-    pub fn end(&mut self, request: u64, is_ok: bool, now: Monotonic) {
+    /// Records that a transfer has succeeded. Does nothing if the request is no active transfer.
+    pub fn complete(&mut self, request: u64, now: Monotonic) {
         let Some((peer, began)) = self.active.remove(&request) else { return };
         *self.in_flight.entry(peer).or_default() -= 1;
-        if is_ok {
-            let new = || Histogram::new(Duration::from_millis(100), 10);
-            self.succeeded.entry(peer).or_insert_with(new).add(now.since(began));
-        } else {
-            self.fail(Some(peer));
-        }
+        let empty = || Histogram::new(Duration::from_millis(100), 10);
+        self.succeeded.entry(peer).or_insert_with(empty).add(now.since(began));
     }
 
-    /// Counts a failure. `peer` is `None` if the request's headers were refused.
+    /// Records that a transfer has failed. Does nothing if the request is no active transfer.
+    pub fn abort(&mut self, request: u64) {
+        let Some((peer, _)) = self.active.remove(&request) else { return };
+        *self.in_flight.entry(peer).or_default() -= 1;
+        self.fail(Some(peer));
+    }
+
+    /// Counts a failure, also of a transfer that has not begun. `peer` is `None` if the request's
+    /// headers were refused.
     pub fn fail(&mut self, peer: Option<MemberId>) {
         *self.failed.entry(peer).or_default() += 1;
     }

@@ -53,17 +53,17 @@ impl PeerConnections {
     /// Aborts the transfer of a database that has been unpinned.
     pub(in crate::node) fn abort_snapshot(&mut self, context: &mut PeerContext<'_>, pin: PinId) {
         self.peers.abort_snapshot(pin);
-        let is_aborted = |role: &Role| match role {
-            Role::Client { purpose: Purpose::Post(post), .. } => !self.peers.is_posting(*post),
-            _ => false,
-        };
-        let aborted =
-            self.connections.iter().filter(|(_, connection)| is_aborted(&connection.role));
-        for number in aborted.map(|(number, _)| *number).collect::<Vec<_>>() {
-            let role = self.forget(context, number).map(|connection| connection.role);
-            if let Some(Role::Client { purpose: Purpose::Post(post), .. }) = role {
-                self.counts.sent_snapshots.end(post, false, context.now.monotonic);
+        let mut aborted = Vec::new();
+        for (number, connection) in &self.connections {
+            if let Role::Client { purpose: Purpose::Post(post), .. } = connection.role
+                && !self.peers.is_posting(post)
+            {
+                aborted.push(*number);
+                self.counts.sent_snapshots.abort(post);
             }
+        }
+        for number in aborted {
+            self.forget(context, number);
         }
     }
 
@@ -79,7 +79,7 @@ impl PeerConnections {
             }),
             DiskEvent::Chunk(pin, chunk) => self.chunk(context, pin, chunk),
             DiskEvent::Taken(id) => self.taken(id),
-            DiskEvent::Answer { id, is_saved, .. } => self.received(context, id, is_saved),
+            DiskEvent::Answer { id, is_saved, .. } => self.answer_snapshot(context, id, is_saved),
             DiskEvent::Deliver(_) | DiskEvent::LogLine(_) => unreachable!("the node takes these"),
         }
     }

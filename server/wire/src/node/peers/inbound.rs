@@ -188,20 +188,24 @@ impl PeerConnections {
     }
 
     /// Responds to a snapshot once saving its database has succeeded or failed.
-    pub(super) fn received(&mut self, context: &mut PeerContext<'_>, id: CallId, is_saved: bool) {
-        self.counts.received_snapshots.end(id.0, is_saved, context.now.monotonic);
-        let Some(inbound) = self.inbound.remove(&id) else { return };
-        match (is_saved, inbound.request) {
-            (true, Some((_, from))) => {
-                self.change(context, |peers, out| peers.reached(from, out));
-                self.answer(inbound.connection, |out| h1::response(out, 204, &[], b""));
-            }
-            _ => {
-                self.resume_upload(inbound.connection, Some(Upload::Unwanted));
-                self.answer(inbound.connection, |out| {
-                    peer::error(out, 500, "failed to save KV snapshot");
-                });
-            }
+    pub(super) fn answer_snapshot(
+        &mut self,
+        context: &mut PeerContext<'_>,
+        id: CallId,
+        is_saved: bool,
+    ) {
+        if is_saved {
+            self.counts.received_snapshots.complete(id.0, context.now.monotonic);
+        } else {
+            self.counts.received_snapshots.abort(id.0);
+        }
+        let Some(Inbound { connection, request, .. }) = self.inbound.remove(&id) else { return };
+        if is_saved && let Some((_, from)) = request {
+            self.change(context, |peers, out| peers.reached(from, out));
+            self.answer(connection, |out| h1::response(out, 204, &[], b""));
+        } else {
+            self.resume_upload(connection, Some(Upload::Unwanted));
+            self.answer(connection, |out| peer::error(out, 500, "failed to save KV snapshot"));
         }
     }
 }

@@ -73,7 +73,7 @@ struct Outbound {
     /// The encoded request, up to its database.
     bytes: Vec<u8>,
     database: Option<Outgoing>,
-    /// Counts from now.
+    /// The time limit, counted from `send_request`.
     timeout: Duration,
     /// Replaces `timeout` at the first successful write.
     answer_timeout: Option<Duration>,
@@ -83,12 +83,14 @@ struct Outbound {
 #[derive(Debug)]
 enum Purpose {
     Dial(Attempt),
+    /// A posted message, with the number that `Peers` has given the post.
     Post(u64),
     /// A peer call and its target URL.
     Call(CallId, PeerCall, String),
     Probe(Probe),
 }
 
+/// What a connection is currently used for.
 #[derive(Debug)]
 enum Role {
     /// An accepted connection. Further requests wait for the current response, and snapshot chunks
@@ -235,7 +237,8 @@ impl PeerConnections {
             .is_some_and(|connection| matches!(connection.role, Role::Closing))
     }
 
-    /// Bytes to write to a connection.
+    /// Bytes to write to a connection, or `None` if it is closed. An empty buffer is refilled from
+    /// the database that the connection sends.
     pub(super) fn output(&mut self, number: u32, disk: &mut DiskQueue) -> Option<&mut Vec<u8>> {
         let Connection { output, database, .. } = self.connections.get_mut(&number)?;
         if let Some(database) = database.as_mut().filter(|_| output.is_empty()) {
@@ -324,7 +327,7 @@ impl PeerConnections {
     }
 
     /// Performs a member output that concerns peers.
-    pub(super) fn perform_action(&mut self, context: &mut PeerContext<'_>, output: Output) {
+    pub(super) fn perform_output(&mut self, context: &mut PeerContext<'_>, output: Output) {
         match output {
             Output::Send { to, message } => {
                 self.change(context, |peers, out| peers.send(to, message, out));
@@ -338,13 +341,14 @@ impl PeerConnections {
         }
     }
 
+    /// Dials a raft stream. Like `post`, it does nothing while the member has no identity.
     fn dial(&mut self, context: &mut PeerContext<'_>, attempt: Attempt, url: &str) {
         let Some(header) = (context.peer_header)(Some(attempt.peer)) else { return };
         let target = peer::stream_target(attempt.stream, header.from);
         let fields = peer::fields(&header);
         let mut request = Vec::new();
         h1::request_head(&mut request, "GET", &target, host_of(url), &fields, 0);
-        self.connect(
+        self.send_request(
             context,
             url,
             Outbound {
@@ -383,7 +387,7 @@ impl PeerConnections {
             self.counts.sent_snapshots.begin(number, message.to(), context.now.monotonic);
         }
         let database = database.map(|database| Outgoing::new(database.pin));
-        self.connect(
+        self.send_request(
             context,
             url,
             Outbound {
@@ -408,7 +412,7 @@ impl PeerConnections {
         let mut request = Vec::new();
         peer::request(&mut request, host_of(url), &call);
         let purpose = Purpose::Call(id, call, url.to_owned());
-        self.connect(
+        self.send_request(
             context,
             url,
             Outbound { purpose, bytes: request, database: None, timeout, answer_timeout: None },
@@ -416,7 +420,7 @@ impl PeerConnections {
     }
 
     /// Sends a request on an idle or a new connection.
-    fn connect(&mut self, context: &mut PeerContext<'_>, url: &str, request: Outbound) {
+    fn send_request(&mut self, context: &mut PeerContext<'_>, url: &str, request: Outbound) {
         let Outbound { purpose, bytes: output, database, timeout, answer_timeout } = request;
         self.due.set(None);
         let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now.monotonic));
@@ -450,7 +454,8 @@ impl PeerConnections {
         }
     }
 
-    /// Handles a closed or failed connection.
+    /// Handles a closed or failed connection. `why` must be exactly [`EOF`] if the peer has closed
+    /// it in good order, because that completes a response that has no length.
     pub(super) fn lost(&mut self, context: &mut PeerContext<'_>, number: u32, why: &str) {
         let Some(connection) = self.forget(context, number) else { return };
         match connection.role {

@@ -99,7 +99,7 @@ impl Transport for Wire {
                 self.clients.peer_answer(id, &result);
             }
             Output::PeerAnswer { id, result } => self.peers.peer_answer(id, &result, self.compat),
-            output => self.with_peers(node, |peers, context| peers.perform_action(context, output)),
+            output => self.with_peers(node, |peers, context| peers.perform_output(context, output)),
         }
     }
 

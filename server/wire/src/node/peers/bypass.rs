@@ -9,8 +9,9 @@ use super::{Connection, PeerConnections, Role};
 
 impl PeerConnections {
     /// The stream connection on which the simulator may deliver a message of this kind directly.
-    /// `None` if there is no stream, or if the message would overtake buffered bytes. Counts as a
-    /// write for the stream's keep-alive timer.
+    /// `None` if there is no stream, or if the message would overtake buffered bytes. If there is a
+    /// stream, this counts as a write for its keep-alive timer, because the caller sends the
+    /// message either way.
     pub fn bypass_to(&mut self, to: MemberId, kind: MessageType, now: Now) -> Option<u32> {
         let number = self.peers.stream_for(to, kind)?;
         let Connection { output, role, .. } = self.connections.get_mut(&number)?;

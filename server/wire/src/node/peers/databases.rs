@@ -19,19 +19,19 @@ pub(super) struct Outgoing {
     /// The disk is reading the next chunk.
     is_awaited: bool,
     /// The disk has delivered the last chunk.
-    is_read: bool,
+    has_read_all: bool,
 }
 
 impl Outgoing {
     /// Starts at the beginning of a pinned database.
     pub fn new(pin: PinId) -> Outgoing {
-        Outgoing { pin, next: Bytes::new(), is_awaited: false, is_read: false }
+        Outgoing { pin, next: Bytes::new(), is_awaited: false, has_read_all: false }
     }
 
     /// Moves the next chunk to `output` and prefetches the one after it.
     pub fn refill(&mut self, output: &mut Vec<u8>, disk: &mut DiskQueue) {
         output.extend_from_slice(&std::mem::take(&mut self.next));
-        if !self.is_awaited && !self.is_read {
+        if !self.is_awaited && !self.has_read_all {
             self.is_awaited = true;
             disk.read_for_peer(self.pin);
         }
@@ -77,15 +77,15 @@ impl PeerConnections {
             DiskEvent::Send { to, message, database } => self.change(context, |peers, out| {
                 peers.send_snapshot(to, message, database, out);
             }),
-            DiskEvent::Chunk(pin, chunk) => self.chunk(context, pin, chunk),
-            DiskEvent::Taken(id) => self.taken(id),
+            DiskEvent::Chunk(pin, chunk) => self.on_chunk_read(context, pin, chunk),
+            DiskEvent::Taken(id) => self.on_chunk_taken(id),
             DiskEvent::Answer { id, is_saved, .. } => self.answer_snapshot(context, id, is_saved),
             DiskEvent::Deliver(_) | DiskEvent::LogLine(_) => unreachable!("the node takes these"),
         }
     }
 
     /// Handles the next chunk of an outbound database; `None` if it is no longer pinned.
-    fn chunk(&mut self, context: &mut PeerContext<'_>, pin: PinId, chunk: Option<Chunk>) {
+    fn on_chunk_read(&mut self, context: &mut PeerContext<'_>, pin: PinId, chunk: Option<Chunk>) {
         let mut sent = self.connections.iter_mut().filter_map(|(number, connection)| {
             let database = connection.database.as_mut().filter(|database| database.pin == pin)?;
             Some((*number, database))
@@ -93,7 +93,7 @@ impl PeerConnections {
         let Some((number, database)) = sent.next() else { return };
         let Some(chunk) = chunk else { return self.lost(context, number, "the database is gone") };
         database.next = chunk.bytes;
-        database.is_read = chunk.is_last;
+        database.has_read_all = chunk.is_last;
         database.is_awaited = false;
         self.touched.insert(number);
     }
@@ -104,7 +104,7 @@ impl PeerConnections {
     }
 
     /// Resumes reading once the disk has consumed a chunk of an inbound database.
-    fn taken(&mut self, id: CallId) {
+    fn on_chunk_taken(&mut self, id: CallId) {
         if let Some(inbound) = self.inbound.get(&id) {
             self.resume_upload(inbound.connection, None);
         }
@@ -141,8 +141,9 @@ impl PeerConnections {
         let Some(before) = self.upload(number).and_then(|(_, upload)| upload.take()) else {
             return;
         };
-        let next = self.take_part(context, number, before, chunk);
+        let next = self.feed_upload(context, number, before, chunk);
         if let Some((is_busy, upload)) = self.upload(number) {
+            // Reading pauses until the disk has taken a chunk of the database.
             *is_busy = matches!(next, Upload::Database(_));
             *upload = (!is_last).then_some(next);
         }
@@ -156,46 +157,43 @@ impl PeerConnections {
     }
 
     /// Feeds a chunk to an upload, and returns the upload's next state.
-    fn take_part(
+    fn feed_upload(
         &mut self,
         context: &mut PeerContext<'_>,
         number: u32,
         upload: Upload,
-        Chunk { bytes: part, is_last }: Chunk,
+        chunk: Chunk,
     ) -> Upload {
-        let (id, bytes) = match upload {
+        let (id, from, mut start) = match upload {
             Upload::Unwanted => return Upload::Unwanted,
-            Upload::Database(id) => (id, part),
-            Upload::Begun { id, from, mut start } => {
-                start.extend_from_slice(&part);
-                let length = start.len();
-                match peer::read_snapshot(&mut start) {
-                    Ok(None) if !is_last => return Upload::Begun { id, from, start },
-                    Ok(Some(message)) => {
-                        self.counts.received(from, length - start.len());
-                        self.counts.received_snapshots.begin(id.0, from, context.now.monotonic);
-                        let line = context.disk.receive(Incoming { id, from, message });
-                        context.actions.push(NodeAction::LogLine(line));
-                        (id, start.freeze())
-                    }
-                    unread => {
-                        // Go reports a plain EOF if the body ends just before the length or the
-                        // message.
-                        let end = if matches!(start.len(), 0 | peer::LENGTH_BYTES) {
-                            "EOF"
-                        } else {
-                            "unexpected EOF"
-                        };
-                        let early = || format!("failed to decode raft message ({end})");
-                        let text = unread.err().map_or_else(early, |error| error.to_string());
-                        self.undecodable_snapshot(id, from);
-                        self.answer(number, |out| peer::error(out, 400, &text));
-                        return Upload::Unwanted;
-                    }
-                }
+            Upload::Database(id) => {
+                context.disk.receive_chunk(id, chunk);
+                return upload;
             }
+            Upload::Begun { id, from, start } => (id, from, start),
         };
-        context.disk.receive_chunk(id, Chunk { bytes, is_last });
-        Upload::Database(id)
+        start.extend_from_slice(&chunk.bytes);
+        let length = start.len();
+        let refusal = match peer::read_snapshot(&mut start) {
+            Ok(Some(message)) => {
+                self.counts.received(from, length - start.len());
+                self.counts.received_snapshots.begin(id.0, from, context.now.monotonic);
+                let line = context.disk.receive(Incoming { id, from, message });
+                context.actions.push(NodeAction::LogLine(line));
+                context.disk.receive_chunk(id, Chunk { bytes: start.freeze(), ..chunk });
+                return Upload::Database(id);
+            }
+            Ok(None) if !chunk.is_last => return Upload::Begun { id, from, start },
+            Ok(None) => {
+                // Go reports a plain EOF if the body ends just before the length or the message.
+                let is_plain = matches!(length, 0 | peer::LENGTH_BYTES);
+                let end = if is_plain { "EOF" } else { "unexpected EOF" };
+                format!("failed to decode raft message ({end})")
+            }
+            Err(error) => error.to_string(),
+        };
+        self.undecodable_snapshot(id, from);
+        self.answer(number, |out| peer::error(out, 400, &refusal));
+        Upload::Unwanted
     }
 }

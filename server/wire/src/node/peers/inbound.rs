@@ -27,22 +27,21 @@ impl PeerConnections {
             return Ok(false);
         };
         let Some(head) = reader.begun(input)? else { return Ok(false) };
-        let message = if upload.is_some() {
+        if upload.is_some() {
             let (part, is_last) = reader.part(input)?;
             let has_progressed = is_last || !part.is_empty();
             if has_progressed {
                 self.on_snapshot_chunk(context, number, Chunk { bytes: part, is_last });
             }
             return Ok(has_progressed);
-        } else if peer::is_snapshot(head) {
+        }
+        let message = if peer::is_snapshot(head) {
             // The body is not read until the member has approved the request.
             *upload = Some(Upload::Unwanted);
             Message { head: head.clone(), body: Bytes::new() }
         } else {
-            match reader.next(input, peer::BODY_MAX)? {
-                Some(message) => message,
-                None => return Ok(false),
-            }
+            let Some(message) = reader.next(input, peer::BODY_MAX)? else { return Ok(false) };
+            message
         };
         *is_busy = true;
         if let Some(answer) =
@@ -52,13 +51,13 @@ impl PeerConnections {
             self.answer(number, |out| out.extend(answer));
         } else {
             *envelope = Envelope::of(&message.head, (context.peer_header)(None));
-            self.request(context, number, message);
+            self.dispatch(context, number, message);
         }
         Ok(true)
     }
 
     /// Dispatches a peer's request.
-    fn request(&mut self, context: &mut PeerContext<'_>, connection: u32, message: Message) {
+    fn dispatch(&mut self, context: &mut PeerContext<'_>, connection: u32, message: Message) {
         let Message { head, body } = message;
         let id = CallId(self.peers.next_number());
         let (request, input) = match peer::read(&head) {
@@ -67,7 +66,7 @@ impl PeerConnections {
                 (Some((request, from)), Input::PeerDial { id, header: Box::new(header) })
             }
             None if head.path() == "/raft/probing" => {
-                let body = format!(r#"{{"OK":true,"Now":"{}"}}"#, date(context.now.wall));
+                let body = format!(r#"{{"OK":true,"Now":"{}"}}"#, json_time(context.now.wall));
                 let fields = [("Content-Type", "text/plain; charset=utf-8")];
                 return self.answer(connection, |out| {
                     h1::response(out, 200, &fields, (body + "\n").as_bytes());
@@ -167,6 +166,7 @@ impl PeerConnections {
         }
     }
 
+    /// Turns an accepted connection into a raft stream to the peer that has dialed it.
     fn begin_stream(
         &mut self,
         context: &mut PeerContext<'_>,
@@ -181,7 +181,7 @@ impl PeerConnections {
         h1::chunked_response(&mut connection.output, 200, &fields);
         let writer = StreamWriter::new(kind);
         let last_write = context.now.monotonic;
-        let unsent = Unsent::begin(connection.output.len());
+        let unsent = Unsent::new(connection.output.len());
         connection.role = Role::Writer { to: from, writer, unsent, last_write };
         self.touched.insert(number);
         self.change(context, |peers, out| peers.accepted(from, kind, number, out));
@@ -211,7 +211,7 @@ impl PeerConnections {
 }
 
 /// Formats a time as Go does in JSON.
-fn date(wall: Wall) -> String {
+fn json_time(wall: Wall) -> String {
     Timestamp::from_nanosecond(wall.unix_nanos().into())
         .expect("64 bits of nanoseconds are within its range")
         .to_string()

@@ -63,6 +63,7 @@ struct Health {
 pub struct Prober {
     next_at: Monotonic,
     next_warning_at: Monotonic,
+    /// The results, by peer and index into `ROUND_TRIPPERS`.
     health: LiteMap<(MemberId, usize), Health>,
     /// Samples of the average round-trip time, by peer.
     pub round_trips: LiteMap<MemberId, Histogram>,
@@ -128,33 +129,34 @@ impl PeerConnections {
         let now = context.now.monotonic;
         if self.prober.next_at <= now {
             self.prober.next_at = now.after(PROBE_INTERVAL);
-            let peers = &self.peers;
-            self.prober.health.retain(|(peer, _), _| peers.knows(*peer));
-            let addresses: Vec<(MemberId, String)> =
-                peers.addresses().map(|(peer, url)| (peer, url.to_owned())).collect();
-            for (peer, url) in addresses {
-                for round_tripper in 0..ROUND_TRIPPERS.len() {
-                    let probe = Probe { peer, round_tripper, sent_at: now };
-                    let mut request = Vec::new();
-                    h1::request(&mut request, "GET", "/raft/probing", host_of(&url), &[], b"");
-                    self.connect(
-                        context,
-                        &url,
-                        Outbound {
-                            purpose: Purpose::Probe(probe),
-                            bytes: request,
-                            database: None,
-                            timeout: TIMEOUT,
-                            answer_timeout: None,
-                        },
-                    );
-                }
-            }
+            self.send_probes(context);
         }
         if self.prober.next_warning_at <= now {
             self.prober.next_warning_at = now.after(LOG_INTERVAL);
             self.prober.sample();
             context.actions.extend(self.prober.warnings().into_iter().map(NodeAction::LogLine));
+        }
+    }
+
+    /// Probes each peer through each round tripper, and forgets the peers that have been removed.
+    fn send_probes(&mut self, context: &mut PeerContext<'_>) {
+        self.prober.health.retain(|(peer, _), _| self.peers.knows(*peer));
+        let addresses =
+            Vec::from_iter(self.peers.addresses().map(|(peer, url)| (peer, url.to_owned())));
+        for (peer, url) in addresses {
+            for round_tripper in 0..ROUND_TRIPPERS.len() {
+                let probe = Probe { peer, round_tripper, sent_at: context.now.monotonic };
+                let mut bytes = Vec::new();
+                h1::request(&mut bytes, "GET", "/raft/probing", host_of(&url), &[], b"");
+                let request = Outbound {
+                    purpose: Purpose::Probe(probe),
+                    bytes,
+                    database: None,
+                    timeout: TIMEOUT,
+                    answer_timeout: None,
+                };
+                self.send_request(context, &url, request);
+            }
         }
     }
 

@@ -1,12 +1,28 @@
 //! Timers of the peer transport: dials, keep-alives and timeouts.
 
+use std::time::Duration;
+
 use detcd::report::LogLine;
 use detcd::time::Monotonic;
 
-use super::{Connection, DelayedDial, NodeAction, PeerConnections, PeerContext, Role};
+use super::{DelayedDial, NodeAction, PeerConnections, PeerContext, Role};
 
 /// An idle stream gets this many keep-alives within the reader's timeout, as in etcd.
 const KEEP_ALIVES_PER_TIMEOUT: u32 = 3;
+
+impl Role {
+    /// When the connection needs a keep-alive or times out.
+    fn deadline(&self, read_timeout: Duration) -> Monotonic {
+        match self {
+            Role::Server { .. } | Role::Closing => Monotonic::NEVER,
+            Role::Writer { last_write, .. } => {
+                last_write.after(read_timeout / KEEP_ALIVES_PER_TIMEOUT)
+            }
+            Role::Client { deadline, .. } | Role::Idle { deadline, .. } => *deadline,
+            Role::Reader { last_read, .. } => last_read.after(read_timeout),
+        }
+    }
+}
 
 impl PeerConnections {
     /// When `tick` is next due, or earlier.
@@ -18,19 +34,11 @@ impl PeerConnections {
     }
 
     fn earliest_timer(&self) -> Monotonic {
-        let deadline_of = |connection: &Connection| match &connection.role {
-            Role::Server { .. } | Role::Closing => Monotonic::NEVER,
-            Role::Writer { last_write, .. } => {
-                last_write.after(self.read_timeout / KEEP_ALIVES_PER_TIMEOUT)
-            }
-            Role::Client { deadline, .. } | Role::Idle { deadline, .. } => *deadline,
-            Role::Reader { last_read, .. } => last_read.after(self.read_timeout),
-        };
         let dials = self.delayed.iter().map(|dial| dial.at);
         let has_peers = self.peers.addresses().next().is_some();
         let probes = has_peers.then(|| self.prober.next_deadline());
-        let all = self.connections.values().map(deadline_of).chain(dials).chain(probes);
-        all.min().unwrap_or(Monotonic::NEVER)
+        let connections = self.connections.values().map(|it| it.role.deadline(self.read_timeout));
+        connections.chain(dials).chain(probes).min().unwrap_or(Monotonic::NEVER)
     }
 
     /// Runs the timers that are due.
@@ -49,10 +57,11 @@ impl PeerConnections {
         }
         let mut timed_out = Vec::new();
         for (number, connection) in &mut self.connections {
+            if connection.role.deadline(self.read_timeout) > now {
+                continue;
+            }
             match &mut connection.role {
-                Role::Writer { writer, unsent, last_write, .. }
-                    if last_write.after(self.read_timeout / KEEP_ALIVES_PER_TIMEOUT) <= now =>
-                {
+                Role::Writer { writer, unsent, last_write, .. } => {
                     *last_write = now;
                     if unsent.has_capacity(connection.output.len()) {
                         let mut frame = Vec::new();
@@ -61,18 +70,13 @@ impl PeerConnections {
                         self.touched.insert(*number);
                     }
                 }
-                Role::Client { deadline, .. } | Role::Idle { deadline, .. } if *deadline <= now => {
-                    timed_out.push(*number)
-                }
-                Role::Reader { last_read, from, .. }
-                    if last_read.after(self.read_timeout) <= now =>
-                {
+                Role::Reader { from, .. } => {
                     let line = LogLine::warn("lost TCP streaming connection with remote peer");
                     let line = line.with("remote-peer-id", from);
                     context.actions.push(NodeAction::LogLine(line));
                     timed_out.push(*number);
                 }
-                _ => {}
+                _ => timed_out.push(*number),
             }
         }
         for number in timed_out {
@@ -91,9 +95,10 @@ impl PeerConnections {
                 Role::Writer { .. } => !connection.output.is_empty(),
                 _ => false,
             };
-            if std::mem::replace(&mut connection.is_stalling, waits) && waits {
+            if waits && connection.is_stalling {
                 stalled.push(*number);
             }
+            connection.is_stalling = waits;
         }
         for number in stalled {
             self.lost(context, number, "i/o timeout");

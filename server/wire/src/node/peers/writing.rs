@@ -45,11 +45,12 @@ impl Append {
 
 impl Unsent {
     /// Starts with no messages and `waiting` bytes already in the output buffer.
-    pub fn begin(waiting: usize) -> Unsent {
+    pub fn new(waiting: usize) -> Unsent {
         Unsent { ends: VecDeque::new(), written: waiting as u64, append: None }
     }
 
-    /// Whether another message fits, given `waiting` bytes in the output buffer.
+    /// Whether another message fits, given `waiting` bytes in the output buffer. This also forgets
+    /// the messages that have left the buffer.
     pub fn has_capacity(&mut self, waiting: usize) -> bool {
         let sent = self.written - waiting as u64;
         while self.ends.pop_front_if(|end| *end <= sent).is_some() {}
@@ -76,7 +77,8 @@ impl Unsent {
 }
 
 impl PeerConnections {
-    /// Writes a message to a stream. Returns false if its queue is full.
+    /// Writes a message to a stream. Returns false only if its queue is full, which the caller must
+    /// report as a loss. A duplicate append, or a message for a closed stream, is dropped silently.
     pub(super) fn write_message(
         &mut self,
         stream: u32,

@@ -66,7 +66,8 @@ impl Access {
     }
 
     /// The error message for a `Host` that is not whitelisted. This guards against DNS rebinding.
-    pub fn refusal(&self, host: &str) -> Option<String> {
+    /// As in etcd, an empty whitelist allows every host.
+    pub fn host_refusal(&self, host: &str) -> Option<String> {
         let name = match host.rsplit_once(':') {
             Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
             _ => host,
@@ -82,8 +83,9 @@ impl Access {
         ))
     }
 
-    /// The `Access-Control-Allow-Origin` value for a request from the origin `requested`.
-    pub fn origin(&self, requested: Option<&str>) -> Option<String> {
+    /// The `Access-Control-Allow-Origin` value for a request from the origin `requested`, or
+    /// `None` if that origin is not allowed.
+    pub fn allowed_origin(&self, requested: Option<&str>) -> Option<String> {
         if allows(&self.origins, ANY) {
             return Some(ANY.to_owned());
         }
@@ -109,11 +111,22 @@ mod tests {
         let hosts = list("etcd.local");
         let origins = list("https://ui:1");
         let access = Access { hosts, origins, ..Access::default() };
-        assert_eq!((access.refusal("etcd.local:2379"), access.refusal("etcd.local")), (None, None));
-        assert!(access.refusal("127.0.0.1:2379").is_some_and(|text| text.contains("127.0.0.1")));
-        assert_eq!(access.origin(Some("https://ui:1")).as_deref(), Some("https://ui:1"));
-        assert_eq!((access.origin(Some("https://ui:2")), access.origin(None)), (None, None));
+        assert_eq!(
+            (access.host_refusal("etcd.local:2379"), access.host_refusal("etcd.local")),
+            (None, None)
+        );
+        assert!(
+            access.host_refusal("127.0.0.1:2379").is_some_and(|text| text.contains("127.0.0.1"))
+        );
+        assert_eq!(access.allowed_origin(Some("https://ui:1")).as_deref(), Some("https://ui:1"));
+        assert_eq!(
+            (access.allowed_origin(Some("https://ui:2")), access.allowed_origin(None)),
+            (None, None)
+        );
         let open = Access::default();
-        assert_eq!((open.refusal("anything"), open.origin(None).as_deref()), (None, Some("*")));
+        assert_eq!(
+            (open.host_refusal("anything"), open.allowed_origin(None).as_deref()),
+            (None, Some("*"))
+        );
     }
 }

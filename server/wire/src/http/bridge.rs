@@ -19,7 +19,8 @@ use crate::target;
 /// Limit on concurrent requests: each may buffer a body, and every flush visits all of them.
 const REQUESTS_MAX: usize = 250;
 
-/// The response headers that are forwarded over HTTP/2.
+/// The response headers that are forwarded over HTTP/2. Any other is dropped, so a header that a
+/// handler newly writes must be added here.
 const FIELDS: [&str; 11] = [
     "access-control-allow-headers",
     "access-control-allow-methods",
@@ -40,7 +41,9 @@ struct BridgedRequest {
     http: HttpConnection,
     /// The request, buffered until it is complete.
     request: Option<(Head, BytesMut)>,
+    /// False for `HEAD`.
     wants_body: bool,
+    /// Parses the HTTP/1.1 response that `http` writes.
     response: Reader,
 }
 
@@ -129,6 +132,7 @@ impl Bridge {
             || !head.field("content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
     }
 
+    /// Translates a request's head to HTTP/1.1, and creates the handler of its stream.
     fn begin(&mut self, stream: u32, head: &h2::Head) {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         // A stream cannot be upgraded.
@@ -139,7 +143,10 @@ impl Bridge {
         let target = target::normalize(&path).map_or_else(|| path.clone(), |(_, target)| target);
         let start = Start::Request { method: text(&head.method), target };
         let request = Some((Head { start, is_http_1_0: false, fields }, BytesMut::new()));
-        let mut http = HttpConnection::new(self.number, self.settings.clone(), self.role, true);
+        // HTTP over HTTP/2 is served only with TLS.
+        let is_secure = true;
+        let mut http =
+            HttpConnection::new(self.number, self.settings.clone(), self.role, is_secure);
         http.stream = Some(stream);
         let wants_body = head.method != "HEAD";
         self.requests.insert(

@@ -52,7 +52,7 @@ impl Gateway {
     }
 
     /// Converts the concatenated JSON messages of a body to protobuf. An empty body is one empty
-    /// message.
+    /// message. `txn_ops` is the value of `--max-txn-ops`.
     ///
     /// # Errors
     ///
@@ -83,12 +83,12 @@ impl Gateway {
 
     /// Converts a JSON request to protobuf.
     pub fn request(&self, value: Value) -> serde_json::Result<Bytes> {
-        protobuf(&self.input, value)
+        to_protobuf(&self.input, value)
     }
 
     /// Converts a JSON response to protobuf.
     pub fn response(&self, value: Value) -> serde_json::Result<Bytes> {
-        protobuf(&self.output, value)
+        to_protobuf(&self.output, value)
     }
 
     /// Converts a response to JSON, between a prefix and a suffix. A response of more than
@@ -105,7 +105,7 @@ impl Gateway {
             let parts = Transcoder::new(self.output.clone(), bytes, parts, prefix, suffix);
             return Text::Parts(Box::new(parts));
         }
-        let text = json(&self.output, parts.collect::<Vec<_>>().concat().into());
+        let text = to_json(&self.output, parts.collect::<Vec<_>>().concat().into());
         Text::Whole([prefix, &text, suffix].concat())
     }
 }
@@ -115,12 +115,12 @@ impl Gateway {
 pub fn gateway_request(method: &str, message: Bytes) -> Option<(String, String)> {
     let (route, _) = PATHS.iter().find(|(_, known)| *known == method)?;
     let path = format!("/v3{route}");
-    let body = json(&Gateway::find(&path)?.input, message);
+    let body = to_json(&Gateway::find(&path)?.input, message);
     Some((path, body))
 }
 
 /// Reads the call options from request headers (contract-api.md, sections 8.2 and 9.3).
-pub(super) fn options(head: &Head) -> CallOptions {
+pub(super) fn call_options(head: &Head) -> CallOptions {
     let field = |name: &str| head.field(&format!("Grpc-Metadata-{name}"));
     // This is the only header that a web page can set on a WebSocket.
     let of_page = || head.field("Sec-WebSocket-Protocol")?.strip_prefix("Bearer,").map(str::trim);
@@ -132,14 +132,19 @@ pub(super) fn options(head: &Head) -> CallOptions {
     }
 }
 
-fn protobuf(kind: &MessageDescriptor, value: Value) -> serde_json::Result<Bytes> {
+/// Converts JSON to a protobuf message of type `kind`. Unknown fields are ignored, as in etcd.
+fn to_protobuf(kind: &MessageDescriptor, value: Value) -> serde_json::Result<Bytes> {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let message = DynamicMessage::deserialize_with_options(kind.clone(), value, &options)?;
     Ok(message.encode_to_vec().into())
 }
 
 /// Converts a protobuf message of type `kind` to JSON.
-pub(super) fn json(kind: &MessageDescriptor, message: Bytes) -> String {
+///
+/// # Panics
+///
+/// If `message` is not a valid encoding of that type.
+pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes) -> String {
     let options = SerializeOptions::new()
         .stringify_64_bit_integers(true)
         .use_proto_field_name(true)
@@ -154,7 +159,7 @@ pub(super) fn json(kind: &MessageDescriptor, message: Bytes) -> String {
 }
 
 /// The JSON body of an error. etcd 3.5 uses an older format.
-pub(super) fn failure(status: &Status, compat: CompatVersion) -> String {
+pub(super) fn error_json(status: &Status, compat: CompatVersion) -> String {
     let code = status.code as u8;
     let message = Value::from(&*status.message);
     match compat {
@@ -166,9 +171,9 @@ pub(super) fn failure(status: &Status, compat: CompatVersion) -> String {
 }
 
 /// The JSON form of an error within a stream.
-pub(super) fn stream_failure(status: &Status, compat: CompatVersion) -> String {
+pub(super) fn stream_error_json(status: &Status, compat: CompatVersion) -> String {
     if compat > CompatVersion::V3_5 {
-        return format!(r#"{{"error":{}}}"#, failure(status, compat));
+        return format!(r#"{{"error":{}}}"#, error_json(status, compat));
     }
     let code = status.code as u8;
     let message = Value::from(&*status.message);
@@ -235,7 +240,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            json(&gateway.output, answer.encode_to_vec().into()),
+            to_json(&gateway.output, answer.encode_to_vec().into()),
             r#"{"header":{"cluster_id":"18446744073709551615"},"count":"1"}"#
         );
     }

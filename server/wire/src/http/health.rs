@@ -17,6 +17,7 @@ enum Endpoint {
     Ready,
 }
 
+// The names of the checks. Clients use them in paths and in `exclude`, and they label the metrics.
 const DATA_CORRUPTION: &str = "data_corruption";
 const SERIALIZABLE: &str = "serializable_read";
 const LINEARIZABLE: &str = "linearizable_read";
@@ -51,7 +52,7 @@ pub(super) type HealthResponse = (u16, String);
 
 impl Health {
     /// Parses a health request. Returns `None` if the path is not a health endpoint.
-    pub fn find(path: &str, query: &str) -> Option<Health> {
+    pub fn parse(path: &str, query: &str) -> Option<Health> {
         let pairs = || query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let parameter = |sought| pairs().find(|(name, _)| *name == sought).map(|(_, value)| value);
         let is_included = |check: &&str| !pairs().any(|pair| pair == ("exclude", *check));
@@ -90,7 +91,7 @@ impl Health {
     }
 
     /// The next request to send to the member, or `None` once all results are in.
-    pub fn next(&self) -> Option<Request> {
+    pub fn next_request(&self) -> Option<Request> {
         if self.status.is_none() {
             return Some(Request::Status(pb::StatusRequest {}));
         }
@@ -108,8 +109,8 @@ impl Health {
         }))
     }
 
-    /// Records the member's response to a request that `next` returned.
-    pub fn take(&mut self, request: &Request, result: Result<Response, CallError>) {
+    /// Records the member's response to a request that `next_request` returned.
+    pub fn record(&mut self, request: &Request, result: Result<Response, CallError>) {
         match (request, result.map_err(|error| error.text().to_owned())) {
             (Request::Range(range), result) => {
                 let read = if range.serializable { SERIALIZABLE } else { LINEARIZABLE };
@@ -158,9 +159,14 @@ impl Health {
         }
     }
 
-    /// The response for the client, once `next` returns `None`.
+    /// Whether the response is JSON, as for `/health`, and not lines of text.
+    pub fn answers_in_json(&self) -> bool {
+        self.endpoint == Endpoint::Health
+    }
+
+    /// The response for the client, once `next_request` returns `None`.
     pub fn response(&self) -> HealthResponse {
-        if self.endpoint == Endpoint::Health {
+        if self.answers_in_json() {
             let reason = Value::from(match self.failure() {
                 None => return (200, r#"{"health":"true","reason":""}"#.to_owned()),
                 Some(Failure::Alarm(alarm)) => format!("ALARM {alarm}"),
@@ -218,7 +224,7 @@ impl Health {
         vec![cause, answer.with("status-code", status)]
     }
 
-    /// The check results to count in the metrics.
+    /// The check results to count in the metrics, once `next_request` returns `None`.
     pub fn results(&self) -> Vec<CheckResult> {
         let endpoint = match self.endpoint {
             Endpoint::Health => {
@@ -248,14 +254,14 @@ mod tests {
     use super::*;
 
     fn ask(path: &str, query: &str, status: &pb::StatusResponse, read: bool) -> HealthResponse {
-        let mut health = Health::find(path, query).unwrap();
-        while let Some(request) = health.next() {
+        let mut health = Health::parse(path, query).unwrap();
+        while let Some(request) = health.next_request() {
             let result = match &request {
                 Request::Status(_) => Ok(Response::Status(Box::new(status.clone()))),
                 _ if read => Ok(Response::Range(pb::RangeResponse::default())),
                 _ => Err(ApiError::Timeout.into()),
             };
-            health.take(&request, result);
+            health.record(&request, result);
         }
         health.response()
     }
@@ -290,16 +296,16 @@ mod tests {
         assert_eq!(ask("/readyz", "exclude=non_learner", &learner, true).0, 200);
         let (_, text) = ask("/readyz/data_corruption", "verbose", &learner, true);
         assert_eq!(text, "[+]data_corruption ok\nok\n");
-        assert!(Health::find("/readyz/x", "").is_none());
+        assert!(Health::parse("/readyz/x", "").is_none());
     }
 
     #[test]
     fn a_check_of_the_status_fails_if_the_member_gives_none() {
         for path in ["/readyz/data_corruption", "/readyz/non_learner"] {
-            let mut health = Health::find(path, "").unwrap();
-            let request = health.next().unwrap();
-            health.take(&request, Err(ApiError::Stopped.into()));
-            assert!(health.next().is_none());
+            let mut health = Health::parse(path, "").unwrap();
+            let request = health.next_request().unwrap();
+            health.record(&request, Err(ApiError::Stopped.into()));
+            assert!(health.next_request().is_none());
             let (code, text) = health.response();
             assert_eq!(code, 503);
             assert_eq!(text.trim_end(), format!("[-]status failed: {}", ApiError::Stopped.text()));

@@ -28,7 +28,8 @@ pub enum MetricsRequest {
     Profile(Duration),
 }
 
-/// What the process answers a `MetricsRequest` with. It can work on one of each for a connection.
+/// The kind of answer that a `MetricsRequest` awaits. The process works on at most one request of
+/// each kind for a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Awaited {
     Text,
@@ -87,23 +88,25 @@ impl HttpConnection {
         }
     }
 
-    /// Answers the pending metrics request.
+    /// Answers the pending metrics request, unless it is for a profile: see `profiled`.
     pub fn provide_metrics(&mut self, text: &str) {
-        let kind = match self.metrics_request() {
-            Some(MetricsRequest::Metrics) if self.settings.grpc.compat == CompatVersion::V3_5 => {
+        let Some(Exchange::MetricsRequest { page, compresses, .. }) = self.exchange else { return };
+        let kind = match page {
+            MetricsRequest::Metrics if self.settings.grpc.compat == CompatVersion::V3_5 => {
                 "text/plain; version=0.0.4; charset=utf-8"
             }
-            Some(MetricsRequest::Metrics) => {
+            MetricsRequest::Metrics => {
                 "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
             }
-            Some(MetricsRequest::Variables) => "application/json; charset=utf-8",
-            Some(MetricsRequest::CommandLine) => "text/plain; charset=utf-8",
-            Some(MetricsRequest::Profile(_)) | None => return,
+            MetricsRequest::Variables => "application/json; charset=utf-8",
+            MetricsRequest::CommandLine => "text/plain; charset=utf-8",
+            MetricsRequest::Profile(_) => return,
         };
         let kind = ("Content-Type", kind);
-        let Some(Exchange::MetricsRequest { compresses: true, .. }) = self.exchange.take() else {
+        self.exchange = None;
+        if !compresses {
             return self.answer(200, &[kind], text);
-        };
+        }
         // This runs on the event loop, and the fastest level already saves most of the bytes.
         let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
         let packed = packer.write_all(text.as_bytes()).and_then(|()| packer.finish());

@@ -34,7 +34,7 @@ pub use self::bridge::Bridge;
 use self::counts::CallCounts;
 pub(crate) use self::gateway::Gateway;
 pub use self::gateway::gateway_request;
-use self::gateway::{failure, http_status, options, stream_failure};
+use self::gateway::{call_options, error_json, http_status, stream_error_json};
 use self::health::Health;
 pub use self::metrics::{Awaited, MetricsRequest};
 use self::outbox::{Outbox, Text, Wrapping};
@@ -131,12 +131,13 @@ pub struct HttpConnection {
     /// The head of a streaming response has been written.
     has_begun: bool,
     /// Stream bytes not yet returned to the member as window credit.
-    sent: u64,
+    uncredited_bytes: u64,
     /// Keep-alive requests in the body that await a response.
     unanswered: usize,
     /// The form of the current response.
     framing: Framing,
-    is_over: bool,
+    /// No further request is served. The socket closes once the output is encoded and written.
+    is_closing: bool,
 }
 
 impl HttpConnection {
@@ -162,10 +163,10 @@ impl HttpConnection {
             head_deadline: None,
             counts: CallCounts::default(),
             has_begun: false,
-            sent: 0,
+            uncredited_bytes: 0,
             unanswered: 0,
             framing: Framing::default(),
-            is_over: false,
+            is_closing: false,
         }
     }
 
@@ -185,7 +186,7 @@ impl HttpConnection {
 
     /// Whether the socket is to be closed once the output is written.
     pub fn is_over(&self) -> bool {
-        self.is_over && self.output.is_encoded()
+        self.is_closing && self.output.is_encoded()
     }
 
     /// Whether some output is still to be converted to JSON.
@@ -196,7 +197,7 @@ impl HttpConnection {
     /// Whether `receive` currently consumes input.
     pub fn takes_input(&self) -> bool {
         let listens = matches!(self.exchange, None | Some(Exchange::Stream(.., Form::Socket(_))));
-        listens && !self.is_over && self.output.is_encoded()
+        listens && !self.is_closing && self.output.is_encoded()
     }
 
     /// Processes received bytes.
@@ -204,7 +205,7 @@ impl HttpConnection {
         if !self.output.is_encoded() {
             return;
         }
-        while self.exchange.is_none() && !self.is_over && self.output.ready.len() <= OUTPUT_MAX {
+        while self.exchange.is_none() && !self.is_closing && self.output.ready.len() <= OUTPUT_MAX {
             let head_deadline = self.head_deadline.take();
             let message = self.reader.next(bytes, self.body_max());
             if message.is_ok() {
@@ -230,33 +231,33 @@ impl HttpConnection {
         }
     }
 
-    fn ask_health(&mut self, health: Health, inputs: &mut Vec<Input>) {
-        match health.next() {
-            None => {
-                let (status, text) = health.response();
-                self.counts.tally.checks.extend(health.results());
-                self.counts.tally.warnings.extend(health.warnings(status, &text));
-                // As in etcd, only a passing `/health` lacks `nosniff`. Its body is JSON, labeled
-                // as text.
-                let is_json = status == 200 && text.starts_with('{');
-                self.answer(status, if is_json { &[TEXT] } else { &[TEXT, NO_SNIFF] }, &text);
-            }
-            Some(request) => {
-                self.sequence += 1;
-                let id = RequestId(self.id());
-                let options =
-                    CallOptions { credentials: Credentials::Process, ..CallOptions::default() };
-                let mut boxed = Box::new(request.clone());
-                if let Request::Range(range) = &mut *boxed {
-                    range.serializable |= self.settings.defect.is(Defect::HealthLocalRead);
-                }
-                self.exchange = Some(Exchange::Health(Box::new(health), Box::new(request)));
-                inputs.push(Input::Request { id, request: boxed, options });
-            }
+    /// Sends a health check's next request to the member, or answers the client if none is left.
+    fn continue_health(&mut self, health: Health, inputs: &mut Vec<Input>) {
+        let Some(request) = health.next_request() else {
+            let (status, text) = health.response();
+            self.counts.tally.checks.extend(health.results());
+            self.counts.tally.warnings.extend(health.warnings(status, &text));
+            // As in etcd, only a passing `/health` lacks `nosniff`. Its JSON is labeled as text.
+            let is_sniffable = status == 200 && health.answers_in_json();
+            return self.answer(
+                status,
+                if is_sniffable { &[TEXT] } else { &[TEXT, NO_SNIFF] },
+                &text,
+            );
+        };
+        self.sequence += 1;
+        let id = RequestId(self.id());
+        let options = CallOptions { credentials: Credentials::Process, ..CallOptions::default() };
+        // The planted defect changes only the copy that is sent, so the check does not notice it.
+        let mut sent = Box::new(request.clone());
+        if let Request::Range(range) = &mut *sent {
+            range.serializable |= self.settings.defect.is(Defect::HealthLocalRead);
         }
+        self.exchange = Some(Exchange::Health(Box::new(health), Box::new(request)));
+        inputs.push(Input::Request { id, request: sent, options });
     }
 
-    /// Starts a gateway call.
+    /// Starts a gateway call, or refuses it if its HTTP method, timeout or body is invalid.
     fn call(
         &mut self,
         gateway: Gateway,
@@ -267,9 +268,9 @@ impl HttpConnection {
     ) {
         let method = find_method(gateway.method, self.settings.grpc.compat)
             .expect("the gateway knows no others");
-        let key = head.websocket_key().filter(|_| matches!(method, Method::Streaming(_)));
+        let is_upgrade = head.websocket_key().is_some() && matches!(method, Method::Streaming(_));
         let is_post = matches!(&head.start, Start::Request { method, .. } if method == "POST");
-        if !is_post && key.is_none() {
+        if !is_post && !is_upgrade {
             let status = if self.settings.grpc.compat == CompatVersion::V3_5 { 405 } else { 501 };
             return self.no_route(status, Code::Unimplemented, "Method Not Allowed");
         }
@@ -284,14 +285,15 @@ impl HttpConnection {
                 }
             }
         }
-        let options = options(head);
-        let messages = match key {
-            Some(_) => Ok(Vec::new()),
-            None => gateway.read(body, self.settings.grpc.txn_ops),
-        };
-        let messages = match messages {
-            Ok(messages) => messages,
-            Err(status) => return self.fail(&status),
+        let options = call_options(head);
+        // The messages of a WebSocket arrive only after the upgrade.
+        let messages = if is_upgrade {
+            Vec::new()
+        } else {
+            match gateway.read(body, self.settings.grpc.txn_ops) {
+                Ok(messages) => messages,
+                Err(status) => return self.fail(&status),
+            }
         };
         self.counts.start(method);
         match method {
@@ -305,17 +307,7 @@ impl HttpConnection {
             Method::Streaming(streaming) => {
                 let id = StreamId(self.id());
                 let kind = streaming.kind;
-                let form = match key {
-                    Some(key) => {
-                        WebSocket::accept(key, head, self.output.end());
-                        Form::Socket(Box::new(WebSocket::new(self.body_max())))
-                    }
-                    None if head.is_http_1_0 => {
-                        self.framing.is_last = true;
-                        Form::Lines
-                    }
-                    None => Form::Chunks,
-                };
+                let form = self.negotiate_form(head);
                 inputs.push(Input::StreamOpen { id, kind, options, window_bytes: STREAM_WINDOW });
                 self.has_begun = false;
                 self.unanswered = messages.len();
@@ -328,12 +320,27 @@ impl HttpConnection {
         }
     }
 
+    /// Chooses how a stream's messages are delimited, and accepts the upgrade to a WebSocket if the
+    /// client asks for it.
+    fn negotiate_form(&mut self, head: &Head) -> Form {
+        if let Some(key) = head.websocket_key() {
+            WebSocket::accept(key, head, self.output.end());
+            Form::Socket(Box::new(WebSocket::new(self.body_max())))
+        } else if head.is_http_1_0 {
+            self.framing.is_last = true;
+            Form::Lines
+        } else {
+            Form::Chunks
+        }
+    }
+
     /// Writes the head of a streaming response. Deferred because the first item may be an error.
     fn begin_stream(&mut self, status: u16) {
         let Some(Exchange::Stream(_, _, form)) = &self.exchange else { return };
-        if std::mem::replace(&mut self.has_begun, true) {
+        if self.has_begun {
             return;
         }
+        self.has_begun = true;
         // An error response has no gRPC metadata.
         let fields = [JSON, GRPC_METADATA];
         let fields = if status == 200 { &fields[..] } else { &[JSON] };
@@ -379,16 +386,16 @@ impl HttpConnection {
     /// Resumes sending when the socket can accept more.
     pub fn drained(&mut self, inputs: &mut Vec<Input>) {
         self.output.refill();
-        if self.output.ready.is_empty() && self.sent > 0 {
-            let bytes = std::mem::take(&mut self.sent);
+        if self.output.ready.is_empty() && self.uncredited_bytes > 0 {
+            let bytes = std::mem::take(&mut self.uncredited_bytes);
             inputs.push(Input::StreamWindow { id: StreamId(self.id()), bytes });
         }
     }
 
-    /// Cancels the open request after the socket has closed.
+    /// Cancels the open request and serves no more, because the socket or its WebSocket has ended.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
         self.counts.end(Code::Cancelled);
-        self.is_over = true;
+        self.is_closing = true;
         match self.exchange.take() {
             Some(Exchange::Call(_) | Exchange::Health(..)) => {
                 inputs.push(Input::Cancel(RequestId(self.id())));
@@ -401,7 +408,7 @@ impl HttpConnection {
     /// Starts a graceful shutdown: closes after the current response.
     pub fn shut_down(&mut self) {
         self.framing.is_last = true;
-        self.is_over |= self.exchange.is_none();
+        self.is_closing |= self.exchange.is_none();
     }
 
     /// Handles the member's response to a request.
@@ -428,8 +435,8 @@ impl HttpConnection {
             (Some(Exchange::Health(mut health, request)), result) => {
                 let result =
                     result.map(|answer| answer.typed().expect("a health check lists no keys"));
-                health.take(&request, result);
-                self.ask_health(*health, inputs);
+                health.record(&request, result);
+                self.continue_health(*health, inputs);
             }
             (other, _) => self.exchange = other,
         }
@@ -454,7 +461,7 @@ impl HttpConnection {
             self.output.push(text, Wrapping::Chunks);
             h1::last_chunk(self.output.end());
         }
-        self.is_over |= self.framing.is_last;
+        self.is_closing |= self.framing.is_last;
     }
 
     /// Handles the member's response to `/version`, which is served as a peer call.
@@ -471,7 +478,8 @@ impl HttpConnection {
         }
     }
 
-    /// Sends a message on a stream.
+    /// Sends a message on a stream. `bytes` is its share of the stream's window, which `drained`
+    /// returns to the member.
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         self.message(id, framed_item(item), bytes, inputs);
     }
@@ -497,7 +505,7 @@ impl HttpConnection {
         );
         // A keep-alive ends once all requests in its body are answered; a watch stays open.
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
-        self.sent += bytes;
+        self.uncredited_bytes += bytes;
         self.write_message(text);
         self.unanswered = self.unanswered.saturating_sub(1);
         if is_finite && self.unanswered == 0 {
@@ -506,7 +514,7 @@ impl HttpConnection {
         }
     }
 
-    /// The member ended a stream.
+    /// Ends a stream that the member has ended, with its error as the last message.
     pub fn stream_end(&mut self, id: StreamId, result: &Result<(), CallError>) {
         if id.0 != self.id() || !matches!(self.exchange, Some(Exchange::Stream(..))) {
             return;
@@ -522,7 +530,7 @@ impl HttpConnection {
         self.counts.end(status.code);
         self.begin_stream(http_status(status.code));
         let Some(Exchange::Stream(_, _, form)) = &self.exchange else { return };
-        let text = stream_failure(status, self.settings.grpc.compat) + form.delimiter();
+        let text = stream_error_json(status, self.settings.grpc.compat) + form.delimiter();
         self.write_message(Text::Whole(text));
     }
 
@@ -539,12 +547,12 @@ impl HttpConnection {
             Some(Exchange::Stream(_, _, Form::Chunks)) => h1::last_chunk(self.output.end()),
             Some(Exchange::Stream(_, _, Form::Socket(mut socket))) => {
                 socket.close(self.output.end());
-                self.is_over = true;
+                self.is_closing = true;
             }
             _ => {}
         }
-        self.sent = 0;
-        self.is_over |= self.framing.is_last;
+        self.uncredited_bytes = 0;
+        self.is_closing |= self.framing.is_last;
     }
 
     /// Rejects a path or HTTP method for which the gateway has no route.
@@ -562,7 +570,7 @@ impl HttpConnection {
 
     fn fail_with(&mut self, code: u16, status: &Status) {
         self.counts.end(status.code);
-        self.answer(code, &[JSON], &failure(status, self.settings.grpc.compat));
+        self.answer(code, &[JSON], &error_json(status, self.settings.grpc.compat));
     }
 
     fn answer<T>(&mut self, status: u16, fields: &[(&str, &str)], body: &T)
@@ -573,7 +581,7 @@ impl HttpConnection {
         let start = self.output.end().len();
         h1::response(self.output.end(), status, &fields, body.as_ref());
         self.framing.adapt(self.output.end(), start);
-        self.is_over |= self.framing.is_last;
+        self.is_closing |= self.framing.is_last;
     }
 }
 

@@ -32,8 +32,8 @@ impl Wrapping {
             Wrapping::Chunks => h1::chunk(output, part.as_bytes()),
             Wrapping::Plain => output.extend_from_slice(part.as_bytes()),
             Wrapping::Frames { is_begun } => {
-                let data =
-                    if std::mem::replace(is_begun, true) { Data::Continue } else { Data::Text };
+                let data = if *is_begun { Data::Continue } else { Data::Text };
+                *is_begun = true;
                 let frame = Frame::message(part, OpCode::Data(data), is_last);
                 frame.format(output).expect("a vector grows");
             }

@@ -33,18 +33,19 @@ impl HttpConnection {
         let is_gateway_path =
             has_gateway && (path.starts_with("/v3/") || path.starts_with("/v3beta/"));
         self.origin = None;
+        // Go's server answers `OPTIONS *` itself, before etcd's access control sees the request.
         if is_client_port && (&**method, &**target) != ("OPTIONS", "*") {
             // A request without a host passes only if all hosts do. TLS needs no such check.
             let host = head.field("Host").unwrap_or_default();
             if !self.is_secure
-                && let Some(text) = self.settings.access.refusal(host)
+                && let Some(text) = self.settings.access.host_refusal(host)
             {
                 return self.answer(421, &[TEXT, NO_SNIFF], &text);
             }
             if is_gateway_path && self.settings.has_common_name && self.settings.access.has_auth() {
                 return self.answer(400, &[TEXT, NO_SNIFF], COMMON_NAME_IGNORED);
             }
-            self.origin = self.settings.access.origin(head.field("Origin"));
+            self.origin = self.settings.access.allowed_origin(head.field("Origin"));
             if method == "OPTIONS" {
                 return self.answer(200, &[], "");
             }
@@ -54,7 +55,7 @@ impl HttpConnection {
             return self.answer(detour.status, &detour.fields(), &detour.body);
         }
         if !is_gateway_path {
-            return self.page(&head, inputs);
+            return self.serve_page(&head, inputs);
         }
         match Gateway::find(path) {
             Some(gateway) => self.call(gateway, &head, &body, now, inputs),
@@ -63,11 +64,11 @@ impl HttpConnection {
     }
 
     /// Serves a request that is not for the gateway.
-    fn page(&mut self, head: &Head, inputs: &mut Vec<Input>) {
+    fn serve_page(&mut self, head: &Head, inputs: &mut Vec<Input>) {
         let Start::Request { method, target } = &head.start else { return };
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let is_client_port = self.role != PortRole::Metrics;
-        let health = Health::find(path, query);
+        let health = Health::parse(path, query);
         let has_profiles = is_client_port && self.settings.access.has_profiles;
         let page = MetricsRequest::at(path, query).filter(|page| match page {
             MetricsRequest::Metrics => true,
@@ -81,6 +82,7 @@ impl HttpConnection {
         if page.is_none() && !is_version && health.is_none() {
             return self.answer(404, &[TEXT, NO_SNIFF], "404 page not found\n");
         }
+        // etcd leaves `/metrics` and the profiles to library handlers, which accept any method.
         let takes_any_method = page.is_some_and(|page| page != MetricsRequest::Variables);
         if method != "GET" && !takes_any_method {
             return self.answer(405, &[TEXT, NO_SNIFF, ("Allow", "GET")], "Method Not Allowed\n");
@@ -92,7 +94,7 @@ impl HttpConnection {
             return;
         }
         match health {
-            Some(health) => self.ask_health(health, inputs),
+            Some(health) => self.continue_health(health, inputs),
             None => {
                 self.exchange = Some(Exchange::Version);
                 inputs.push(Input::PeerCall { id: CallId(self.id()), call: PeerCall::Version });

@@ -25,7 +25,7 @@ impl HttpConnection {
             return;
         }
         if self.head_deadline.take().is_some() {
-            self.is_over = true;
+            self.is_closing = true;
         } else if let Some(Exchange::Stream(..)) = self.exchange {
             inputs.push(Input::StreamClose(StreamId(self.id())));
             self.write_failure(&Status::DEADLINE_EXCEEDED);

@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::gateway::json;
+use super::gateway::to_json;
 
 /// A message up to this size is converted as a whole, and a part ends once it has this size.
 pub(super) const PART_BYTES: usize = 64 << 10;
@@ -15,13 +15,14 @@ pub(super) const PART_BYTES: usize = 64 << 10;
 /// The maximum size of a protobuf field's key (5 bytes) and of the varint after it (10 bytes).
 const FIELD_HEAD_BYTES_MAX: usize = 5 + 10;
 
-/// Produces a message's JSON text in parts. Together they equal the output of `json`.
+/// Produces a message's JSON text in parts. Together they equal the output of `to_json`.
 pub(super) struct Transcoder {
     source: Box<dyn Iterator<Item = Bytes> + Send>,
     /// Taken from `source` and not converted yet.
     buffered: BytesMut,
     /// The messages that are begun, outermost first.
     open: Vec<Object>,
+    /// The part that is being built.
     text: String,
     suffix: String,
 }
@@ -85,7 +86,7 @@ impl Transcoder {
         self.open.is_empty()
     }
 
-    /// The next part.
+    /// The next part. It must not be called once `is_done`, or the suffix would be repeated.
     pub fn next_part(&mut self) -> String {
         while self.text.len() < PART_BYTES && !self.is_done() {
             self.advance();
@@ -110,7 +111,7 @@ impl Transcoder {
         let Kind::Message(kind) = field.kind() else {
             // The value is extracted from the text of a message that has only this field:
             // `{"name":value}`, or `{"name":[value]}` for an element of a list.
-            let whole = json(field.parent_message(), self.take(head_bytes + length));
+            let whole = to_json(field.parent_message(), self.take(head_bytes + length));
             let brackets = usize::from(field.is_list());
             let start = r#"{"":"#.len() + field.name().len() + brackets;
             self.text += &whole[start..whole.len() - "}".len() - brackets];
@@ -122,7 +123,7 @@ impl Transcoder {
             self.open.push(Object { kind, bytes_left: length, last_field: None });
         } else {
             let message = self.take(length);
-            self.text += &json(&kind, message);
+            self.text += &to_json(&kind, message);
         }
     }
 
@@ -178,7 +179,7 @@ mod tests {
         let mut parts = Transcoder::new(kind.clone(), bytes.len(), source.into_iter(), "<", ">");
         let parts: Vec<String> =
             std::iter::from_fn(|| (!parts.is_done()).then(|| parts.next_part())).collect();
-        assert!(parts.concat() == format!("<{}>", json(&kind, bytes.into())), "{name}");
+        assert!(parts.concat() == format!("<{}>", to_json(&kind, bytes.into())), "{name}");
         parts.iter().map(String::len).max().unwrap()
     }
 

@@ -1,5 +1,5 @@
-//! Per-connection counters. They are merged into the metrics only on a scrape and when the
-//! connection closes, so a message costs no lookup by name.
+//! Per-connection counters. Except for health checks, they are merged into the metrics only on a
+//! scrape and when the connection closes, so a message costs no lookup by name.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,8 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Counts a call. A connection has one client library, so `version` is read only once.
+    /// Counts a call. A connection has one client library, so `version` is read only for the first
+    /// call since the tally was last merged.
     pub fn call<'a>(&mut self, is_stream: bool, version: impl FnOnce() -> Option<&'a [u8]>) {
         if self.unary_calls + self.stream_calls == 0
             && let Some(version) = version()
@@ -74,7 +75,8 @@ impl Tally {
         }
     }
 
-    /// The counts of a method. Comparing addresses is cheaper than comparing paths.
+    /// The counts of a method, which are added if they are missing. Comparing addresses is cheaper
+    /// than comparing paths.
     pub fn of(&mut self, path: &'static str) -> &mut MessageCounts {
         let found = self.methods.iter().position(|(known, _)| std::ptr::eq(*known, path));
         let index = found.unwrap_or_else(|| {

@@ -23,7 +23,7 @@ use crate::ids;
 pub struct Clients {
     settings: ClientSettings,
     /// Clients authenticate by the name in their certificate (`--client-cert-auth`).
-    by_name: bool,
+    authenticates_by_name: bool,
     health: Health,
     clients: BTreeMap<u32, ClientConnection>,
     /// Connections that may have output.
@@ -54,7 +54,7 @@ impl Clients {
     pub fn new(config: &Config) -> Clients {
         Clients {
             settings: client::settings(config),
-            by_name: config.flags.is_on("client-cert-auth"),
+            authenticates_by_name: config.flags.is_on("client-cert-auth"),
             health: Health::Serving,
             clients: BTreeMap::new(),
             touched: BTreeSet::new(),
@@ -68,16 +68,17 @@ impl Clients {
 
     /// Adds an accepted connection.
     pub fn accept(&mut self, number: u32, role: PortRole, is_secure: bool) {
-        let mut wire = ClientConnection::new(number, self.settings.clone(), role, is_secure);
-        wire.set_health(self.health);
-        self.clients.insert(number, wire);
+        let mut client = ClientConnection::new(number, self.settings.clone(), role, is_secure);
+        client.set_health(self.health);
+        self.clients.insert(number, client);
     }
 
     /// Sets what the gRPC health service reports on all connections.
     pub fn set_health(&mut self, health: Health) {
-        if std::mem::replace(&mut self.health, health) == health {
+        if self.health == health {
             return;
         }
+        self.health = health;
         for (number, client) in &mut self.clients {
             client.set_health(health);
             self.touched.insert(*number);
@@ -107,7 +108,8 @@ impl Clients {
 
     /// Whether the name in a client's certificate is still needed for authentication.
     pub fn needs_common_name(&self, number: u32) -> bool {
-        self.by_name && self.clients.get(&number).is_some_and(ClientConnection::is_new)
+        self.authenticates_by_name
+            && self.clients.get(&number).is_some_and(ClientConnection::is_new)
     }
 
     /// Records that a client uses TLS.
@@ -145,7 +147,7 @@ impl Clients {
         self.touched.insert(number);
     }
 
-    /// Begins a step of the node.
+    /// Renews the compressor's budget for a new step of the node.
     pub fn begin_step(&self) {
         self.settings.compressor.renew();
     }
@@ -158,7 +160,7 @@ impl Clients {
     /// Handles expired timers, and measures or frees one batch of the large responses.
     pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         if let Some((id, answer)) = self.large.advance()
-            && let Some(client) = self.client(id.0)
+            && let Some(client) = self.touch_client_of(id.0)
         {
             client.reply(id, Ok(answer), inputs);
         }
@@ -234,14 +236,16 @@ impl Clients {
         }
     }
 
-    /// Answers a client's metrics request.
+    /// Answers a client's metrics request. The connection is not added to `touched`, because the
+    /// host calls this just before it writes the connection's output.
     pub fn provide_metrics(&mut self, number: u32, text: &str) {
         if let Some(client) = self.clients.get_mut(&number) {
             client.provide_metrics(text);
         }
     }
 
-    fn client(&mut self, id: u64) -> Option<&mut ClientConnection> {
+    /// The connection that an id belongs to, if it is still open. It is added to `touched`.
+    fn touch_client_of(&mut self, id: u64) -> Option<&mut ClientConnection> {
         let (number, _) = ids::split(id);
         let client = self.clients.get_mut(&number)?;
         self.touched.insert(number);
@@ -255,27 +259,29 @@ impl Clients {
         result: Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
-        let result = match result.map(|response| self.large.admit(id, response)) {
-            // `admit` has kept a large response, which `tick` sends once its length is known.
-            Ok(None) => return,
-            Ok(Some(answer)) => Ok(answer),
+        let result = match result {
+            Ok(response) => {
+                // `admit` keeps a large response, which `tick` sends once its length is known.
+                let Some(answer) = self.large.admit(id, response) else { return };
+                Ok(answer)
+            }
             Err(error) => Err(error),
         };
-        if let Some(client) = self.client(id.0) {
+        if let Some(client) = self.touch_client_of(id.0) {
             client.reply(id, result, inputs);
         }
     }
 
     /// Answers a client request that is served as a peer call (`/version`).
     pub fn peer_answer(&mut self, id: CallId, result: &Result<PeerAnswer, PeerCallError>) {
-        if let Some(client) = self.client(id.0) {
+        if let Some(client) = self.touch_client_of(id.0) {
             client.peer_answer(id, result);
         }
     }
 
     /// Sends a message on a stream.
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
-        if let Some(client) = self.client(id.0) {
+        if let Some(client) = self.touch_client_of(id.0) {
             client.item(id, item, bytes, inputs);
         }
     }
@@ -284,7 +290,7 @@ impl Clients {
     pub fn broadcast(&mut self, broadcasts: &mut Broadcasts, inputs: &mut Vec<Input>) {
         let (recipients, mut shared) = broadcasts.take();
         for to in &recipients {
-            if let Some(client) = self.client(to.stream.0) {
+            if let Some(client) = self.touch_client_of(to.stream.0) {
                 client.shared_items(to, &mut shared, inputs);
             }
         }
@@ -292,7 +298,7 @@ impl Clients {
 
     /// Ends a stream.
     pub fn stream_end(&mut self, id: StreamId, result: &Result<(), CallError>) {
-        if let Some(client) = self.client(id.0) {
+        if let Some(client) = self.touch_client_of(id.0) {
             client.stream_end(id, result);
         }
     }

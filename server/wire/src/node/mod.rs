@@ -177,7 +177,8 @@ impl Node {
         self.wire.clients.is_over(connection) || self.wire.peers.is_over(connection)
     }
 
-    /// Handles a connection that closed or could not be established.
+    /// Handles a connection that closed or could not be established. `why` must be [`EOF`] if the
+    /// other end has closed it in good order.
     pub fn closed(&mut self, connection: u32, why: &str, now: Now) {
         self.wire.clients.close(
             connection,
@@ -193,7 +194,9 @@ impl Node {
         self.wire.clients.take_metrics_request(connection)
     }
 
-    /// Answers a client's metrics request. `process` is the part that the host provides.
+    /// Answers a client's metrics request. `process` is the part that the host provides: metrics in
+    /// Prometheus' format, variables that each end with a comma, or the whole command line. A
+    /// profile needs `profiled` instead. Does nothing while there is no member.
     pub fn provide_metrics(
         &mut self,
         connection: u32,

@@ -64,14 +64,19 @@ impl SlowLog {
     }
 
     /// Logs a finished call under each limit that it exceeded.
-    pub fn call(&mut self, SlowCall { call, ended_at, client }: SlowCall, now: Now) {
+    pub fn log_call(&mut self, SlowCall { call, ended_at, client }: SlowCall, now: Now) {
         let took = ended_at.since(call.began_at);
         let request = (call.method.decode)(call.request.clone()).expect("it was decoded before");
         if let Request::Range(request) = &request {
             let shown = |size: AnswerSummary| {
                 format!("range_response_count:{} size:{}", size.pairs, size.bytes)
             };
-            self.apply(took, "read-only range ", range(request), call.answer.map(shown));
+            self.log_if_slow_apply(
+                took,
+                "read-only range ",
+                range_text(request),
+                call.answer.map(shown),
+            );
         }
         if took <= self.call_limit {
             return;
@@ -93,22 +98,29 @@ impl SlowLog {
     }
 
     /// Starts timing a job on a worker, if it executes a request.
-    pub fn work(&mut self, work: &Work, now: Monotonic) {
+    pub fn work_began(&mut self, work: &Work, now: Monotonic) {
         let (prefix, request) = match &work.job {
-            Job::Txn(request) => ("read-only txn ", txn(request)),
-            Job::Entry(fork) => ("", command(fork.command())),
+            Job::Txn(request) => ("read-only txn ", txn_text(request)),
+            Job::Entry(fork) => ("", command_text(fork.command())),
             _ => return,
         };
         self.working.insert(work.id, Working { began_at: now, prefix, request });
     }
 
+    /// Logs a job that `work_began` has timed, if it was slow.
     pub fn work_done(&mut self, id: WorkId, now: Monotonic) {
         if let Some(Working { began_at, prefix, request }) = self.working.remove(&id) {
-            self.apply(now.since(began_at), prefix, request, None);
+            self.log_if_slow_apply(now.since(began_at), prefix, request, None);
         }
     }
 
-    fn apply(&mut self, took: Duration, prefix: &str, request: String, response: Option<String>) {
+    fn log_if_slow_apply(
+        &mut self,
+        took: Duration,
+        prefix: &str,
+        request: String,
+        response: Option<String>,
+    ) {
         if took > self.apply_limit {
             self.applies += 1;
             let line = LogLine::warn("apply request took too long")
@@ -127,13 +139,13 @@ fn statistics(request: &Request, call: &UnaryCall) -> ([i64; 4], String) {
     // A call that failed reports an empty response.
     let AnswerSummary { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
     let (operations, size, content) = match request {
-        Request::Range(request) => (0, call.request.len(), range(request)),
-        Request::Put(request) => (1, call.request.len(), put(request)),
-        Request::DeleteRange(request) => (0, call.request.len(), delete(request)),
+        Request::Range(request) => (0, call.request.len(), range_text(request)),
+        Request::Put(request) => (1, call.request.len(), put_text(request)),
+        Request::DeleteRange(request) => (0, call.request.len(), delete_text(request)),
         Request::Txn(request) => {
             let taken = if has_succeeded { &request.success } else { &request.failure };
             let taken = if call.answer.is_some() { &taken[..] } else { &[] };
-            (taken.len(), taken.iter().map(pb::RequestOp::encoded_len).sum(), txn(request))
+            (taken.len(), taken.iter().map(pb::RequestOp::encoded_len).sum(), txn_text(request))
         }
         _ => return ([-1; 4], String::new()),
     };
@@ -178,7 +190,7 @@ const KEY_BYTES_MAX: usize = 1_024;
 /// Once a transaction's text has about this size, `...` stands for the rest of each list.
 const TXN_BYTES_MAX: usize = 16 << 10;
 
-fn range(request: &pb::RangeRequest) -> String {
+fn range_text(request: &pb::RangeRequest) -> String {
     let text = Text::keys(&request.key, &request.range_end)
         .field("limit", request.limit)
         .field("revision", request.revision)
@@ -194,7 +206,7 @@ fn range(request: &pb::RangeRequest) -> String {
     text.0
 }
 
-fn put(request: &pb::PutRequest) -> String {
+fn put_text(request: &pb::PutRequest) -> String {
     let text = Text::keys(&request.key, b"")
         .field("value_size", request.value.len())
         .field("lease", request.lease)
@@ -204,11 +216,11 @@ fn put(request: &pb::PutRequest) -> String {
     text.0
 }
 
-fn delete(request: &pb::DeleteRangeRequest) -> String {
+fn delete_text(request: &pb::DeleteRangeRequest) -> String {
     Text::keys(&request.key, &request.range_end).field("prev_kv", request.prev_kv).0
 }
 
-fn compare(compare: &pb::Compare) -> String {
+fn compare_text(compare: &pb::Compare) -> String {
     let operand = match &compare.target_union {
         Some(TargetUnion::Version(number)) => format!("version:{number} "),
         Some(TargetUnion::CreateRevision(number)) => format!("create_revision:{number} "),
@@ -224,18 +236,21 @@ fn compare(compare: &pb::Compare) -> String {
     Text(text.0 + &operand).bytes("range_end", &compare.range_end).0
 }
 
-fn txn(request: &pb::TxnRequest) -> String {
+fn txn_text(request: &pb::TxnRequest) -> String {
     let mut text = String::new();
     write_txn(request, &mut text);
     text
 }
 
+/// Appends a transaction. All levels of nesting share `text`, so that one size limit covers them.
 fn write_txn(request: &pb::TxnRequest, text: &mut String) {
     let operation = |op: &pb::RequestOp, text: &mut String| match &op.request {
-        Some(Op::RequestRange(request)) => *text += &format!("request_range:<{}> ", range(request)),
-        Some(Op::RequestPut(request)) => *text += &format!("request_put:<{}>", put(request)),
+        Some(Op::RequestRange(request)) => {
+            *text += &format!("request_range:<{}> ", range_text(request))
+        }
+        Some(Op::RequestPut(request)) => *text += &format!("request_put:<{}>", put_text(request)),
         Some(Op::RequestDeleteRange(request)) => {
-            *text += &format!("request_delete_range:<{}> ", delete(request));
+            *text += &format!("request_delete_range:<{}> ", delete_text(request));
         }
         Some(Op::RequestTxn(request)) => {
             *text += "request_txn:<";
@@ -244,7 +259,7 @@ fn write_txn(request: &pb::TxnRequest, text: &mut String) {
         }
         None => {}
     };
-    write_list("compare", &request.compare, |element, text| *text += &compare(element), text);
+    write_list("compare", &request.compare, |element, text| *text += &compare_text(element), text);
     write_list(" success", &request.success, operation, text);
     write_list(" failure", &request.failure, operation, text);
 }
@@ -264,10 +279,11 @@ fn write_list<T>(name: &str, list: &[T], write: impl Fn(&T, &mut String), text: 
     text.push('>');
 }
 
-fn command(command: &Command) -> String {
+/// The text of a write that can run on a worker. It is empty for any other command.
+fn command_text(command: &Command) -> String {
     match command {
-        Command::DeleteRange(request) => format!("delete_range:<{}> ", delete(request)),
-        Command::Txn(request) => format!("txn:<{}>", txn(request)),
+        Command::DeleteRange(request) => format!("delete_range:<{}> ", delete_text(request)),
+        Command::Txn(request) => format!("txn:<{}>", txn_text(request)),
         Command::LeaseRevoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
         _ => String::new(),
     }

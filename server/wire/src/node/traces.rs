@@ -25,7 +25,7 @@ const BATCH: usize = 512;
 const SPANS_MAX: usize = 2_048;
 
 /// The RNG stream for trace and span ids, distinct from the member's streams.
-const STREAM: u64 = u64::from_be_bytes(*b"detcd/ot");
+const RNG_STREAM: u64 = u64::from_be_bytes(*b"detcd/ot");
 
 /// The instrumentation scope that collectors expect.
 const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
@@ -48,7 +48,7 @@ pub struct Traces {
     /// Calls sampled per million, among those without a parent span.
     rate: u64,
     /// The attributes of the resource, which is this process.
-    about: Vec<(&'static str, String)>,
+    resource_attributes: Vec<(&'static str, String)>,
     /// Generates trace and span ids. `reseed` is called before the first call is served.
     ids: ChaCha8Rng,
     calls: Vec<Call>,
@@ -58,11 +58,14 @@ impl Traces {
     /// Reads the flags. Returns `None` if tracing is disabled.
     pub fn of(config: &Config) -> Option<Traces> {
         let Tracing { service, instance, rate, .. } = Tracing::of(&config.flags)?;
-        let about = [("service.instance.id", instance), ("service.name", service)];
-        let about = about.into_iter().filter(|(_, value)| !value.is_empty());
+        let resource_attributes = [("service.instance.id", instance), ("service.name", service)];
+        let resource_attributes =
+            resource_attributes.into_iter().filter(|(_, value)| !value.is_empty());
         Some(Traces {
             rate: rate.unsigned_abs(),
-            about: about.map(|(key, value)| (key, value.to_owned())).collect(),
+            resource_attributes: resource_attributes
+                .map(|(key, value)| (key, value.to_owned()))
+                .collect(),
             ids: ChaCha8Rng::from_seed([0; 32]),
             calls: Vec::new(),
         })
@@ -71,7 +74,7 @@ impl Traces {
     /// Seeds the id generator. `seed` must be unique to this process.
     pub fn reseed(&mut self, seed: [u8; 32]) {
         self.ids = ChaCha8Rng::from_seed(seed);
-        self.ids.set_stream(STREAM);
+        self.ids.set_stream(RNG_STREAM);
     }
 
     /// Records a finished call if it is sampled.
@@ -116,7 +119,8 @@ impl Traces {
         }
     }
 
-    /// Takes the batch, if it is due, as a length-prefixed gRPC message.
+    /// Takes all buffered spans as a length-prefixed gRPC message, if a batch is due. They can be
+    /// more than `BATCH`.
     pub fn take_due(&mut self, now: Now) -> Option<Bytes> {
         if now.monotonic < self.due() {
             return None;
@@ -126,10 +130,14 @@ impl Traces {
         };
         let calls = std::mem::take(&mut self.calls);
         let spans = calls.iter().map(|call| span(call, unix_nanos)).collect();
-        let about = self.about.iter().map(|(key, value)| Attribute::text(key, value)).collect();
+        let resource_attributes = self
+            .resource_attributes
+            .iter()
+            .map(|(key, value)| Attribute::text(key, value))
+            .collect();
         let scope = Some(Scope { name: SCOPE.to_owned() });
         let of_scope = vec![ScopeSpans { scope, spans }];
-        let resource = Some(Resource { attributes: about });
+        let resource = Some(Resource { attributes: resource_attributes });
         Some(framed(&Export { spans: vec![ResourceSpans { resource, spans: of_scope }] }))
     }
 }
@@ -153,7 +161,7 @@ fn span(call: &Call, unix_nanos: impl Fn(Monotonic) -> u64) -> Span {
         Attribute::text("rpc.system", "grpc"),
         Attribute::number("rpc.grpc.status_code", code as i64),
     ];
-    // etcd 3.6 omits the address for failed calls, where it is most useful.
+    // Unlike etcd 3.6, detcd also gives the address for a failed call, where it is most useful.
     if let Some(client) = call.client {
         attributes.push(Attribute::text("net.sock.peer.addr", &client.ip().to_string()));
         attributes.push(Attribute::number("net.sock.peer.port", client.port().into()));
@@ -176,7 +184,8 @@ fn span(call: &Call, unix_nanos: impl Fn(Monotonic) -> u64) -> Span {
 const SERVER: i32 = 2;
 /// `STATUS_CODE_ERROR`.
 const FAILED: i32 = 2;
-/// The span flags `sampled` (0x1), `has_is_remote` (0x100) and `is_remote` (0x200).
+/// The span flags `sampled` (0x1), `has_is_remote` (0x100) and `is_remote` (0x200). A span
+/// without a parent gets the same flags, although `is_remote` then describes nothing.
 const SAMPLED_REMOTE: u32 = 0x301;
 
 /// `opentelemetry.proto.collector.trace.v1.ExportTraceServiceRequest`. The types below are the

@@ -47,7 +47,8 @@ impl Wire {
         }
     }
 
-    /// When `tick` is due.
+    /// When `tick` is due. Log lines and traces have no timer of their own: they wait for the
+    /// node's next step.
     pub(super) fn next_deadline(&self) -> Monotonic {
         let connections = self.peers.next_deadline().min(self.clients.next_deadline());
         connections.min(self.stall_check_at)
@@ -67,7 +68,8 @@ impl Wire {
         act(&mut self.peers, &mut PeerContext { peer_header, now: *now, disk, inputs, actions });
     }
 
-    fn broadcast(&mut self, node: &mut Context<'_>) {
+    /// Sends the collected events. Call it before any other output on a stream, to keep the order.
+    fn flush_broadcasts(&mut self, node: &mut Context<'_>) {
         if !self.broadcasts.is_empty() {
             self.clients.broadcast(&mut self.broadcasts, &mut node.queues.inputs);
         }
@@ -82,16 +84,16 @@ impl Transport for Wire {
             }
             Output::Broadcast(broadcast) => {
                 if !self.broadcasts.accepts(&broadcast) {
-                    self.broadcast(node);
+                    self.flush_broadcasts(node);
                 }
                 self.broadcasts.push(*broadcast);
             }
             Output::StreamItem { id, item, bytes } => {
-                self.broadcast(node);
+                self.flush_broadcasts(node);
                 self.clients.item(id, *item, bytes, &mut node.queues.inputs);
             }
             Output::StreamEnd { id, result } => {
-                self.broadcast(node);
+                self.flush_broadcasts(node);
                 self.clients.stream_end(id, &result);
             }
             // A client's request for `/version` is served as a peer call too.
@@ -125,7 +127,7 @@ impl Transport for Wire {
             self.with_peers(node, PeerConnections::tick);
         }
         for call in self.clients.slow.drain(..) {
-            self.slow.call(call, node.now);
+            self.slow.log_call(call, node.now);
         }
         let lines = self.slow.lines.drain(..).chain(self.metrics.warnings.drain(..));
         node.queues.actions.extend(lines.map(NodeAction::LogLine));
@@ -139,7 +141,7 @@ impl Transport for Wire {
     fn flush(&mut self, node: &mut Context<'_>) {
         let is_serving = node.member.is_grpc_serving();
         self.clients.set_health(if is_serving { Health::Serving } else { Health::NotServing });
-        self.broadcast(node);
+        self.flush_broadcasts(node);
     }
 
     fn shut_down(&mut self) {
@@ -160,8 +162,8 @@ impl Transport for Wire {
     fn on_output(&mut self, output: &Output, node: &mut Context<'_>) {
         self.metrics.output(output, node.now);
         match output {
-            Output::Note(Note::Role { leader, .. }) => self.metrics.follows(leader.0),
-            Output::Work(work) => self.slow.work(work, node.now.monotonic),
+            Output::Note(Note::Role { leader, .. }) => self.metrics.set_leader(leader.0),
+            Output::Work(work) => self.slow.work_began(work, node.now.monotonic),
             _ => {}
         }
     }

@@ -26,8 +26,10 @@ pub(super) struct Background {
     /// When each peer was last sent a heartbeat. Cleared when the role changes.
     heartbeats: LiteMap<MemberId, Monotonic>,
     late_heartbeats: u64,
+    /// When each running hash began.
     hashing: BTreeMap<WorkId, Monotonic>,
     hashes: Histogram,
+    /// When each current pin of the database was taken.
     pinned: LiteMap<PinId, Monotonic>,
     pins: Histogram,
     /// Snapshots that raft accepted and whose databases are not in place yet.
@@ -39,6 +41,7 @@ pub(super) struct Background {
 }
 
 impl Background {
+    /// The buckets are those of etcd's metrics.
     pub fn new(config: &Config) -> Background {
         Background {
             heartbeat_interval: Duration::from_millis(config.heartbeat_interval_ms),
@@ -50,11 +53,11 @@ impl Background {
         }
     }
 
+    /// Records the duration of a hash that has succeeded.
     pub fn input(&mut self, input: &Input, now: Monotonic) {
-        if let Input::WorkDone(done) = input
-            && let Some(began) = self.hashing.remove(&done.id)
-            && done.result.is_ok()
-        {
+        let Input::WorkDone(done) = input else { return };
+        let Some(began) = self.hashing.remove(&done.id) else { return };
+        if done.result.is_ok() {
             self.hashes.add(now.since(began));
         }
     }
@@ -102,6 +105,7 @@ impl Background {
         }
     }
 
+    /// Records that the database of an accepted snapshot is in place.
     pub fn installed(&mut self) {
         self.installing -= 1;
     }

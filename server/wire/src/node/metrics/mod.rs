@@ -41,10 +41,12 @@ pub struct Metrics {
     wal_fsync: Histogram,
     /// Time to commit the database.
     commit: Histogram,
+    /// The current leader, or 0 for none.
     leader: u64,
     leader_changes: u64,
     /// Requests that were logged as slow to apply.
     pub slow_applies: u64,
+    /// The sum of the connections' counters.
     messages: Tally,
     /// Events sent to watchers.
     events: u64,
@@ -91,6 +93,21 @@ impl PeerCounts {
     pub fn sent(&mut self, to: MemberId, bytes: usize) {
         self.traffic.entry(to).or_default().sent_bytes += bytes as u64;
     }
+
+    fn write(&self, page: &mut Page) {
+        write_traffic(page, &self.traffic);
+        self.sent_snapshots.write(page, "send", "To");
+        self.received_snapshots.write(page, "receive", "From");
+        let name = "etcd_network_peer_received_failures_total";
+        let rows = self.undecodable.iter().map(|(peer, count)| ([peer], *count));
+        page.table(
+            name,
+            Kind::Counter,
+            "Posted messages that could not be decoded.",
+            ["From"],
+            rows,
+        );
+    }
 }
 
 /// The name of a status code in Go, which spells two of them differently.
@@ -104,7 +121,7 @@ fn go_name(code: Code) -> String {
 
 impl Metrics {
     /// Initializes series to zero, or a rate would miss the first call. As in etcd, the lock and
-    /// election services are left out.
+    /// election services, whose paths begin with `/v3`, are left out.
     pub fn new(config: &Config) -> Metrics {
         let mut metrics = Metrics {
             defrag: Histogram::new(Duration::from_millis(100), 13),
@@ -204,8 +221,9 @@ impl Metrics {
         self.handling.entry(path).or_insert_with(Histogram::of_calls).add(latency);
     }
 
-    /// Records the current leader (0 for none) and counts leader changes.
-    pub fn follows(&mut self, leader: u64) {
+    /// Records the current leader (0 for none) and counts leader changes. As in etcd, finding
+    /// the same leader again after a time without one counts as a change.
+    pub fn set_leader(&mut self, leader: u64) {
         if leader != 0 && leader != self.leader {
             self.leader_changes += 1;
         }
@@ -222,7 +240,7 @@ impl Metrics {
         now: Monotonic,
     ) -> String {
         let mut page = Page::default();
-        self.server(&mut page, member, config, now);
+        self.write_server(&mut page, member, config, now);
         let mut all = MessageCounts::default();
         for (_, counts) in &self.messages.methods {
             all.add(counts);
@@ -231,12 +249,12 @@ impl Metrics {
         page.counter(name, "Bytes of gRPC requests.", all.received_bytes);
         let name = "etcd_network_client_grpc_sent_bytes_total";
         page.counter(name, "Bytes of gRPC responses.", all.sent_bytes);
-        self.calls(&mut page);
-        self.storage(&mut page, member);
-        self.health(&mut page);
+        self.write_calls(&mut page);
+        self.write_storage(&mut page, member);
+        self.write_health(&mut page);
         self.requests.write(&mut page);
         self.background.write(&mut page);
-        cluster(&mut page, member, config);
+        write_cluster(&mut page, member, config);
         if config.flags.text("metrics") == "extensive" {
             let name = "grpc_server_handling_seconds";
             page.family(name, Kind::Histogram, "Time from a call's headers to its end.");
@@ -244,18 +262,7 @@ impl Metrics {
                 page.distribution(name, &method_labels(path), histogram);
             }
         }
-        traffic(&mut page, &peers.traffic);
-        peers.sent_snapshots.write(&mut page, "send", "To");
-        peers.received_snapshots.write(&mut page, "receive", "From");
-        let name = "etcd_network_peer_received_failures_total";
-        let rows = peers.undecodable.iter().map(|(peer, count)| ([peer], *count));
-        page.table(
-            name,
-            Kind::Counter,
-            "Posted messages that could not be decoded.",
-            ["From"],
-            rows,
-        );
+        peers.write(&mut page);
         let name = "etcd_network_peer_round_trip_time_seconds";
         page.family(name, Kind::Histogram, "Time that probes of a peer took.");
         for (peer, histogram) in round_trips {
@@ -264,7 +271,7 @@ impl Metrics {
         page.text
     }
 
-    fn server(&self, page: &mut Page, member: &Member, config: &Config, now: Monotonic) {
+    fn write_server(&self, page: &mut Page, member: &Member, config: &Config, now: Monotonic) {
         // A member that has not joined its cluster has none of these values.
         let Some(view) = member.raft_view() else { return };
         let stats = member.stats(now).unwrap_or_default();
@@ -313,7 +320,7 @@ impl Metrics {
         page.line("etcd_server_id", &[("server_id", &id)], 1);
     }
 
-    fn storage(&self, page: &mut Page, member: &Member) {
+    fn write_storage(&self, page: &mut Page, member: &Member) {
         for (name, help, value) in member.counters() {
             page.counter(name, help, value);
         }
@@ -350,7 +357,7 @@ impl Metrics {
         }
     }
 
-    fn health(&self, page: &mut Page) {
+    fn write_health(&self, page: &mut Page) {
         for (name, help, has_passed) in [
             ("etcd_server_health_success", "Requests for /health that passed.", true),
             ("etcd_server_health_failures", "Requests for /health that failed.", false),
@@ -373,7 +380,7 @@ impl Metrics {
         page.table("etcd_server_healthchecks_total", Kind::Counter, help, labels, rows);
     }
 
-    fn calls(&self, page: &mut Page) {
+    fn write_calls(&self, page: &mut Page) {
         let received = self.messages.by_path(|counts| counts.received);
         let sent = self.messages.by_path(|counts| counts.sent);
         for (name, help, counts) in [
@@ -414,7 +421,7 @@ fn event_count(item: &StreamItem) -> u64 {
     if let StreamItem::Watch(response) = item { response.events.len() as u64 } else { 0 }
 }
 
-fn cluster(page: &mut Page, member: &Member, config: &Config) {
+fn write_cluster(page: &mut Page, member: &Member, config: &Config) {
     let Some(own) = member.id() else { return };
     let rows = member.cluster_version().map(|version| ([version.short()], 1));
     page.table(
@@ -450,7 +457,7 @@ fn cluster(page: &mut Page, member: &Member, config: &Config) {
     }
 }
 
-fn traffic(page: &mut Page, peers: &LiteMap<MemberId, Traffic>) {
+fn write_traffic(page: &mut Page, peers: &LiteMap<MemberId, Traffic>) {
     let mut family = |name, help, label, count: fn(&Traffic) -> u64| {
         page.family(name, Kind::Counter, help);
         for (peer, traffic) in peers {
@@ -487,7 +494,7 @@ mod tests {
         let mut metrics = Metrics::default();
         let mut page = Page::default();
         metrics.handled(Handled { path: "/etcdserverpb.Watch/Watch", code: Code::Unavailable }, 1);
-        metrics.calls(&mut page);
+        metrics.write_calls(&mut page);
         let line = concat!(
             r#"grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch","#,
             r#"grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"} 1"#

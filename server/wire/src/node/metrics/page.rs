@@ -29,6 +29,7 @@ impl Histogram {
         Histogram::with_limits((0..buckets).map(|index| first * (1 << index)))
     }
 
+    /// A histogram for the latency of gRPC calls.
     pub(super) fn of_calls() -> Histogram {
         Histogram::with_limits(DEFAULT_BUCKETS_MS.map(Duration::from_millis))
     }
@@ -120,7 +121,8 @@ impl Page {
         self.distribution(name, &[], histogram);
     }
 
-    /// The samples of one histogram. As Prometheus' conventions require, the name gives the unit.
+    /// The samples of one histogram. They are in milliseconds if the name ends with that unit, and
+    /// otherwise in seconds.
     pub(super) fn distribution(
         &mut self,
         name: &str,

@@ -13,7 +13,7 @@ use litemap::LiteMap;
 use super::page::{Histogram, Kind, Page};
 use crate::tally::{Tally, UNKNOWN_VERSION};
 
-/// Clients choose this label, so the number of its values is bounded.
+/// Clients choose their API version, so versions beyond this many are counted as `UNKNOWN_VERSION`.
 const VERSIONS_MAX: usize = 32;
 
 #[derive(Debug, Default)]
@@ -48,6 +48,7 @@ impl Requests {
         Requests { is_timing, ..Requests::default() }
     }
 
+    /// Adds the calls that one connection has counted.
     pub fn collect(&mut self, tally: &Tally) {
         let has_capacity = self.by_version.len() < VERSIONS_MAX;
         let version = match &tally.api_version {
@@ -83,22 +84,21 @@ impl Requests {
     pub fn output(&mut self, output: &Output, now: Monotonic) {
         match output {
             Output::Note(Note::Role { role, .. }) => self.is_leader = *role == Role::Leader,
+            // Usually no request is tracked, and a reply then costs no lookup.
             Output::Reply { id, result }
                 if self.is_timing || !self.client_promotions.is_empty() =>
             {
                 self.ended(*id, (**result).as_ref().err().map(reason), now);
             }
-            Output::PeerAnswer { id, result } if self.peer_promotions.remove(id) => {
-                self.promotion_ended(result.as_ref().err().map(|error| match error {
-                    PeerCallError::Refused { body, .. } | PeerCallError::Unreachable(body) => {
-                        &**body
-                    }
-                }));
+            Output::PeerAnswer { id, result } if self.peer_promotions.contains(id) => {
+                self.peer_promotions.remove(id);
+                self.promotion_ended(result.as_ref().err().map(peer_reason));
             }
             _ => {}
         }
     }
 
+    /// Counts the end of a timed request or of a promotion. `failure` is its error, if it failed.
     fn ended(&mut self, id: RequestId, failure: Option<&str>, now: Monotonic) {
         if let Some((kind, began)) = self.pending.remove(&id) {
             self.durations.entry((failure.is_none(), kind)).or_default().add(now.since(began));
@@ -148,6 +148,12 @@ fn reason(error: &CallError) -> &str {
         Some(ApiError::MemberNotFound) => "membership: ID not found",
         Some(ApiError::NotLearner) => "membership: can only promote a learner member",
         _ => error.text(),
+    }
+}
+
+fn peer_reason(error: &PeerCallError) -> &str {
+    match error {
+        PeerCallError::Refused { body, .. } | PeerCallError::Unreachable(body) => body,
     }
 }
 

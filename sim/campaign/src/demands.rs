@@ -29,7 +29,8 @@ const REMARK: &str = "remark";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Demands {
     /// Whether `--fail-on caveats` was given.
-    is_strict: bool,
+    #[serde(rename = "is_strict")]
+    fails_on_caveats: bool,
     /// Whether `--fail-on remarks` was given.
     #[serde(default)]
     fails_on_remarks: bool,
@@ -59,7 +60,7 @@ impl Demands {
             )));
         }
         Ok(Demands {
-            is_strict: criteria.fails_on(CAVEATS),
+            fails_on_caveats: criteria.fails_on(CAVEATS),
             fails_on_remarks: criteria.fails_on(REMARKS),
             excused: criteria.accepted(UNTESTED).map(tidy_path).collect(),
             judged_with: criteria
@@ -76,7 +77,7 @@ impl Demands {
     /// # Errors
     ///
     /// As [`Demands::new`].
-    pub fn on(
+    pub fn of_selection(
         criteria: &Criteria,
         selected: &[Loaded],
         sought: &[String],
@@ -95,7 +96,7 @@ impl Demands {
     ///
     /// If `other` has an option that must be applied while a run is checked. The records of passed
     /// runs are not kept, so the runs cannot be checked again.
-    pub fn admit(&self, other: &Demands) -> Result<(), Usage> {
+    pub fn require_applicable(&self, other: &Demands) -> Result<(), Usage> {
         if let Some(option) = other.judged_with.difference(&self.judged_with).next() {
             return Err(Usage(format!(
                 "the shards ran without `{option}`, and it cannot be applied to their results \
@@ -105,10 +106,11 @@ impl Demands {
         Ok(())
     }
 
-    /// Adds the options of another command on the same runs.
+    /// Combines the demands of two commands, such as two shards. Whatever either demands or excuses
+    /// holds for all runs, but an option counts as applied only if both commands have applied it.
     pub fn add(&mut self, other: Demands) {
         self.judged_with.retain(|option| other.judged_with.contains(option));
-        self.is_strict |= other.is_strict;
+        self.fails_on_caveats |= other.fails_on_caveats;
         self.fails_on_remarks |= other.fails_on_remarks;
         self.excused.extend(other.excused);
     }
@@ -118,13 +120,17 @@ impl Demands {
     /// `advice` gets the name of a scenario that tested nothing. It returns a sentence on how to
     /// allow that, or `None` if the user has already allowed it.
     pub fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
-        let is_empty = |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
-        let tested: BTreeSet<_> =
-            runs.iter().filter(|run| !is_empty(run)).map(|run| run.scenario.clone()).collect();
+        let tested_nothing =
+            |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
+        let tested: BTreeSet<_> = runs
+            .iter()
+            .filter(|run| !tested_nothing(run))
+            .map(|run| run.scenario.clone())
+            .collect();
         let has_any_run = runs.iter().any(|run| !run.was_skipped());
         for run in runs.iter_mut().filter(|run| !run.has_failed()) {
             let Some(what) = shortfall(run) else { continue };
-            if self.is_strict {
+            if self.fails_on_caveats {
                 overrule(run, STRICT, format!("{what}. That does not satisfy --fail-on caveats."));
                 add_to_command(run, " --fail-on caveats");
             } else if self.fails_on_remarks && !run.remarks.is_empty() {
@@ -175,13 +181,13 @@ fn add_to_command(run: &mut RunSummary, option: &str) {
 #[derive(Debug, Default)]
 pub struct Gate {
     demands: Demands,
-    known: Mutes,
+    mutes: Mutes,
 }
 
 impl Gate {
     /// Combines demands with the muted failures of the criteria.
     pub fn new(demands: Demands, criteria: &Criteria) -> Gate {
-        Gate { demands, known: criteria.known.clone() }
+        Gate { demands, mutes: criteria.mutes.clone() }
     }
 
     /// Creates the gate of a job that runs one named scenario, or no scenario.
@@ -199,7 +205,8 @@ impl Gate {
         let has_remarks = !record.remarks.is_empty();
         let is_plain_pass = record.verdict == Verdict::Passed && !has_remarks;
         let mut record = Cow::Borrowed(record);
-        if self.demands.is_strict && !is_plain_pass || self.demands.fails_on_remarks && has_remarks
+        if self.demands.fails_on_caveats && !is_plain_pass
+            || self.demands.fails_on_remarks && has_remarks
         {
             self.judge_one(record.to_mut(), choice);
         }
@@ -207,7 +214,7 @@ impl Gate {
     }
 
     /// Changes the verdict to undecided for each run that does not meet the demands, and returns
-    /// the worst verdict.
+    /// the worst verdict. That is `Skipped` if there is no run.
     pub fn judge(&self, runs: &mut [RunSummary], choice: &Choice) -> Verdict {
         self.judge_tests(runs, |scenario| choice.test_name(scenario))
     }
@@ -215,8 +222,8 @@ impl Gate {
     /// Like [`Gate::judge`], but `test` maps a scenario to its name in the file of muted failures,
     /// as [`Choice::test`] does.
     pub fn judge_tests(&self, runs: &mut [RunSummary], test: impl Fn(&str) -> String) -> Verdict {
-        let reasons = self.known.reasons();
-        let file = shown(&self.known.file);
+        let reasons = self.mutes.reasons();
+        let file = shown(&self.mutes.file);
         self.demands.enforce(runs, |scenario| {
             let line = failure_name(UNTESTED, &test(scenario));
             let how = format!("`--accept untested={scenario}`, or the line `{line}` in {file}");

@@ -39,7 +39,7 @@ pub fn merge(
     let mut recorder = sweep::SweepRecorder::merged(directories, directory)?;
     let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
     let own = Demands::new(&context.criteria, scenarios)?;
-    recorder.head.demands.admit(&own)?;
+    recorder.head.demands.require_applicable(&own)?;
     recorder.head.demands.add(own);
     // The merge writes these files anew. All other files belong to failed runs, and are copied.
     let rewritten = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();

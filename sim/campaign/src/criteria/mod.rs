@@ -49,7 +49,7 @@ pub const FINDINGS: &str = "findings";
 #[derive(Clone, Debug, Default)]
 pub struct Criteria {
     /// The accepted known bugs of etcd, and the accepted causes of responses that the checkers
-    /// cannot interpret.
+    /// cannot interpret. It also holds the word `none`, if that was given.
     pub(crate) accepted: BTreeSet<String>,
     /// The accepted words of the form `KIND=NAME`, from the command line and from the file.
     named: Vec<String>,
@@ -58,7 +58,7 @@ pub struct Criteria {
     /// The words of `--fail-on`.
     failing: BTreeSet<String>,
     /// The file of muted failures.
-    pub known: Mutes,
+    pub mutes: Mutes,
 }
 
 impl Criteria {
@@ -73,10 +73,10 @@ impl Criteria {
         fail_on: &[String],
         file: Option<&Path>,
     ) -> Result<Criteria, Usage> {
-        let known = Mutes::read(file)?;
+        let mutes = Mutes::read(file)?;
         let words = |keyword: &str, given: &[String]| {
             let given = given.iter().map(|word| (format!("--{keyword}"), word.clone()));
-            Vec::from_iter(given.chain(known.words(keyword)))
+            Vec::from_iter(given.chain(mutes.words(keyword)))
         };
         let mut criteria = Criteria { given: accept.to_vec(), ..Criteria::default() };
         for (location, word) in words(muted::ACCEPT, accept) {
@@ -102,7 +102,7 @@ impl Criteria {
             }
             criteria.failing.insert(word);
         }
-        Ok(Criteria { known, ..criteria })
+        Ok(Criteria { mutes, ..criteria })
     }
 
     /// Whether `--fail-on` has this word, such as [`REMARKS`].
@@ -128,6 +128,7 @@ impl Criteria {
         self
     }
 
+    /// The words of `accepted` that name something, which `none` does not.
     fn defects(&self) -> impl Iterator<Item = &str> {
         self.accepted.iter().map(String::as_str).filter(|word| *word != NONE)
     }
@@ -137,7 +138,7 @@ impl Criteria {
     }
 
     /// The values of `--accept` that apply to single runs, separated by commas, or `None` if there
-    /// are none. Each names a known bug, or a reason why a response could not be checked.
+    /// are none. Each is `none`, a known bug, or a reason why a response could not be checked.
     pub fn accepted_defects(&self) -> Option<String> {
         joined(self.accepted.iter().map(String::as_str))
     }
@@ -166,6 +167,7 @@ impl Criteria {
     /// Writes these criteria into a script, by adding options and removing the lines that excuse
     /// findings.
     pub fn apply<'a>(&self, script: &'a Script) -> Cow<'a, Script> {
+        // The options that are read here do not depend on the seed.
         let options = Options::of(script, 0);
         let mut script = Cow::Borrowed(script);
         if self.defects().any(|name| options.accepted().all(|own| own != name)) {
@@ -173,8 +175,10 @@ impl Criteria {
             set_option(script.to_mut(), "accept", Value::Text(all));
         }
         let mut warned = options.warned();
-        if warned.extract_if(.., |rule| rule != NONE && self.fails_on_warning(rule)).count() > 0 {
-            // The option needs at least one word.
+        let count_before = warned.len();
+        warned.retain(|rule| rule == NONE || !self.fails_on_warning(rule));
+        if warned.len() < count_before {
+            // The option needs at least one word, and `none` names no rule.
             if warned.is_empty() {
                 warned.push(NONE.to_owned());
             }

@@ -309,7 +309,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     let scenarios = options.selected(context)?;
     let (cases, mut subjects) = options.cases(context, &scenarios)?;
     let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
-    let demands = Demands::on(&context.criteria, &scenarios, &options.scenarios)?;
+    let demands = Demands::of_selection(&context.criteria, &scenarios, &options.scenarios)?;
     let stored = match &options.baseline {
         Some(file) => baselines(file, &subjects)?,
         None => Vec::new(),

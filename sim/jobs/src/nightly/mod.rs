@@ -343,7 +343,7 @@ impl FinalPhase<'_> {
         mut night: Night,
         mut recorder: SweepRecorder,
     ) -> Nights {
-        let known = &self.context.criteria.known;
+        let known = &self.context.criteria.mutes;
         // An untested scenario always becomes a failure here. The user can mute it like any other
         // failure, so no advice on `--accept` is added.
         recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
@@ -393,7 +393,7 @@ impl FinalPhase<'_> {
     }
 
     fn warnings(&self, nights: &[Night]) -> Vec<String> {
-        let known = &self.context.criteria.known;
+        let known = &self.context.criteria.mutes;
         let mut warnings = known.warnings(nights);
         let file = shown(&known.file);
         if git(&["ls-files", "--", &file]).is_some_and(|listed| listed.is_empty())

@@ -77,7 +77,7 @@ impl Selection {
                 "the directory `scenarios` has nothing to run: name a scenario".into(),
             ));
         }
-        let demands = Demands::on(&context.criteria, &scenarios, named)?;
+        let demands = Demands::of_selection(&context.criteria, &scenarios, named)?;
         let choice = context.choose_each(&scenarios, false)?;
         let (seeds, budget) = match (&context.cluster, options.seeds, options.budget) {
             (Some(_), None, None) => (Seeds::one(1), None),

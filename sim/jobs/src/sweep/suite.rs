@@ -71,7 +71,7 @@ impl Suite {
         scenarios.iter_mut().for_each(|scenario| scenario.name = tidy_path(&scenario.name));
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
-        let demands = Demands::on(&context.criteria, &scenarios, &named)?;
+        let demands = Demands::of_selection(&context.criteria, &scenarios, &named)?;
         let choice = context.choose_each(&scenarios, generates)?;
         let swarm_of = |choice: &Choice| {
             let swarm = choice.swarm()?;

@@ -46,22 +46,22 @@ pub fn digest() -> &'static str {
 }
 
 /// The header of the ELF build ID note: name length, hash length, type 3, and the name `GNU`.
-const BUILD_ID: &[u8] = b"\x04\0\0\0\x14\0\0\0\x03\0\0\0GNU\0";
+const BUILD_ID_NOTE: &[u8] = b"\x04\0\0\0\x14\0\0\0\x03\0\0\0GNU\0";
 
 /// How many bytes are searched for the build ID. This covers the ELF notes, and excludes other data
 /// that could match by chance.
-const HEAD: usize = 4_096;
+const HEAD_BYTES: usize = 4_096;
 
 /// How much of an executable without a build ID is in memory at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The linker's build ID, which is near the start and cheap to read. Falls back to hashing the
-/// whole file, in chunks because it can be 100 MB.
+/// The first eight bytes of the linker's build ID, which is near the start and cheap to read. Falls
+/// back to hashing the whole file, in chunks because it can be 100 MB.
 fn digest_of(mut program: File) -> std::io::Result<String> {
-    let mut head = Vec::with_capacity(HEAD);
-    program.by_ref().take(HEAD as u64).read_to_end(&mut head)?;
-    let note = head.windows(BUILD_ID.len()).position(|bytes| bytes == BUILD_ID);
-    if let Some(id) = note.and_then(|at| head[at + BUILD_ID.len()..].first_chunk()) {
+    let mut head = Vec::with_capacity(HEAD_BYTES);
+    program.by_ref().take(HEAD_BYTES as u64).read_to_end(&mut head)?;
+    let note = head.windows(BUILD_ID_NOTE.len()).position(|bytes| bytes == BUILD_ID_NOTE);
+    if let Some(id) = note.and_then(|at| head[at + BUILD_ID_NOTE.len()..].first_chunk()) {
         return Ok(format!("{:016x}", u64::from_be_bytes(*id)));
     }
     let mut hasher = TraceHasher::default();

@@ -114,8 +114,8 @@ impl Campaign {
         (saved.key == key).then_some(Duration::from_secs(saved.spent_seconds))
     }
 
-    /// Saves the time that is spent, if the campaign is resumable. `seconds` is this process's
-    /// part.
+    /// Saves the time that is spent, if the campaign is resumable. `seconds` is the part of the
+    /// current `run_each`, so a resumable campaign must call that only once.
     fn save_time(&self, seconds: u64) {
         if let Some(mut state) = self.unfinished.clone() {
             state.spent_seconds += seconds;
@@ -134,6 +134,7 @@ impl Campaign {
         work: impl Fn(&C, u64) -> T + Sync,
         mut read: impl FnMut(&'a C, T) -> Verdict,
     ) {
+        // The total is unknown if any series has endless seeds.
         let add = |sum: u64, series: &Series<C>| Some(sum.saturating_add(series.seeds.count()?));
         let runs = series.iter().try_fold(0, add);
         let goal = Goal { runs, time: budget, runs_min: series.len() as u64 };
@@ -155,7 +156,8 @@ impl Campaign {
         let time = goal.time.map(|budget| budget.saturating_sub(Duration::from_secs(spent)));
         let mut saved_seconds = 0;
         self.workers.begin(Goal { time, ..goal }).run(cases, work, |result, progress| {
-            progress.count(read(result) > Verdict::Accepted);
+            let verdict = read(result);
+            progress.count(verdict > Verdict::Accepted);
             if progress.elapsed.as_secs() > saved_seconds {
                 saved_seconds = progress.elapsed.as_secs();
                 self.save_time(saved_seconds);
@@ -164,8 +166,8 @@ impl Campaign {
     }
 
     /// Ends the campaign. Call this after writing the reports, with the exit code of the results.
-    /// An exit code of 0 becomes a failure if a report could not be written, or if a signal has
-    /// interrupted the campaign.
+    /// An exit code of 0 becomes a failure if a report could not be written. Otherwise a signal can
+    /// change the code, as [`interrupt::exit_code`] says.
     pub fn finish(&self, code: u8) -> Conclusion {
         if self.unfinished.is_some() && !interrupt::is_requested() {
             let marker = self.directory.path().join(Campaign::UNFINISHED);

@@ -73,7 +73,7 @@ pub(crate) fn marks_its_end(recorder: &Build) -> bool {
 /// Returns a script's text with the header lines for `environment` at the end of its first comment
 /// block. Any older header lines are removed.
 pub fn write(script: &str, environment: Option<&Environment>) -> String {
-    with_comments(script, environment.into_iter().flat_map(comments))
+    with_comments(script, environment.into_iter().flat_map(header_lines))
 }
 
 /// The count and checksum of the files that a run read, as in `Evidence::files`. `story` is the
@@ -87,7 +87,7 @@ pub(crate) fn files(story: &[String]) -> Option<&str> {
 pub fn of_run(script: &str, run: &RunRecord) -> String {
     let files = run.evidence.files.iter().map(|files| format!("{FILES}{files}"));
     let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
-    let header = run.environment.iter().flat_map(comments).chain(files).chain(recorder);
+    let header = run.environment.iter().flat_map(header_lines).chain(files).chain(recorder);
     let mut text = with_comments(script, header);
     if run.recorded_by.as_ref().is_some_and(marks_its_end) {
         text += &format!("{END}\n");
@@ -106,7 +106,7 @@ fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String
 }
 
 /// The header lines for a world and its servers, without the `#`.
-fn comments(environment: &Environment) -> Vec<String> {
+fn header_lines(environment: &Environment) -> Vec<String> {
     let mut world = format!("{WORLD}{}", environment.world);
     world.extend(environment.cpu.iter().map(|cpu| format!(" cpu={cpu}")));
     if environment.has_tls {
@@ -140,16 +140,16 @@ fn comments(environment: &Environment) -> Vec<String> {
 pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
     let after = |mark: &'static str| story.iter().filter_map(move |line| line.strip_prefix(mark));
     let Some(given) = after(WORLD).next() else {
-        return match after(SERVER).find(|given| server(given).is_some()) {
+        return match after(SERVER).find(|given| parse_server(given).is_some()) {
             Some(given) => Err(format!("`# {SERVER}{given}` needs a line like `# {WORLD}sandbox`")),
             None => Ok(None),
         };
     };
-    let mut environment = world(given).ok_or_else(|| {
+    let mut environment = parse_world(given).ok_or_else(|| {
         format!("expected `# {WORLD}NAME [cpu=SET] [tls] [hash-memory]`, found `# {WORLD}{given}`")
     })?;
     for given in after(SERVER) {
-        environment.servers.push(server(given).ok_or_else(|| {
+        environment.servers.push(parse_server(given).ok_or_else(|| {
             let form = "etcd|detcd VERSION [sha256=HEX] [origin=BUILD] [path=PATH]";
             format!("expected `# {SERVER}{form}`, found `# {SERVER}{given}`")
         })?);
@@ -161,27 +161,33 @@ pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
 /// or misplaced. Returns a message that begins with the line number.
 pub(crate) fn find_misplaced(script: &Script) -> Option<String> {
     let story = script.story();
-    script.lines.iter().find_map(|line| {
-        let comment = line.comment.as_deref()?.trim();
-        let (mark, given) = comment.split_once(':')?;
-        let is_meant = match mark.trim().to_lowercase().as_str() {
-            "world" => world(given).is_some(),
-            "server" => server(&given.replacen("etcd=", "etcd ", 1)).is_some(),
-            _ => false,
-        };
-        (is_meant && !(is_header_line(comment) && story.contains(&comment))).then(|| {
-            let form = format!("`# {WORLD}sandbox` and `# {SERVER}etcd 3.7`");
-            format!(
-                "{}: `# {comment}` has no effect; write lines like {form} in the file's first \
-                 comment block",
+    for line in &script.lines {
+        let Some(comment) = line.comment.as_deref().map(str::trim) else { continue };
+        let has_effect = is_header_line(comment) && story.contains(&comment);
+        if resembles_header_line(comment) && !has_effect {
+            return Some(format!(
+                "{}: `# {comment}` has no effect; write lines like `# {WORLD}sandbox` and \
+                 `# {SERVER}etcd 3.7` in the file's first comment block",
                 line.number
-            )
-        })
-    })
+            ));
+        }
+    }
+    None
+}
+
+/// Whether a comment names a world or a server, whatever its case and spacing. A server may also be
+/// written as for `--server`.
+fn resembles_header_line(comment: &str) -> bool {
+    let Some((mark, given)) = comment.split_once(':') else { return false };
+    match mark.trim().to_lowercase().as_str() {
+        "world" => parse_world(given).is_some(),
+        "server" => parse_server(&given.replacen("etcd=", "etcd ", 1)).is_some(),
+        _ => false,
+    }
 }
 
 /// Parses the text after `World:`. `None` if it is malformed.
-fn world(given: &str) -> Option<Environment> {
+fn parse_world(given: &str) -> Option<Environment> {
     let mut words = given.split_whitespace();
     let mut environment = Environment { world: words.next()?.to_owned(), ..Environment::default() };
     for word in words {
@@ -195,7 +201,7 @@ fn world(given: &str) -> Option<Environment> {
 }
 
 /// Parses the text after `Server:`. `None` if it is malformed.
-fn server(given: &str) -> Option<ServerBinary> {
+fn parse_server(given: &str) -> Option<ServerBinary> {
     // The path comes last, since it may hold spaces.
     let (given, path) = match given.split_once(" path=") {
         Some((given, path)) => (given, Some(path.into())),

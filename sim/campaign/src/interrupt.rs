@@ -38,6 +38,7 @@ pub fn handle_signals() -> io::Result<()> {
     // SIGPIPE itself stays ignored, since the pipe to a guest that was killed raises it too.
     let previous = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
+        // `println!` panics with a plain string, so only its text identifies the error.
         let text = info.payload_as_str().unwrap_or_default();
         if text.starts_with("failed printing") && text.contains("Broken pipe") {
             process::exit(128 + SIGPIPE);
@@ -53,7 +54,9 @@ fn wait_for(mut signals: Signals) {
         if signal == SIGINT && IGNORES_SIGINT.load(Relaxed) {
             continue;
         }
-        if !IS_DEFERRED.load(Relaxed) || IS_REQUESTED.swap(true, Relaxed) {
+        if IS_DEFERRED.load(Relaxed) && !is_requested() {
+            IS_REQUESTED.store(true, Relaxed);
+        } else {
             let _ending = ENDING.lock();
             kill_descendants();
             emulate_default_handler(signal).expect("both signals end a process");
@@ -87,7 +90,8 @@ pub fn wait_for_own_signal() {
     thread::sleep(SAME_SIGNAL);
 }
 
-/// Calls [`wait_for_own_signal`] if SIGTERM has ended a server or an application of this run.
+/// Calls [`wait_for_own_signal`] if SIGTERM has ended a server or an application of this run. The
+/// record names the signal only in its reason. A false match costs a pause and changes no verdict.
 pub(crate) fn wait_if_signalled(record: &RunRecord) {
     if record.verdict == Verdict::Undecided && record.reason.contains("SIGTERM") {
         wait_for_own_signal();
@@ -100,7 +104,7 @@ pub(crate) fn ignore_sigint() {
     IGNORES_SIGINT.store(true, Relaxed);
 }
 
-/// Whether a signal has arrived.
+/// Whether a signal has arrived since [`defer`].
 pub fn is_requested() -> bool {
     IS_REQUESTED.load(Relaxed)
 }
@@ -110,14 +114,15 @@ pub fn flag() -> Arc<AtomicBool> {
     IS_REQUESTED.clone()
 }
 
-/// Returns 130 if the command was interrupted before anything failed, and otherwise `code`.
+/// Returns 130 if the command was interrupted before anything failed, and otherwise `code`. An
+/// undecided result is no failure here, because the interruption may have caused it.
 pub fn exit_code(code: u8) -> u8 {
     let has_failed = code != 0 && code != Verdict::Undecided.exit_code();
     if is_requested() && !has_failed { INTERRUPTED } else { code }
 }
 
 /// Kills all descendants of this process. They have their own process groups, so a signal from the
-/// terminal does not reach them.
+/// terminal does not reach them. They are found through `/proc`, so this does nothing on macOS.
 pub(crate) fn kill_descendants() {
     let mut family = vec![getpid()];
     loop {
@@ -141,6 +146,7 @@ fn send(processes: &[Pid], signal: Signal) {
     }
 }
 
+/// The children of these processes. A process that exits during the search is skipped.
 fn children_of(parents: &[Pid]) -> Vec<Pid> {
     let pid = |text: &str| Pid::from_raw(text.trim().parse().ok()?);
     let child = |entry: fs::DirEntry| {

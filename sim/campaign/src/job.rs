@@ -112,14 +112,15 @@ pub fn run_in(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
     run_one(&Job { scenario, seed }, choice, Keep::Nothing).0
 }
 
-/// Runs a job in a fresh world and measures its CPU time. Returns the trace if requested.
+/// Runs a job in a fresh world and measures its CPU time. Returns the record and the lines of the
+/// trace, which are empty unless `keep` asks for them and the world is simulated.
 pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<String>) {
     inspect(job, choice, keep, |simulation, _| simulation.trace())
 }
 
 /// Like [`run_one`], but calls `look` after the run and returns its result. `look` gets the
-/// simulation and the number of members. In a world that is not simulated, the result is the
-/// default value.
+/// simulation and the number of members. The result is the default value if the world is not
+/// simulated or cannot be created, or if the harness panics.
 pub fn inspect<T: Default>(
     job: &Job<'_>,
     choice: &Choice,
@@ -146,7 +147,8 @@ pub(crate) fn supervise(
     execute(job, choice, Keep::Nothing, supervisor, |_, _| ()).0
 }
 
-/// Runs a job, but abandons it at a deadline, or when it has used this much CPU time.
+/// Runs a job, but abandons it at a deadline, or when it has used this much CPU time. Both limits
+/// are checked only between steps of simulated time, and do not apply to the checkers.
 pub fn run_within(
     job: &Job<'_>,
     choice: &Choice,
@@ -197,6 +199,7 @@ fn execute<T: Default>(
 ) -> (RunRecord, T) {
     let choice = choice.of(&job.scenario.name);
     let drawn = draw(choice, job.scenario, job.seed);
+    // If no script can be drawn, the record of that failure shows the scenario's sample script.
     let script = &*choice.criteria.apply(&drawn.as_deref().unwrap_or(job.scenario).script);
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
@@ -300,6 +303,7 @@ fn run_and_check(
         is_abandoned = true;
         WorldEvent::Failed(WorldError::Harness(reason.clone()))
     });
+    // `add_provenance` sets this too, but only after the checkers have run.
     record.environment = choice.environment().cloned();
     let length = record.history.operations.len() + record.history.watched.len();
     let unchecked = if is_abandoned && memory::shortage().is_some() {

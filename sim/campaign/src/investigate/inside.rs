@@ -100,7 +100,8 @@ fn stop_at(
 ///
 /// # Errors
 ///
-/// If the world is not deterministic, or the run ends earlier.
+/// If the world is not deterministic, or the run ends earlier. A run that a signal interrupts
+/// counts as having ended.
 pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, Usage> {
     let mut hosts = Vec::new();
     stop_at(job, choice, at, |world| {
@@ -145,6 +146,7 @@ pub fn explain_hang(job: &Job<'_>, choice: &Choice, record: &mut RunRecord) {
 ///
 /// As [`hosts_at`], if the host runs no sandboxed program then, and if gdb cannot be started.
 pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(), Usage> {
+    // This error stands unless the host turns out to have a process.
     let mut gdb = Err(io::Error::other(format!(
         "{host} runs no program in the sandbox at that time; name a host that does, or another \
          time"
@@ -159,7 +161,7 @@ pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(),
     gdb.and_then(|mut gdb| gdb.wait()).map(drop).about("--gdb")
 }
 
-/// Starts gdb, and waits until gdb has attached to the process.
+/// Starts gdb, and waits until gdb has attached to the process or has exited.
 #[allow(
     clippy::disallowed_methods,
     reason = "it waits for a real process, while the run stands still"

@@ -42,6 +42,7 @@ fn is_ours(text: &str) -> bool {
 /// itself. A directory selects only its scenarios, because its other files may describe several
 /// clusters.
 pub fn ignored(named: &[String]) -> Vec<String> {
+    // A name that is no readable directory has no files to warn about.
     let entries = named.iter().flat_map(std::fs::read_dir).flatten().flatten();
     let files = BTreeSet::from_iter(entries.map(|entry| tidy_path(&shown(&entry.path()))));
     let is_ignored = |file: &&String| {
@@ -53,7 +54,7 @@ pub fn ignored(named: &[String]) -> Vec<String> {
     files.iter().filter(is_ignored).map(|file| format!("{file} is not tested: {advice}")).collect()
 }
 
-/// Reads deployment files.
+/// Reads deployment files. The current time replaces `request.now_s`.
 ///
 /// # Errors
 ///

@@ -19,7 +19,7 @@ pub const FORMAT: u64 = 2;
 const MANIFEST: &str = "manifest.json";
 pub const PLAN: &str = "run.plan";
 pub const RECORD: &str = "run.json";
-/// A bundle is read into memory, and may expand to this size.
+/// A bundle is read into memory, and may expand to this size. A larger one counts as damaged.
 const BYTES_MAX: u64 = 4 << 30;
 
 /// The programs and files that a run read from its machine. Each is identified by the SHA-256 of
@@ -33,6 +33,7 @@ pub struct Manifest {
     pub servers: Vec<String>,
     /// The checksum of the first server's `etcdutl`, if the run needs that tool.
     pub utility: Option<String>,
+    /// The files that the run's programs have looked for.
     pub inputs: Vec<Entry>,
 }
 
@@ -75,11 +76,13 @@ pub struct Archive {
     pub files: BTreeMap<String, Vec<u8>>,
 }
 
+/// The checksum of `bytes`, in hexadecimal.
 pub fn sha256(bytes: &[u8]) -> String {
     detsim_servers::sha256(bytes).expect("reading from memory cannot fail")
 }
 
 impl Archive {
+    /// The content of the bundle's file.
     pub fn to_bytes(&self) -> io::Result<Vec<u8>> {
         let mut tar = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
         let mut append = |name: &str, bytes: &[u8]| {
@@ -131,6 +134,7 @@ impl Archive {
     }
 }
 
+/// The message for a bundle that is not as detsim writes it.
 pub fn damaged(why: impl std::fmt::Display) -> String {
     format!("the bundle is damaged: {why}. Get another copy of it")
 }

@@ -33,7 +33,8 @@ const DIFFERENCES_SHOWN_MAX: usize = 10;
 ///
 /// # Errors
 ///
-/// If the plan does not give the same findings again, or a file cannot be read or written.
+/// If the world is not deterministic, a signal interrupts the replay, the replay has another
+/// signature than the run, or a file cannot be read or written.
 pub fn save(
     file: &Path,
     run: &RunRecord,
@@ -60,6 +61,7 @@ pub fn save(
                 .to_owned(),
         ));
     }
+    // Opening a snapshot records it among the inputs that the run has used.
     for name in imports(&mut plan) {
         let missing = || {
             Usage(format!(
@@ -69,6 +71,17 @@ pub fn save(
         };
         choice.inputs.open(name).ok_or_else(missing)?;
     }
+    let archive = Archive {
+        plan: run.plan.clone(),
+        record: record.to_json(),
+        ..pack_files(&choice, &plan, carries_files)?
+    };
+    output_directory::write(file, archive.to_bytes().in_file(file)?)
+}
+
+/// An archive that lists the programs and files that a run in `choice` has used, and has no plan or
+/// record yet. It contains the files themselves only if `carries_files`.
+fn pack_files(choice: &Choice, plan: &Loaded, carries_files: bool) -> Result<Archive, Usage> {
     let mut files = BTreeMap::new();
     let mut add = |path: &Path| {
         let bytes = std::fs::read(path).in_file(path)?;
@@ -83,17 +96,18 @@ pub fn save(
         manifest.servers.push(add(&server.program)?);
     }
     if plan.needs().contains(&Capability::Backups)
-        && let Some(path) = utility(&choice)
+        && let Some(path) = utility(choice)
     {
         manifest.utility = Some(add(&path)?);
     }
     for (name, mut input) in choice.inputs.used() {
         // Only the files that the run has read have a checksum. It is computed again, so that it
         // matches the bytes in the bundle.
-        if input.sha256.take().is_some()
-            && let Some((path, _)) = choice.inputs.open(&name)
-        {
-            input.sha256 = Some(add(&path)?);
+        if input.sha256.is_some() {
+            input.sha256 = match choice.inputs.open(&name) {
+                Some((path, _)) => Some(add(&path)?),
+                None => None,
+            };
         }
         manifest.inputs.push(Entry { name, input });
     }
@@ -118,7 +132,7 @@ impl Bundle {
     ///
     /// # Errors
     ///
-    /// If the file cannot be read, is damaged, or has a newer format.
+    /// If the file cannot be read, is damaged, or has a format that this build cannot read.
     pub fn read(file: &Path, registry: Registry) -> Result<Bundle, Usage> {
         let archive = Archive::read(file).in_file(file)?;
         let record = RunRecord::from_json(&archive.record)
@@ -169,7 +183,8 @@ impl Bundle {
     ///
     /// # Errors
     ///
-    /// If a file cannot be written, or its servers cannot be found.
+    /// If a file cannot be written, the servers cannot be found, the plan does not match the
+    /// manifest, or the plan's own world is not deterministic.
     pub fn unpack(&self, directory: &OutputDirectory, context: &Context) -> Result<Named, Usage> {
         let archive = &self.archive;
         directory.put(RECORD, &archive.record)?;

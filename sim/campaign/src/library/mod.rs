@@ -174,6 +174,7 @@ pub struct Library {
     registry: Registry,
 }
 
+/// A scenario that has been found, but not yet parsed.
 #[derive(Debug)]
 struct Entry {
     /// A name such as `disk/full`. If two scenarios would have the same name, each has its path
@@ -182,6 +183,13 @@ struct Entry {
     /// The path below the library's directory, without the extension: `disk/space/full`.
     path: String,
     text: Text,
+}
+
+/// Where the text of a scenario is.
+#[derive(Debug)]
+enum Text {
+    File(PathBuf),
+    Embedded(&'static str),
 }
 
 impl Entry {
@@ -216,15 +224,10 @@ fn name_of(path: &str) -> String {
     }
 }
 
-#[derive(Debug)]
-enum Text {
-    File(PathBuf),
-    Embedded(&'static str),
-}
-
 impl Library {
     /// Finds the `scenarios` directory, falling back to the embedded copies.
     pub fn find(registry: Registry) -> Library {
+        // If the current directory is unknown, only the relative path `scenarios` is tried.
         let here = std::env::current_dir().unwrap_or_default();
         let root = here.ancestors().map(|above| above.join("scenarios")).find(|root| root.is_dir());
         match root {
@@ -247,6 +250,7 @@ impl Library {
         Library::named(entries, registry)
     }
 
+    /// Names the scenarios that were found at these paths.
     fn named(by_path: Vec<(String, Text)>, registry: Registry) -> Library {
         let mut namesakes: BTreeMap<String, usize> = BTreeMap::new();
         for (path, _) in &by_path {
@@ -352,6 +356,7 @@ impl Library {
         if path.is_dir() {
             return Err(Usage(format!("the directory {selected} has no file named *.scenario")));
         }
+        // Earlier versions had profiles that have since been renamed or replaced.
         if let Some(stem) = name_of(selected).strip_prefix("profiles/") {
             if current_name(stem) != stem {
                 return self.matching(&format!("profiles/{}", current_name(stem)));
@@ -427,7 +432,7 @@ pub(crate) fn load(
 ///
 /// # Errors
 ///
-/// As [`Loaded::read`].
+/// As [`Loaded::read`], and if a plan is truncated or names a build that this one cannot read.
 pub fn parse(
     name: &str,
     file: &str,
@@ -456,7 +461,7 @@ pub fn parse(
 ///
 /// # Errors
 ///
-/// As [`Loaded::read`].
+/// As [`parse`].
 pub fn canonical(file: &str, text: &str, registry: Registry) -> Result<String, Usage> {
     Ok(parse(file, file, text, registry)?.0.text())
 }
@@ -488,7 +493,8 @@ fn has_deployment_extension(name: &str) -> bool {
     [".service", ".yaml", ".yml"].iter().any(|extension| name.ends_with(extension))
 }
 
-/// Formats only a file's first errors, since later ones often have the same cause.
+/// Formats only a file's first errors, since later ones often have the same cause. A deployment
+/// file gets advice instead, because none of its lines is meant as a statement.
 fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
     if has_deployment_extension(name) {
         return Usage(format!(

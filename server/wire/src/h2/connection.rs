@@ -198,7 +198,7 @@ impl Connection {
     fn frame(&mut self, input: &mut BytesMut, events: &mut Vec<Event>) -> Checked<bool> {
         if !self.has_preface {
             let known = PREFACE.len().min(input.len());
-            if input[..known_blocks] != PREFACE[..known_blocks] {
+            if input[..known] != PREFACE[..known] {
                 return Err(PROTOCOL);
             }
             if known < PREFACE.len() {

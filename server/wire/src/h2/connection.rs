@@ -412,8 +412,7 @@ impl Connection {
         if !stream.is_open {
             return Err(Violation::Stream(id, ErrorCode::StreamClosed));
         }
-        // Nothing reads trailers, so oversized ones are dropped unchecked.
-        if !is_last || fields.is_some_and(|fields| !are_trailers(&fields)) {
+        if !is_last || !fields.is_some_and(|fields| are_trailers(&fields)) {
             return Err(Violation::Stream(id, ErrorCode::ProtocolError));
         }
         self.end_body(id)?;

@@ -306,6 +306,15 @@ fn late_frames_on_long_closed_streams_are_ignored() {
 }
 
 #[test]
+fn oversized_trailers_reset_their_stream() {
+    let mut client = client();
+    client.open(1);
+    // Each byte is the static entry `accept-encoding: gzip, deflate`, which counts as 60 bytes.
+    client.frame(Kind::Headers, flag::END_HEADERS | flag::END_STREAM, 1, &[0x90; 20]);
+    assert_eq!(client.resets(), [(1, ErrorCode::ProtocolError)]);
+}
+
+#[test]
 fn an_oversized_header_block_causes_goaway() {
     let mut client = client();
     client.frame(Kind::Headers, 0, 1, REQUEST);

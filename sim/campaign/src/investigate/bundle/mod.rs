@@ -76,7 +76,7 @@ pub fn save(
         record: record.to_json(),
         ..pack_files(&choice, &plan, carries_files)?
     };
-    output_directory::write(file, archive.to_bytes().in_file(file)?)
+    write(file, archive.to_bytes().in_file(file)?)
 }
 
 /// An archive that lists the programs and files that a run in `choice` has used, and has no plan or
@@ -111,8 +111,7 @@ fn pack_files(choice: &Choice, plan: &Loaded, carries_files: bool) -> Result<Arc
         }
         manifest.inputs.push(Entry { name, input });
     }
-    let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
-    write(file, archive.to_bytes().in_file(file)?)
+    Ok(Archive { manifest, files, ..Archive::default() })
 }
 
 /// A bundle that has been read into memory. No file has been unpacked, and no program started.

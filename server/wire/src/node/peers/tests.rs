@@ -28,7 +28,7 @@ impl Side {
         let urls = vec!["http://10.0.0.2:2380".to_owned()];
         // No streams are dialed to a remote.
         let known = PeerChange::Remote { id: PEER, urls };
-        side.with(|peers, context| peers.perform_action(context, Output::Peers(known)));
+        side.with(|peers, context| peers.perform_output(context, Output::Peers(known)));
         side
     }
 

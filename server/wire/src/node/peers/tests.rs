@@ -174,7 +174,7 @@ fn a_congested_stream_queues_a_repeated_probe_once() {
     let mut side = Side::new();
     let stream = side.send_snapshot();
     let writer = StreamWriter::new(Stream::Message);
-    let unsent = Unsent::begin(0);
+    let unsent = Unsent::new(0);
     let connection = side.connections.connections.get_mut(&stream).expect("it is open");
     connection.role = Role::Writer { to: PEER, writer, unsent, last_write: Monotonic::ZERO };
     connection.output.clear();

@@ -180,9 +180,7 @@ fn free_address(deployment: &Deployment) -> Ipv4Addr {
             member.addresses.contains(address) || member.hosts().contains(&address.to_string())
         })
     };
-    let first = Ipv4Addr::new(10, 0, 0, 1).to_bits();
-    (first..)
-        .map(Ipv4Addr::from_bits)
+    (Ipv4Addr::new(10, 0, 0, 1)..)
         .find(|address| !is_taken(address))
         .expect("a cluster has few addresses")
 }
@@ -231,9 +229,14 @@ fn share_loopback(deployment: &mut Deployment) {
 impl Deployment {
     /// The names and addresses that several members have in their URLs.
     pub fn shared_hosts(&self) -> BTreeSet<String> {
-        let all = Vec::from_iter(self.members.iter().flat_map(Member::hosts));
-        let is_repeated = |host: &String| all.iter().filter(|other| *other == host).count() > 1;
-        all.iter().filter(|host| url::is_routable(host) && is_repeated(host)).cloned().collect()
+        let mut seen = BTreeSet::new();
+        let mut shared = BTreeSet::new();
+        for host in self.members.iter().flat_map(Member::hosts) {
+            if url::is_routable(&host) {
+                shared.extend(seen.replace(host));
+            }
+        }
+        shared
     }
 }
 
@@ -243,8 +246,8 @@ fn assign_addresses(deployment: &mut Deployment) {
     for index in 0..deployment.members.len() {
         let free = free_address(deployment);
         let member = &mut deployment.members[index];
-        let routable: Vec<String> =
-            member.hosts().into_iter().filter(|host| url::is_routable(host)).collect();
+        let mut routable = member.hosts();
+        routable.retain(|host| url::is_routable(host));
         // A shared address that a member only advertises to clients may belong to another member or
         // to a load balancer.
         let belongs_to_member = |host: &&String| {
@@ -267,6 +270,6 @@ fn assign_addresses(deployment: &mut Deployment) {
         // among them.
         let is_known = |name: &String| member.aliases.is_none() || name.contains('.');
         let names = names.filter(is_known).chain(member.aliases.clone().unwrap_or_default());
-        member.aliases = Some(BTreeSet::from_iter(names).into_iter().collect());
+        member.aliases = Some(Vec::from_iter(BTreeSet::from_iter(names)));
     }
 }

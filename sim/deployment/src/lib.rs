@@ -254,7 +254,7 @@ pub fn initial_cluster(members: &[Member]) -> String {
         let urls = member.peer_urls().into_iter();
         urls.map(|url| format!("{}={url}", member.name()))
     });
-    entries.collect::<Vec<String>>().join(",")
+    Vec::from_iter(entries).join(",")
 }
 
 /// The flags and variables with which the unit or the manifest at `path` starts etcd. `texts` are

@@ -317,9 +317,15 @@ impl Member {
     /// The distinct hosts in the URLs that the member listens on or advertises, with the peer URLs
     /// first.
     pub(crate) fn hosts(&self) -> Vec<String> {
-        let flags = ["initial-advertise-peer", "listen-peer", "advertise-client", "listen-client"];
-        let flags = flags.into_iter().chain(["listen-client-http", "listen-metrics"]);
-        let urls = flags.flat_map(|flag| self.list(&format!("{flag}-urls")));
+        let flags = [
+            "initial-advertise-peer-urls",
+            "listen-peer-urls",
+            "advertise-client-urls",
+            "listen-client-urls",
+            "listen-client-http-urls",
+            "listen-metrics-urls",
+        ];
+        let urls = flags.iter().flat_map(|flag| self.list(flag));
         distinct(urls.map(|url| url::host(&url).to_owned()))
     }
 

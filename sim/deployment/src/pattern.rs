@@ -207,8 +207,7 @@ fn stem(name: &str) -> &str {
 fn unused_address(deployment: &Deployment, host: &str) -> Option<String> {
     let taken: Vec<String> = deployment.members.iter().flat_map(Member::hosts).collect();
     let listed: Vec<Listed> = deployment.members.iter().flat_map(Member::listed).collect();
-    let after = (host.parse::<Ipv4Addr>().ok()?.to_bits()..u32::MAX)
-        .map(|bits| Ipv4Addr::from_bits(bits + 1));
+    let after = (host.parse().ok()?..=Ipv4Addr::BROADCAST).skip(1);
     let is_free = |address: &String| {
         !taken.contains(address) && listed.iter().all(|entry| url::host(&entry.url) != address)
     };
@@ -249,14 +248,10 @@ fn derive(
     }
     // A certificate that also names other members is shared by all of them, so the derived member
     // gets it unchanged.
-    let others: Vec<String> = pattern
-        .listed()
-        .into_iter()
-        .map(|entry| entry.url)
-        .filter(|address| *address != own)
-        .collect();
+    let mut others = pattern.listed();
+    others.retain(|entry| entry.url != own);
     for (derived, given) in member.certificates.iter_mut().zip(&pattern.certificates) {
-        if others.iter().any(|address| given.covers(url::host(address))) {
+        if others.iter().any(|entry| given.covers(url::host(&entry.url))) {
             derived.names.clone_from(&given.names);
             derived.common_name.clone_from(&given.common_name);
         }
@@ -281,15 +276,15 @@ fn derive(
 fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<String, String> {
     let mut ports = BTreeMap::new();
     for flag in [
-        "initial-advertise-peer",
-        "listen-peer",
-        "listen-client",
-        "advertise-client",
-        "listen-metrics",
+        "initial-advertise-peer-urls",
+        "listen-peer-urls",
+        "listen-client-urls",
+        "advertise-client-urls",
+        "listen-metrics-urls",
     ] {
-        for own in pattern.list(&format!("{flag}-urls")) {
+        for own in pattern.list(flag) {
             let Ok(port) = url::port(&own).parse::<u16>() else { continue };
-            let new = if flag.ends_with("peer") {
+            let new = if flag.ends_with("peer-urls") {
                 url::port(peer_url).to_owned()
             } else {
                 (usize::from(port) + PORT_STEP * number).to_string()

@@ -241,7 +241,7 @@ fn peers_cannot_connect(member: &Member) -> Option<Problem> {
 /// Reports log settings that etcd refuses, and that a run would replace.
 fn invalid_log_settings(member: &Member) -> Option<Problem> {
     let given = LOG_FLAGS.iter().filter_map(|flag| Some((flag.to_string(), member.get(flag)?)));
-    let error = detcd_config::flags::parse(&given.collect::<Vec<(String, String)>>()).err()?;
+    let error = detcd_config::flags::parse(&Vec::from_iter(given)).err()?;
     let place = LOG_FLAGS.iter().find_map(|flag| member.setting(flag))?.place;
     Some(place.reject(
         format!("etcd exits, because it refuses its log settings: {error}."),
@@ -272,8 +272,7 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
                 && resolves(url::host(address))
                 && serves(member, listen, address)
     };
-    let (mut right, wrong): (Vec<String>, Vec<String>) =
-        member.list(flag).into_iter().partition(fits);
+    let (mut right, wrong): (Vec<String>, _) = member.list(flag).into_iter().partition(fits);
     let wrong = wrong.first()?;
     let what = format!(
         "Clients on other hosts do not reach {} at {wrong}, which it advertises.",

@@ -214,7 +214,7 @@ impl Deployment {
         let names = BTreeSet::from_iter(authorities)
             .into_iter()
             .map(|index| &*self.authorities[*index].name);
-        names.collect::<Vec<&str>>().join(",")
+        Vec::from_iter(names).join(",")
     }
 
     /// The statements that configure the clients' TLS. Clients trust the issuers of the members'

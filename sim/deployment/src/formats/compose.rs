@@ -246,13 +246,12 @@ impl Reader<'_> {
                 .iter()
                 .map(|(name, value)| (name.clone(), items(value).first().map(plain)))
                 .collect(),
-            list => {
-                let split = |entry: String| match entry.split_once('=') {
+            list => strings(list)
+                .map(|entry| match entry.split_once('=') {
                     Some((name, value)) => (name.into(), Some(value.into())),
                     None => (entry, None),
-                };
-                strings(list).map(split).collect()
-            }
+                })
+                .collect(),
         };
         for (name, value) in pairs {
             let place = in_service_or_anchor(line, |from| text.find(&name, from));

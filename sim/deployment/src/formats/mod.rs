@@ -66,7 +66,7 @@ pub fn read_all(
     let mut reader = Reader { files, found, mounted: BTreeMap::new() };
     if paths.is_empty() {
         let text = Text { path: "the default configuration".into(), text: String::new() };
-        let words: Vec<String> = DEFAULT.split(' ').map(str::to_owned).collect();
+        let words = shell::words(DEFAULT, &[]);
         found.members = vec![reader.member(&text, 0, &words, Vec::new())?];
         return Ok(());
     }
@@ -359,8 +359,8 @@ const BITNAMI_DEFAULTS: [(&str, &str); 3] = [
     ("advertise-client-urls", "http://127.0.0.1:2379"),
 ];
 
-const UNKNOWN_FORMAT: &str = "expected a systemd unit, manifests of Kubernetes, a Compose file, a command \
-                       that starts etcd, etcd's configuration file, or a file of ETCD_ variables";
+const UNKNOWN_FORMAT: &str = "expected a systemd unit, manifests of Kubernetes, a Compose file, a \
+    command that starts etcd, etcd's configuration file, or a file of ETCD_ variables";
 
 fn not_found(named: &str) -> String {
     format!("{named} was not found: put it beside this file, or below the directory of --root")

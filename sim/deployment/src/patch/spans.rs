@@ -115,7 +115,7 @@ impl<'a> Span<'a> {
     }
 
     /// Formats a value with the same quoting as this setting's value. Outside etcd's configuration
-    /// file, the value is not escaped. `Deployment::patched` finds out if it is then read otherwise.
+    /// file, the value is not escaped. `Deployment::patched` checks the result.
     fn spell(&self, flag: &str, value: &str) -> String {
         let is_quoted = self.text[self.value.clone()].starts_with(['"', '\'']);
         match self.source {
@@ -138,7 +138,8 @@ impl<'a> Span<'a> {
         let before = &self.text[self.whole.start..self.name.start];
         let after = &self.text[self.value.end..self.whole.end];
         let item = match self.source {
-            // `before` is an optional opening quote and the dashes, so it also has the closing quote.
+            // `before` is an optional opening quote and the dashes.
+            // The same quote closes the flag.
             Source::Flag => format!("{before}{flag}={value}{}", before.trim_end_matches('-')),
             source => format!(
                 "{before}{}{}{}{after}",

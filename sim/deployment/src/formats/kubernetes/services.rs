@@ -5,7 +5,7 @@ use super::objects::{Object, named};
 use super::pod::Pod;
 use crate::formats::Reader;
 use crate::formats::images::plain;
-use crate::{Edit, Member, Probe, Remedy, Topic};
+use crate::{Edit, Member, Remedy, Topic};
 
 /// The edit that sets a key in an object's `spec`. A missing key is inserted next to the key
 /// `beside`.
@@ -19,21 +19,16 @@ fn set(object: &Object, key: &str, value: &str, beside: &'static str) -> Edit {
     }
 }
 
-/// Whether a pod with this readiness probe becomes ready only once the cluster has a quorum. A
-/// member that waits for a quorum does not answer on its client port.
-fn waits_for_quorum(readiness: Option<&Probe>) -> bool {
-    readiness.is_some_and(|probe| probe.needs_quorum() || !probe.is_on_metrics_port)
-}
-
 impl Reader<'_> {
     /// Checks that the other members can resolve this pod's name before the cluster has a quorum.
     /// `host` is the name that they dial.
     pub(super) fn check_discovery(&mut self, pod: &Pod<'_>, member: &Member, host: &str) {
         let owner = pod.owner;
         let readiness = self.probe(pod, "readinessProbe", member);
-        if waits_for_quorum(readiness.as_ref())
-            && owner.value["spec"]["podManagementPolicy"] != "Parallel"
-        {
+        // A member that waits for a quorum does not answer on its client port.
+        let readiness_needs_quorum =
+            readiness.is_some_and(|probe| probe.needs_quorum() || !probe.is_on_metrics_port);
+        if readiness_needs_quorum && owner.value["spec"]["podManagementPolicy"] != "Parallel" {
             let what = "If all pods are recreated, the second is created only when the first is \
                 ready, which needs a quorum.";
             let remedy = Remedy::new(
@@ -64,11 +59,11 @@ impl Reader<'_> {
             );
             self.reject(&member.place_of("initial-cluster"), what, remedy);
         }
-        self.check_service(pod, readiness.as_ref());
+        self.check_service(pod, readiness_needs_quorum);
     }
 
-    /// Checks the StatefulSet's governing Service, given the pod's readiness probe.
-    fn check_service(&mut self, pod: &Pod<'_>, readiness: Option<&Probe>) {
+    /// Checks the StatefulSet's governing Service.
+    fn check_service(&mut self, pod: &Pod<'_>, readiness_needs_quorum: bool) {
         let owner = pod.owner;
         let name = &owner.value["spec"]["serviceName"];
         let Some(service) = named(pod.all, "Service", name) else {
@@ -98,8 +93,7 @@ impl Reader<'_> {
                 remedy,
             ));
         }
-        if waits_for_quorum(readiness) && service.value["spec"]["publishNotReadyAddresses"] != true
-        {
+        if readiness_needs_quorum && service.value["spec"]["publishNotReadyAddresses"] != true {
             let what = "A pod's name resolves only once the pod is ready, but it becomes ready \
                 only after its peers have resolved that name.";
             let edit = set(service, "publishNotReadyAddresses", "true", "selector");

@@ -43,12 +43,14 @@ pub fn header() -> &'static Header {
     unsafe { &*(HEAP.start as *const Header) }
 }
 
+/// Maps zeroed memory at an unused address. Returns whether that has succeeded.
 fn map(start: u64, length: u64, sharing: u64) -> bool {
     let flags = sharing | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
     // SAFETY: it replaces no mapping.
     unsafe { host::call(sys::MMAP, [start, length, PROT_RW, flags]) }.is_ok()
 }
 
+/// Maps the first part of the heap, or exits. It must run before anything allocates.
 pub fn create_heap() {
     if !map(HEAP.start, STEP_BYTES, MAP_PRIVATE) {
         host::exit(1);
@@ -64,7 +66,6 @@ pub fn share_heap() -> bool {
     if used > SHARED_BYTES || !map(copy, SHARED_BYTES, MAP_SHARED) {
         return false;
     }
-    header().mapped.store(HEAP.start + SHARED_BYTES, Relaxed);
     let result: u64;
     // SAFETY: every byte of the heap has the same value afterwards. The copy and the move are one
     // block, so that the compiler cannot put a store between them.
@@ -74,7 +75,11 @@ pub fn share_heap() -> bool {
             inout("rsi") HEAP.start => _, inout("rcx") used => _, in("rdx") SHARED_BYTES,
             in("r10") host::MAYMOVE_AND_FIXED, in("r8") HEAP.start, in("r9") copy, out("r11") _);
     }
-    result == HEAP.start
+    if result != HEAP.start {
+        return false;
+    }
+    header().mapped.store(HEAP.start + SHARED_BYTES, Relaxed);
+    true
 }
 
 /// The size of the block for an allocation. It always has room for the link of a free list.
@@ -97,6 +102,7 @@ unsafe impl GlobalAlloc for Heap {
         let mapped = header().mapped.load(Relaxed);
         let end = (block + size).next_multiple_of(STEP_BYTES);
         if end > mapped {
+            // A shared heap cannot grow, because the other processes would lack the new mapping.
             if header().baton.load(Relaxed) != 0 || !map(mapped, end - mapped, MAP_PRIVATE) {
                 return core::ptr::null_mut();
             }

@@ -32,19 +32,20 @@ pub enum Stop {
     Action(Action),
 }
 
+/// What the kernel must do to finish a call.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
+    /// Blocks the thread, unless a signal or the timeout ends the wait.
     Wait(Wait),
     /// Sends the thread `SIGPIPE`, and fails the call with EPIPE.
     BrokenPipe,
-    Refuse {
-        what: String,
-        errno: Errno,
-    },
+    /// See [`refuse`].
+    Refuse { what: String, errno: Errno },
+    /// See [`privileged`].
     RefusePrivilege,
-    Unsupported {
-        what: String,
-    },
+    /// See [`unsupported`].
+    Unsupported { what: String },
+    /// Ends the guest.
     Exit(Exit),
 }
 
@@ -70,6 +71,7 @@ pub struct Wait {
 /// The event that wakes a thread, besides its deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Channel {
+    /// The thread waits for no event.
     #[default]
     None,
     /// Only a signal wakes the thread.
@@ -90,6 +92,7 @@ pub enum Channel {
 }
 
 impl Wait {
+    /// For a call that a signal handler always ends with EINTR.
     pub fn interruptible(channel: Channel, timeout: Option<u64>) -> Wait {
         Wait { channel, timeout, at_timeout: Err(ETIMEDOUT), at_signal: Err(EINTR) }
     }

@@ -45,7 +45,7 @@ impl Kernel {
             Cause::Call | Cause::TrappedCall => {
                 if matches!(cause, Cause::TrappedCall) && !self.program.always_traps {
                     let patches = self.spaces.current_mut().patches();
-                    registers[RIP] = patches.system_call(registers[RIP], registers[RAX]);
+                    registers[RIP] = patches.divert_system_call(registers[RIP], registers[RAX]);
                 }
                 // A real `syscall` clobbers these registers. Clearing them makes patched and
                 // trapped calls look the same.

@@ -1,4 +1,4 @@
-//! `fcntl`, `ioctl` and `flock`.
+//! The calls that control an open file: `fcntl`, `ioctl`, and the locks of `fcntl` and `flock`.
 
 use alloc::format;
 
@@ -23,6 +23,7 @@ impl Kernel {
             F_DUPFD => self.duplicate(descriptor, argument, 0),
             F_DUPFD_CLOEXEC => self.duplicate(descriptor, argument, O_CLOEXEC),
             F_GETFD => Ok(table.get_mut(descriptor).closes_on_exec.into()),
+            // The only descriptor flag is FD_CLOEXEC, which is 1.
             F_SETFD => done(table.get_mut(descriptor).closes_on_exec = argument & 1 != 0),
             F_GETFL => Ok(self.descriptions[id].flags()),
             F_SETFL if argument & O_ASYNC != 0 => refuse("send SIGIO for O_ASYNC", EINVAL),
@@ -42,6 +43,7 @@ impl Kernel {
             }
             // nginx fails unless this and FIOASYNC succeed, but it works without SIGIO.
             F_SETOWN => done(self.world.note_refusal(self.scheduler.now(), "send SIGIO")),
+            // No owner and no signal is ever set.
             F_GETOWN | F_GETSIG => Ok(0),
             _ => refuse(format!("serve `fcntl` with {}", name(command)), EINVAL),
         }

@@ -18,6 +18,7 @@ use crate::protocol::Call;
 
 /// Finding and opening.
 impl Kernel {
+    /// The description behind a descriptor of the current process, or EBADF.
     pub fn find(&self, descriptor: u64) -> Outcome<DescriptionId> {
         self.processes.current().descriptors.find(descriptor)
     }
@@ -46,6 +47,7 @@ impl Kernel {
         }
     }
 
+    /// Adds a description for an object, and returns its new descriptor.
     pub fn open_object(&mut self, object: Object, flags: u64) -> Outcome {
         let id = self.descriptions.add(object, flags);
         self.install(id, 0, flags)
@@ -91,6 +93,7 @@ impl Kernel {
         self.install_pair(ends, flags, to)
     }
 
+    /// Creates a signalfd if `descriptor` is -1, and otherwise replaces the set of an existing one.
     pub fn signalfd(&mut self, descriptor: u64, set: u64, flags: u64) -> Outcome {
         let object =
             Object::Signals { process: self.processes.current_index(), set: user::read(set) };
@@ -105,12 +108,14 @@ impl Kernel {
         Ok(descriptor)
     }
 
+    /// Serves `dup` and F_DUPFD. The new descriptor is the lowest free one from `least` on.
     pub fn duplicate(&mut self, descriptor: u64, least: u64, flags: u64) -> Outcome {
         let id = self.find(descriptor)?;
         self.descriptions.add_reference(id);
         self.install(id, least as u32, flags)
     }
 
+    /// Serves `dup2` and `dup3`. As on Linux, a `new` beyond the limit is EBADF and not EMFILE.
     pub fn duplicate_to(&mut self, descriptor: u64, new: u64, flags: u64) -> Outcome {
         self.find(descriptor)?;
         if descriptor as u32 == new as u32 {
@@ -129,6 +134,8 @@ impl Kernel {
         done(self.close_in(self.processes.current_index(), descriptor))
     }
 
+    /// Closes a descriptor that must be open. As POSIX requires, that releases all record locks of
+    /// the process on the file.
     fn close_in(&mut self, process: usize, descriptor: u64) {
         let id = self.processes[process].descriptors.remove(descriptor);
         self.unlock_file(id, Owner::Process(self.processes[process].id()));

@@ -9,6 +9,7 @@ impl Kernel {
     pub fn mmap(&mut self, arguments: [u64; 6]) -> Outcome {
         let [hint, length, protection, flags, descriptor, _] = arguments;
         self.spaces.current_mut().prepare_mapping(hint, length, flags)?;
+        // A mapping of `/dev/zero` is an anonymous one.
         let is_zero = |id| matches!(self.descriptions[id].object, Object::Device(Device::Zero));
         if flags & MAP_ANONYMOUS != 0 || is_zero(self.find(descriptor)?) {
             let space = self.spaces.current_mut();
@@ -31,6 +32,8 @@ impl Kernel {
         Ok(to)
     }
 
+    /// Serves `msync`. The length is ignored: the whole file that is mapped at `start` is synced,
+    /// and no other.
     pub fn msync(&mut self, start: u64, flags: u64) -> Outcome {
         const MS_SYNC: u64 = 4;
         let memory = self.spaces.current().memory();

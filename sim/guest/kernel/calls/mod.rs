@@ -228,6 +228,7 @@ impl Kernel {
             LINK => paths.link(named, (AT_FDCWD, b), 0),
             LINKAT => paths.link(at, (c, d), e),
             UNLINK | RMDIR => paths.remove(named, number == RMDIR),
+            // The only flag is AT_REMOVEDIR.
             UNLINKAT => paths.remove(at, c as u32 != 0),
             RENAME => paths.rename(named, (AT_FDCWD, b), 0),
             RENAMEAT => paths.rename(at, (c, d), 0),
@@ -311,7 +312,10 @@ impl Kernel {
                 user::write_optional(a, 0_u32);
                 done(user::write_optional(b, 0_u32))
             }
-            GETRANDOM => done(self.entropy.stream.fill(user::bytes(a, b))).and(Ok(b)),
+            GETRANDOM => {
+                self.entropy.stream.fill(user::bytes(a, b));
+                Ok(b)
+            }
             _ => self.decline(number),
         }
     }

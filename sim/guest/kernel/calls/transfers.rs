@@ -1,6 +1,8 @@
 //! Routes reads and writes to the part that implements the description, and receives socket
 //! messages, which may carry descriptors.
 
+use alloc::vec::Vec;
+
 use crate::Kernel;
 use crate::abi::*;
 use crate::buffers::Buffers;
@@ -11,6 +13,7 @@ use crate::parts::sockets::{MSG_WAITFORONE, Message, ReceiveHeader};
 use crate::protocol::Call;
 
 impl Kernel {
+    /// Serves all forms of `read`. Without an `offset`, a file's own is used and advanced.
     pub fn read(&mut self, descriptor: u64, to: Buffers, offset: Option<u64>) -> Outcome {
         let id = self.hold(descriptor)?;
         if !self.descriptions[id].is_readable() {
@@ -49,6 +52,7 @@ impl Kernel {
         self.descriptions.or_await_change(id, attempt)
     }
 
+    /// Serves all forms of `write`. Without an `offset`, a file's own is used and advanced.
     pub fn write(&mut self, descriptor: u64, from: Buffers, offset: Option<u64>) -> Outcome {
         let id = self.hold(descriptor)?;
         if !self.descriptions[id].is_writable() {
@@ -84,6 +88,7 @@ impl Kernel {
     /// may block, so the call keeps the mapping across retries. `offset_at` is the address of the
     /// offset, or 0 to use the file's own.
     pub fn sendfile(&mut self, to: u64, from: u64, offset_at: u64, count: u64) -> Outcome {
+        /// The most that one call sends. A caller must expect a short count anyway.
         const BYTES_MAX: u64 = 64 << 10;
         let source = self.find(from)?;
         let file_offset = self.files.get(source)?.offset;
@@ -96,11 +101,11 @@ impl Kernel {
         let room = Buffers::One(buffer, count.min(BYTES_MAX));
         let staged = match self.scheduler.call().staged_bytes {
             0 => self.file_calls().read(source, room, Some(offset)),
-            count => Ok(count),
+            length => Ok(length),
         };
-        let attempt = staged.and_then(|count| {
-            self.scheduler.call().staged_bytes = count;
-            self.write(to, Buffers::One(buffer, count), None)
+        let attempt = staged.and_then(|length| {
+            self.scheduler.call().staged_bytes = length;
+            self.write(to, Buffers::One(buffer, length), None)
         });
         let outcome = self.settle(attempt);
         match outcome {
@@ -133,10 +138,13 @@ impl Kernel {
         let id = self.socket_calls().hold_socket(descriptor)?;
         let (count, mut message) = self.receive(id, header.buffers, flags)?;
         self.release_all(header.truncate_rights(&mut message));
-        // As on Linux, a description for which the table has no room is dropped.
-        let installed =
-            message.rights.iter().flat_map(|right| self.install(*right, 0, header.open_flags()));
-        let descriptors = installed.map(|descriptor| descriptor as u32).collect();
+        let mut descriptors = Vec::new();
+        for right in &message.rights {
+            // As on Linux, a description for which the table has no room is dropped.
+            if let Ok(descriptor) = self.install(*right, 0, header.open_flags()) {
+                descriptors.push(descriptor as u32);
+            }
+        }
         self.socket_calls().write_header(id, &header, &message, descriptors);
         Ok(count)
     }

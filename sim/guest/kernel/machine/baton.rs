@@ -21,7 +21,8 @@ pub fn is_shared() -> bool {
     header().baton.load(Acquire) != 0
 }
 
-/// Copies the address space into a process that waits for the baton, and returns its ID.
+/// Copies the address space into a process that waits for the baton, and returns its ID. Returns
+/// `None` if the host refuses to share the heap or to fork.
 pub fn fork() -> Option<u64> {
     const CLONE_FILES_AND_PARENT: u64 = 0x8400;
     if !is_shared() && !share_heap() {

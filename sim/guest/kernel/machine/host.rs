@@ -78,7 +78,7 @@ impl File {
         unsafe { call(sys::DUP2, [self.0, descriptor]) }.expect("both descriptors are open");
     }
 
-    /// A file in memory.
+    /// An empty file in memory. Panics if the host has no descriptor or memory left.
     pub fn anonymous() -> File {
         // SAFETY: the name is terminated, and only read.
         let made = unsafe { call(sys::MEMFD_CREATE, [c"page-cache".as_ptr() as u64]) };
@@ -119,6 +119,7 @@ impl File {
         }
     }
 
+    /// Writes all the bytes to a file in memory. Panics if the host has no memory left.
     pub fn write_at(&self, offset: u64, bytes: &[u8]) {
         let arguments = [self.0, bytes.as_ptr() as u64, bytes.len() as u64, offset];
         // SAFETY: only the program maps these files.
@@ -171,7 +172,7 @@ fn is_for_program(start: u64, length: u64) -> bool {
 }
 
 /// `mmap`, `munmap`, `mprotect` or `madvise` on the program's memory. Its first two arguments are
-/// the range.
+/// the range. A range that overlaps the kernel's memory is ENOMEM.
 pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result<u64, Errno> {
     assert!([sys::MMAP, sys::MUNMAP, sys::MPROTECT, sys::MADVISE].contains(&number));
     if !is_for_program(arguments[0], arguments[1]) {
@@ -181,7 +182,8 @@ pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result
     unsafe { call(number, arguments) }
 }
 
-/// Moves a mapping of the program, in place of whatever is at `to`.
+/// Moves a mapping of the program, in place of whatever is at `to`. A range that overlaps the
+/// kernel's memory is ENOMEM.
 pub fn move_memory((from, length): (u64, u64), (to, new_length): (u64, u64)) -> Result<u64, Errno> {
     if !is_for_program(from, length) || !is_for_program(to, new_length) {
         return Err(ENOMEM);

@@ -25,11 +25,12 @@ pub struct Patches {
     next: u64,
     /// The end addresses of the `syscall` instructions that were examined, whether patched or not.
     seen: BTreeSet<u64>,
-    /// The addresses of the Go functions that `function` has patched.
+    /// The addresses of the Go functions that `hook_function` has patched.
     hooked: BTreeSet<u64>,
 }
 
 impl Default for Patches {
+    /// Maps the memory for the stubs, in place of any earlier ones.
     fn default() -> Patches {
         let flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
         host::change_memory(sys::MMAP, [STUBS.start, STUBS.end - STUBS.start, PROT_RWX, flags])
@@ -52,7 +53,7 @@ fn divert(at: u64, to: u64) {
 }
 
 /// Makes the instruction at this address fault, in a private mapping with this protection.
-pub fn instruction(at: u64, protection: u64) {
+pub fn intercept(at: u64, protection: u64) {
     let protect = |protection| {
         host::change_memory(sys::MPROTECT, [at / PAGE * PAGE, PAGE, protection])
             .expect("it is mapped")
@@ -88,9 +89,10 @@ impl Patches {
     }
 
     /// Makes a `clock_gettime` for the vDSO, and returns its address.
-    pub fn clock_function(&mut self) -> u64 {
+    pub fn emit_clock_function(&mut self) -> u64 {
         let function = self.next;
         self.emit_entry(CLOCK, function + ENTRY_BYTES);
+        // ret
         self.emit(&[0xc3]);
         function
     }
@@ -99,7 +101,7 @@ impl Patches {
     /// needs five bytes and `syscall` has only two, so a neighbouring instruction is moved into the
     /// stub. That works for the sequences that Go and glibc emit, and other sites keep trapping.
     /// Returns the address at which the thread resumes.
-    pub fn system_call(&mut self, end: u64, number: u64) -> u64 {
+    pub fn divert_system_call(&mut self, end: u64, number: u64) -> u64 {
         // Unwinders recognize a return from a signal by its bytes.
         if end >= STUBS.start || number == sys::RT_SIGRETURN || !self.seen.insert(end) {
             return end;
@@ -138,7 +140,7 @@ impl Patches {
     /// a goroutine at the check, and then restarts the function.
     ///
     /// Returns false for a leaf function, which has no stack check.
-    pub fn function(&mut self, at: u64) -> bool {
+    pub fn hook_function(&mut self, at: u64) -> bool {
         if self.hooked.contains(&at) {
             return true;
         }
@@ -164,7 +166,7 @@ impl Patches {
     }
 
     /// Makes a Go function count its entries in `GATE`, if it checks its stack.
-    pub fn count(&mut self, at: u64) {
+    pub fn count_entries(&mut self, at: u64) {
         self.after_stack_check(at, |patches, end| {
             // dec qword [calls_left]; jns end
             patches.emit(&[0x48, 0xff, 0x0c, 0x25]);

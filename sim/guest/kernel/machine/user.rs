@@ -45,6 +45,8 @@ pub fn write_optional<T: Plain>(address: u64, value: T) {
     }
 }
 
+/// A buffer of the program. The caller must drop it before the call returns, and before it takes
+/// another that may overlap it, because nothing bounds its lifetime.
 pub fn bytes<'a>(address: u64, length: u64) -> &'a mut [u8] {
     if length == 0 {
         return &mut [];
@@ -61,7 +63,7 @@ pub fn write_bytes(address: u64, room: u64, content: &[u8]) -> u64 {
     count
 }
 
-/// A string that ends with a zero.
+/// A string that ends with a zero, without that zero. The rules of `bytes` apply.
 pub fn string<'a>(address: u64) -> &'a [u8] {
     // SAFETY: as for `bytes`.
     unsafe { CStr::from_ptr(address as *const _) }.to_bytes()

@@ -18,8 +18,8 @@ pub struct Breakpoints {
     coverage: Vec<(u64, u8)>,
     /// The stall breakpoints that are currently set, each with the original byte.
     stalls: BTreeMap<u64, u8>,
-    /// The stall breakpoints that are disabled for a while, by the time at which they are set
-    /// again.
+    /// The stall breakpoints that are disabled for a while, each as the time at which it is set
+    /// again and its address.
     resting: BTreeSet<(u64, u64)>,
     /// The number of stalls at each site so far.
     counts: BTreeMap<u64, u64>,
@@ -31,26 +31,27 @@ pub enum Hit {
     Stall,
 }
 
-/// Writes a breakpoint instruction. Returns the address, and the byte that was there.
-fn set(address: u64) -> (u64, u8) {
+/// Writes a breakpoint instruction. Returns the byte that was there.
+fn set(address: u64) -> u8 {
     let original = user::read(address);
     user::write(address, INT3);
-    (address, original)
+    original
 }
 
 impl Breakpoints {
+    /// Sets the coverage breakpoints. The addresses must ascend, and no stall may be set yet.
     pub fn cover(&mut self, addresses: Vec<u64>) {
         assert!(addresses.is_sorted_by(|a, b| a < b) && self.stalls.is_empty());
-        self.coverage = addresses.into_iter().map(set).collect();
+        self.coverage = addresses.into_iter().map(|at| (at, set(at))).collect();
     }
 
-    /// Replaces the sites of stalls.
+    /// Replaces the sites of stalls. The addresses must ascend.
     pub fn stall_at(&mut self, addresses: &[u64]) {
         assert!(addresses.is_sorted_by(|a, b| a < b));
         for (address, original) in &self.stalls {
             user::write(*address, *original);
         }
-        self.stalls = addresses.iter().copied().map(set).collect();
+        self.stalls = addresses.iter().map(|&at| (at, set(at))).collect();
         self.resting.clear();
         self.counts.clear();
     }
@@ -92,7 +93,7 @@ impl Breakpoints {
             && until <= now
         {
             self.resting.pop_first();
-            self.stalls.extend([set(address)]);
+            self.stalls.insert(address, set(address));
         }
     }
 }

@@ -27,6 +27,7 @@ pub struct Clock {
     now: u64,
     /// When the turn ends.
     horizon: u64,
+    /// The readings and rates of the clocks at the start of this turn.
     turn: Clocks,
     /// The last monotonic reading of the previous turn. It keeps the clock from going backwards if
     /// a fault has slowed the clock since.
@@ -75,12 +76,13 @@ impl Clock {
         self.floor.max(self.turn.monotonic + self.passed(self.turn.monotonic_span))
     }
 
+    /// The wall clock, in nanoseconds since 1970.
     pub fn wall(&self) -> i64 {
         self.turn.wall + self.passed(self.turn.wall_span) as i64
     }
 
     /// The virtual time at which the monotonic clock reaches a future reading, or `NEVER` if that
-    /// is after this turn.
+    /// is after this turn. The reading must be later than `monotonic()`.
     pub fn when(&self, reading: u64) -> u64 {
         match reading - self.turn.monotonic {
             ahead if ahead > self.turn.monotonic_span => NEVER,
@@ -105,6 +107,7 @@ impl Clock {
     }
 
     pub fn clock_gettime(&self, clock: u64, to: u64) -> Outcome {
+        // Negative IDs are valid: they name the CPU-time clocks of processes and threads.
         if clock as i32 > CLOCK_TAI as i32 {
             return Err(EINVAL.into());
         }

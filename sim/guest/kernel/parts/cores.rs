@@ -16,13 +16,14 @@ use crate::protocol::Processor;
 
 /// A thread enters the kernel after this many functions at the latest. Until then no other thread
 /// runs, so a lock that it takes and releases meanwhile holds nobody up.
-const CALLS_MAX: i64 = 400;
+const FUNCTIONS_MAX: i64 = 400;
 
 #[derive(Default)]
 pub struct Cores {
     costs: Processor,
     /// The virtual time at which each core becomes free. It is empty unless computing takes time.
     free_at: Vec<u64>,
+    /// The nanoseconds of all work so far.
     computed: u64,
 }
 
@@ -35,9 +36,9 @@ impl Cores {
     /// Patches the functions that are to be counted.
     pub fn new(mut costs: Processor, patches: &mut Patches) -> Cores {
         for function in core::mem::take(&mut costs.functions) {
-            patches.count(function);
+            patches.count_entries(function);
         }
-        GATE.calls_left.store(CALLS_MAX, Relaxed);
+        GATE.calls_left.store(FUNCTIONS_MAX, Relaxed);
         Cores { free_at: alloc::vec![0; costs.cores as usize], costs, computed: 0 }
     }
 
@@ -51,7 +52,8 @@ impl Cores {
         self.costs.cores
     }
 
-    /// The nanoseconds for the bytes that a system call with this result has moved.
+    /// The nanoseconds for the bytes that a system call with this result has moved. Only the calls
+    /// listed here are charged for their bytes.
     pub fn cost_of_result(&self, number: u64, result: u64) -> u64 {
         let moves_bytes =
             matches!(number, sys::READ | sys::WRITE | sys::PREAD64 | sys::PWRITE64 | sys::WRITEV);
@@ -66,8 +68,9 @@ impl Cores {
     pub fn charge(&mut self, scheduler: &mut Scheduler, cause: Cause) {
         let Some(core) = self.free_at.iter_mut().min() else { return };
         let is_system_call = matches!(cause, Cause::Call | Cause::TrappedCall);
-        let calls = (CALLS_MAX - GATE.calls_left.swap(CALLS_MAX, Relaxed)).cast_unsigned();
-        let work = calls * self.costs.per_thousand_calls / 1_000
+        let functions =
+            (FUNCTIONS_MAX - GATE.calls_left.swap(FUNCTIONS_MAX, Relaxed)).cast_unsigned();
+        let work = functions * self.costs.per_thousand_calls / 1_000
             + u64::from(is_system_call) * self.costs.per_system_call
             + core::mem::take(&mut scheduler.current().uncharged_ns);
         self.computed += work;

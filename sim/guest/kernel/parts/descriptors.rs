@@ -78,6 +78,7 @@ impl Counter {
         if self.count > 0 { POLLIN | POLLOUT } else { POLLOUT }
     }
 
+    /// Takes the count, or 1 of a semaphore. The buffers must have room for 8 bytes.
     pub fn read(&mut self, to: Buffers) -> Outcome {
         if self.count == 0 {
             return Err(EAGAIN.into());
@@ -87,6 +88,7 @@ impl Counter {
         Ok(to.scatter(0, &taken.to_le_bytes()))
     }
 
+    /// Adds to the count. Where Linux would block to avoid an overflow, the count saturates.
     pub fn write(&mut self, from: Buffers) -> Outcome {
         let added = from.gather(0, 8).try_into().map_err(|_| EINVAL)?;
         self.count = self.count.saturating_add(u64::from_le_bytes(added));
@@ -234,6 +236,7 @@ impl Descriptors {
         Ok(self.0.get(descriptor as u32 as usize).ok_or(EBADF)?.id)
     }
 
+    /// The entry of a descriptor, which must be open.
     pub fn get_mut(&mut self, descriptor: u64) -> &mut Descriptor {
         &mut self.0[descriptor as u32 as usize]
     }
@@ -252,7 +255,8 @@ impl Descriptors {
         Ok(free as u64)
     }
 
-    /// Removes a descriptor. The caller takes over its reference to the description.
+    /// Removes a descriptor, which must be open. The caller takes over its reference to the
+    /// description.
     pub fn remove(&mut self, descriptor: u64) -> DescriptionId {
         self.0.remove(descriptor as u32 as usize).id
     }

@@ -18,11 +18,12 @@ const PRIVATE: u64 = 128;
 const REALTIME: u64 = 256;
 
 /// Serves `futex`. Bit sets are ignored, and requeued threads are woken instead. At worst that
-/// causes a spurious wake-up, which futex(2) allows.
+/// causes a spurious wake-up, which futex(2) allows. `val3` is the bit set, or the value that
+/// `CMP_REQUEUE` expects.
 pub fn futex(
     scheduler: &mut Scheduler,
     spaces: &Spaces,
-    [address, operation, value, timeout, _, last]: [u64; 6],
+    [address, operation, value, timeout, _, val3]: [u64; 6],
 ) -> Outcome {
     let is_realtime = operation & REALTIME != 0;
     let channel = channel_of(spaces, address, operation);
@@ -30,9 +31,11 @@ pub fn futex(
     // The low seven bits are the command, and the others are flags.
     let command = operation & 127;
     let timeout = match command {
+        // The commands that do not wait return here.
         WAKE => return Ok(scheduler.wake(channel, value.into())),
-        WAKE_BITSET if last as u32 == u32::MAX => return Ok(scheduler.wake(channel, value.into())),
-        CMP_REQUEUE if user::read::<u32>(address) != last as u32 => return Err(EAGAIN.into()),
+        WAKE_BITSET if val3 as u32 == u32::MAX => return Ok(scheduler.wake(channel, value.into())),
+        CMP_REQUEUE if user::read::<u32>(address) != val3 as u32 => return Err(EAGAIN.into()),
+        // It is not known which waiters are meant, so all of them are woken.
         WAKE_BITSET | REQUEUE | CMP_REQUEUE => return Ok(scheduler.wake(channel, u64::MAX)),
         WAIT => timespec(timeout),
         WAIT_BITSET if is_realtime => scheduler.clock().until(CLOCK_REALTIME, timeout),

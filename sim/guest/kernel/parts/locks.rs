@@ -27,7 +27,9 @@ pub enum Owner {
 pub struct Lock {
     inode: u64,
     pub owner: Owner,
+    /// The locked bytes. An end of `u64::MAX` means the end of the file, however it grows.
     range: Range<u64>,
+    /// `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
     pub kind: u16,
 }
 
@@ -36,12 +38,15 @@ impl Lock {
         Lock { inode, owner: Owner::Flock(id), range: 0..u64::MAX, kind }
     }
 
-    /// Reads a `struct flock`, for a file with this status and offset.
+    /// Reads a `struct flock`, for a file with this status and offset. A negative length covers
+    /// the bytes before the start. Invalid fields are EINVAL.
     pub fn read(from: u64, owner: Owner, status: Status, offset: u64) -> Outcome<Lock> {
         let [kind, whence]: [u16; 2] = user::read(from);
         let [start, length]: [u64; 2] = user::read(from + 8);
+        if kind > F_UNLCK {
+            return Err(EINVAL.into());
+        }
         let base = match whence.into() {
-            _ if kind > F_UNLCK => return Err(EINVAL.into()),
             SEEK_SET => 0,
             SEEK_CUR => offset,
             SEEK_END => status.length,
@@ -82,6 +87,7 @@ impl Locks {
             return user::write(to, F_UNLCK);
         };
         let length = if range.end == u64::MAX { 0 } else { range.end - range.start };
+        // A lock that belongs to no process is reported with the ID -1.
         let process = if let Owner::Process(id) = owner { *id } else { u32::MAX };
         user::write(to, [(*kind).into(), range.start, length, process.into()]);
     }

@@ -70,8 +70,8 @@ impl Memory {
         Ok(start)
     }
 
-    /// Records that private pages were mapped.
-    pub fn note(&mut self, start: u64, length: u64, protection: u64) {
+    /// Records private pages that the caller has already mapped.
+    pub fn record_private(&mut self, start: u64, length: u64, protection: u64) {
         let end = (start + length).next_multiple_of(PAGE);
         self.insert(start, Region { end, protection, ..Region::default() });
     }
@@ -93,6 +93,8 @@ impl Memory {
         Ok(shared)
     }
 
+    /// Moves and resizes a mapping, in place of whatever is at `to`. The old range must lie within
+    /// one region.
     pub fn move_mapping(
         &mut self,
         (from, length): (u64, u64),
@@ -167,6 +169,7 @@ impl Memory {
         Ok(0)
     }
 
+    /// Unmaps the real memory. The regions are not updated, so the caller must discard them.
     pub fn unmap_all(&self) {
         for (start, region) in &self.regions {
             host::change_memory(sys::MUNMAP, [*start, region.end - start]).expect("it is mapped");
@@ -194,20 +197,10 @@ impl Memory {
         // Allocators reserve gigabytes, so the page map is used to skip anonymous pages that were
         // never touched. Under an emulator, the page map describes other addresses, and is useless.
         let pagemap = host::File::open("/proc/self/pagemap").ok().filter(|_| !is_emulated);
-        let pages = |(&start, region): (&u64, &Region)| {
-            let end = region.end;
-            let is_anonymous = start >= LIBRARIES.end && region.inode.is_none();
-            let mut entries = alloc::vec![0xff; ((end - start) / PAGE * 8) as usize];
-            if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
-                pagemap.read_at(start / PAGE * 8, &mut entries);
-            }
-            // The top two bits of an 8-byte entry mean "present" and "swapped".
-            let is_touched =
-                move |page: &u64| entries[((page - start) / PAGE * 8) as usize + 7] >> 6 != 0;
-            (start..end).step_by(PAGE as usize).filter(is_touched)
-        };
         let data = self.regions.iter().filter(|(_, region)| region.protection == PROT_RW);
-        let addresses = data.flat_map(pages).flat_map(|page| (page..page + PAGE).step_by(8));
+        let pages =
+            data.flat_map(|(start, region)| touched_pages(*start, region, pagemap.as_ref()));
+        let addresses = pages.flat_map(|page| (page..page + PAGE).step_by(8));
         addresses.fold(0, |hash, address| match user::load_or_zero(address) {
             0 => hash,
             word => mix(hash, word ^ address),
@@ -219,16 +212,16 @@ impl Memory {
         &mut self,
         [hint, length, protection, flags, file, offset]: [u64; 6],
     ) -> Result<u64, Errno> {
-        let at = |address: u64, placement: u64| {
+        let map_at = |address: u64, placement: u64| {
             let flags = flags & !(MAP_POPULATE | MAP_LOCKED) | placement;
             host::change_memory(sys::MMAP, [address, length, protection, flags, file, offset])
         };
         if flags & (MAP_FIXED | MAP_FIXED_NOREPLACE) != 0 {
-            return at(hint, 0);
+            return map_at(hint, 0);
         }
         // A hint is followed only between the code, which lies below 4 GiB, and the mappings.
-        let is_free = hint >= 1 << 32 && hint.saturating_add(length) <= MAPPINGS.start;
-        if is_free && let Ok(address) = at(hint / PAGE * PAGE, MAP_FIXED_NOREPLACE) {
+        let is_usable = hint >= 1 << 32 && hint.saturating_add(length) <= MAPPINGS.start;
+        if is_usable && let Ok(address) = map_at(hint / PAGE * PAGE, MAP_FIXED_NOREPLACE) {
             return Ok(address);
         }
         // MAP_DENYWRITE identifies a library, because only the dynamic linker still passes it.
@@ -240,7 +233,7 @@ impl Memory {
         if length > free.end - free.start {
             return Err(ENOMEM);
         }
-        let address = at(free.start, MAP_FIXED_NOREPLACE)?;
+        let address = map_at(free.start, MAP_FIXED_NOREPLACE)?;
         // The alignment of 64 KiB is arbitrary, but addresses are part of every run.
         free.start += length.next_multiple_of(16 * PAGE);
         Ok(address)
@@ -256,6 +249,23 @@ impl Memory {
             host::change_memory(sys::MMAP, arguments).expect("it replaces a mapping like itself");
         }
     }
+}
+
+/// The addresses of a region's pages, without the anonymous ones that the host's `pagemap` shows to
+/// be untouched.
+fn touched_pages(
+    start: u64,
+    region: &Region,
+    pagemap: Option<&host::File>,
+) -> impl Iterator<Item = u64> {
+    let is_anonymous = start >= LIBRARIES.end && region.inode.is_none();
+    let mut entries = alloc::vec![[0xff; 8]; ((region.end - start) / PAGE) as usize];
+    if is_anonymous && let Some(pagemap) = pagemap {
+        pagemap.read_at(start / PAGE * 8, entries.as_flattened_mut());
+    }
+    // The top two bits of an entry mean "present" and "swapped".
+    let pages = (start..).step_by(PAGE as usize).zip(entries);
+    pages.filter_map(|(page, [.., top])| (top >> 6 != 0).then_some(page))
 }
 
 pub fn madvise(start: u64, length: u64, advice: u64) -> Outcome {

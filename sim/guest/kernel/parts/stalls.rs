@@ -39,7 +39,7 @@ impl Stalls {
         // Addresses in a stack are return addresses, which are looked up by the byte before them.
         // So this module adds 1 to the address of an instruction.
         let first = stalls.functions.first().map(|function| function + 1);
-        stalls.functions.retain(|function| patches.function(*function));
+        stalls.functions.retain(|function| patches.hook_function(*function));
         stalls.functions.sort_unstable();
         if let Some(first) = first
             && stalls.functions.is_empty()

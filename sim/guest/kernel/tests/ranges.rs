@@ -36,8 +36,8 @@ fn a_read_lock_blocks_only_the_record_locks_of_other_writers() {
 #[test]
 fn a_mapping_replaces_whole_pages_of_another() {
     let mut memory = Memory::default();
-    memory.note(0x1000, 0x4000, PROT_RW);
-    memory.note(0x2000, 1, 0);
+    memory.record_private(0x1000, 0x4000, PROT_RW);
+    memory.record_private(0x2000, 1, 0);
     let listing = memory.listing();
     assert_eq!(
         Vec::from_iter(listing.lines().map(|line| &line[..22])),

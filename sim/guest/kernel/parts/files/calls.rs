@@ -27,15 +27,20 @@ impl FileCalls<'_> {
         let inode = self.files.inode(inode);
         // An application may share its disk with a server, which makes files longer.
         let length = if self.program.is_minimal { inode.status.length } else { u64::MAX };
-        // The page cache serves the read if the file is local, or if the disk may lack stores
-        // through a mapping.
-        let count = match (&inode.page_cache, to.length().min(length.saturating_sub(offset))) {
-            (_, 0) => 0,
-            (Some(cache), _) if inode.is_local || inode.stores.is_some() => to
-                .slices()
-                .fold(0, |count, slice| count + cache.read_at(offset + count, slice) as u64),
-            (_, count) => {
-                let read = || FileOperation::Read { handle, offset, count };
+        let wanted = to.length().min(length.saturating_sub(offset));
+        let count = match &inode.page_cache {
+            _ if wanted == 0 => 0,
+            // The page cache serves the read if the file is local, or if the disk may lack stores
+            // through a mapping.
+            Some(cache) if inode.is_local || inode.disk_hashes.is_some() => {
+                let mut count = 0;
+                for slice in to.slices() {
+                    count += cache.read_at(offset + count, slice) as u64;
+                }
+                count
+            }
+            _ => {
+                let read = || FileOperation::Read { handle, offset, count: wanted };
                 to.scatter(0, &self.world.on_disk(self.scheduler, read)?.bytes)
             }
         };
@@ -155,9 +160,10 @@ impl FileCalls<'_> {
         protection: u64,
         flags: u64,
     ) -> Outcome<Rc<u64>> {
-        let stores = flags & MAP_SHARED != 0 && protection & PROT_WRITE != 0;
+        let can_store = flags & MAP_SHARED != 0 && protection & PROT_WRITE != 0;
         let (handle, number) = self.handle_and_inode(id).map_err(|_| ENODEV)?;
-        if !self.descriptions[id].is_readable() || (stores && !self.descriptions[id].is_writable())
+        if !self.descriptions[id].is_readable()
+            || (can_store && !self.descriptions[id].is_writable())
         {
             return Err(EACCES.into());
         }
@@ -169,8 +175,9 @@ impl FileCalls<'_> {
             })?;
             self.files.inode(number).load(loaded);
         }
-        if stores && self.files.misses_stores(number) {
+        if can_store && self.files.misses_stores(number) {
             self.files.inode(number).track_stores();
+            // An empty write-back tells the world that this file will have others.
             let announcement = Call::WriteBack { inode: number, offset: 0, bytes: Vec::new() };
             self.world.tell(self.scheduler.now(), &announcement);
         }
@@ -192,13 +199,16 @@ impl FileCalls<'_> {
     /// Returns the given offset, or else the file's own. In that case it locks the file's offset
     /// until the call ends, and blocks if another thread has locked it.
     fn lock_offset(&mut self, id: DescriptionId, given: Option<u64>) -> Outcome {
+        if let Some(offset) = given {
+            return if (offset as i64) < 0 { Err(EINVAL.into()) } else { Ok(offset) };
+        }
         let thread = self.scheduler.current().id;
         let file = &mut self.files.open[id];
-        match given {
-            Some(offset) if (offset as i64) < 0 => Err(EINVAL.into()),
-            Some(offset) => Ok(offset),
-            None if *file.offset_locker.get_or_insert(thread) == thread => Ok(file.offset),
-            None => self.scheduler.block(Channel::Description(id)),
+        let locker = *file.offset_locker.get_or_insert(thread);
+        if locker == thread {
+            Ok(file.offset)
+        } else {
+            self.scheduler.block(Channel::Description(id))
         }
     }
 }

@@ -28,11 +28,12 @@ pub(super) struct Inode {
     /// The page cache of a large file, and its length, while its parts arrive. The program must
     /// not write the file meanwhile.
     pub loading: Option<(host::File, u64)>,
-    /// Unless there are stores, the page cache has only zeros from this offset on.
-    pub written: u64,
+    /// Unless a program has stored through a mapping, the page cache has only zeros from this
+    /// offset on.
+    pub data_end: u64,
     /// Set if the file has had a writable shared mapping: the hash of each page as the disk has it,
-    /// by offset. A page of zeros has the hash 0, and is left out.
-    pub stores: Option<BTreeMap<u64, u64>>,
+    /// by offset. A missing entry means the hash 0, which is that of a page of zeros.
+    pub disk_hashes: Option<BTreeMap<u64, u64>>,
     /// The offsets of the instructions that must be patched when the file is mapped as code.
     pub sites: Vec<u64>,
 }
@@ -46,18 +47,19 @@ impl Inode {
             cache.set_length(length);
         }
         if length < before
-            && let Some(stores) = &mut self.stores
+            && let Some(hashes) = &mut self.disk_hashes
         {
-            stores.retain(|offset, _| *offset < length);
-            self.forget_hashes(length, length);
+            hashes.retain(|offset, _| *offset < length);
+            // This marks the last page if it was cut in the middle.
+            self.mark_changed(length, length);
         }
     }
 
     /// Takes note of a write of `count` bytes that has ended at this offset.
     pub fn note_write(&mut self, from: Buffers, count: u64, end: u64) {
         self.set_length(self.status.length.max(end));
-        self.written = self.written.max(end);
-        self.forget_hashes(end - count, end);
+        self.data_end = self.data_end.max(end);
+        self.mark_changed(end - count, end);
         if let Some(cache) = &self.page_cache {
             let mut offset = end - count;
             for slice in from.slices() {
@@ -77,9 +79,9 @@ impl Inode {
     pub fn load(&mut self, loaded: Reply) {
         let (cache, offset) = self.loading.take().unwrap_or_else(|| (host::File::anonymous(), 0));
         cache.write_at(offset, &loaded.bytes);
-        self.written = offset + loaded.bytes.len() as u64;
+        self.data_end = offset + loaded.bytes.len() as u64;
         if loaded.bytes.len() as u64 == LOADED_MAX {
-            self.loading = Some((cache, self.written));
+            self.loading = Some((cache, self.data_end));
         } else {
             cache.set_length(self.status.length);
             self.page_cache = Some(cache);
@@ -89,11 +91,12 @@ impl Inode {
 
     /// Begins to look for what programs store through mappings.
     pub fn track_stores(&mut self) {
-        self.stores = Some(BTreeMap::new());
+        self.disk_hashes = Some(BTreeMap::new());
         // This only records the current hashes. The disk already has these pages.
         self.take_changed_pages();
     }
 
+    /// Sends the world the pages that programs have changed through mappings.
     pub fn write_back(&mut self, world: &mut World, now: u64) {
         for call in self.take_changed_pages() {
             world.tell(now, &call);
@@ -102,15 +105,16 @@ impl Inode {
 
     /// Marks the pages in a range of offsets as changed, by giving them the arbitrary hash 1. Their
     /// old hashes no longer describe the disk.
-    fn forget_hashes(&mut self, start: u64, end: u64) {
-        if let Some(hashes) = &mut self.stores {
+    fn mark_changed(&mut self, start: u64, end: u64) {
+        if let Some(hashes) = &mut self.disk_hashes {
             hashes.extend((start / PAGE..end.div_ceil(PAGE)).map(|page| (page * PAGE, 1)));
         }
     }
 
-    /// The pages that have changed since the last call.
+    /// The write-backs of the pages that have changed since the last call. The pages count as
+    /// written back from now on.
     fn take_changed_pages(&mut self) -> Vec<Call> {
-        let Some(stores) = &mut self.stores else { return Vec::new() };
+        let Some(hashes) = &mut self.disk_hashes else { return Vec::new() };
         let Some(cache) = &self.page_cache else { return Vec::new() };
         let mut changed = Vec::new();
         // Holes are skipped: no program has stored anything there.
@@ -120,8 +124,8 @@ impl Inode {
             let count = cache.read_at(offset, &mut page);
             let hash =
                 page.as_chunks().0.iter().fold(0, |all, word| mix(all, u64::from_le_bytes(*word)));
-            if hash != *stores.get(&offset).unwrap_or(&0) {
-                stores.insert(offset, hash);
+            if hash != *hashes.get(&offset).unwrap_or(&0) {
+                hashes.insert(offset, hash);
                 changed.push(Call::WriteBack {
                     inode: *self.number,
                     offset,

@@ -19,6 +19,7 @@ use alloc::vec::Vec;
 
 pub use self::calls::FileCalls;
 use self::inode::Inode;
+use self::status::GUEST_INODES;
 use super::memory::Memory;
 use super::scheduler::Scheduler;
 use super::world::{World, give_up};
@@ -52,17 +53,16 @@ pub struct Files {
 }
 
 impl Files {
-    /// A number for an inode that exists only in the guest. Such numbers begin at 2^40, above those
-    /// of the simulated disk.
+    /// A number for an inode that exists only in the guest.
     pub fn new_number(&mut self) -> u64 {
         self.made += 1;
-        1 << 40 | self.made
+        GUEST_INODES | self.made
     }
 
     /// Adds the file that the world has opened with these flags.
     pub fn open(&mut self, id: DescriptionId, reply: Reply, status: Status, flags: u64) {
         let Reply { handle, path, target, sites, .. } = reply;
-        let real = || {
+        let open_real_file = || {
             host::File::open(&target).unwrap_or_else(|Errno(errno)| {
                 give_up(format!("open {target} (errno {errno})"), Vec::new())
             })
@@ -73,7 +73,7 @@ impl Files {
             mapped: Rc::new(status.inode),
             status,
             is_local: handle == LOCAL,
-            page_cache: (!target.is_empty()).then(real),
+            page_cache: (!target.is_empty()).then(open_real_file),
             sites,
             ..Inode::default()
         });
@@ -84,6 +84,7 @@ impl Files {
         self.open.insert(id, OpenFile { handle, inode, path, offset: 0, offset_locker: None });
     }
 
+    /// Adds a local file with this content, and gives it a new inode number.
     pub fn open_in_memory(
         &mut self,
         id: DescriptionId,
@@ -153,11 +154,12 @@ impl Files {
 
     /// Whether stores through a shared mapping would never reach the disk.
     pub fn misses_stores(&self, inode: u64) -> bool {
-        self.inodes.get(&inode).is_some_and(|inode| !inode.is_local && inode.stores.is_none())
+        self.inodes.get(&inode).is_some_and(|inode| !inode.is_local && inode.disk_hashes.is_none())
     }
 
     /// The files whose page cache a checkpoint must copy and map again. Libraries never change.
-    /// `None` if there is memory that cannot be copied like this.
+    /// `None` if any other mapping of a file is private, is local or may have been stored to,
+    /// because such memory cannot be copied like this.
     pub fn inodes_to_copy(&self, memory: &Memory) -> Option<BTreeSet<u64>> {
         memory
             .mapped_inodes()
@@ -165,11 +167,12 @@ impl Files {
             .collect()
     }
 
+    /// Copies the page cache of a file that `inodes_to_copy` has named.
     pub fn copy_page_cache(&self, inode: u64) -> host::File {
-        let Inode { status, written, .. } = &self.inodes[&inode];
+        let Inode { status, data_end, .. } = &self.inodes[&inode];
         let copy = host::File::anonymous();
         let mut buffer = alloc::vec![0; 64 << 10];
-        for offset in (0..*written).step_by(buffer.len()) {
+        for offset in (0..*data_end).step_by(buffer.len()) {
             let count = self.page_cache(inode).read_at(offset, &mut buffer);
             copy.write_at(offset, &buffer[..count]);
         }

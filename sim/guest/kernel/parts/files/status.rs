@@ -10,6 +10,15 @@ use crate::outcome::DescriptionId;
 use crate::parts::descriptors::{Descriptions, Device, Object};
 use crate::protocol::Status;
 
+/// The first inode number of the files that exist only in the guest. It is above those of the
+/// simulated disk. The three constants below keep other kinds of such files apart.
+pub const GUEST_INODES: u64 = 1 << 40;
+/// Sockets, and the objects that have no path.
+const ANONYMOUS_INODES: u64 = 2 << 40;
+const DEVICE_INODES: u64 = 3 << 40;
+/// The other paths in `/dev` and `/proc`.
+pub const SPECIAL_INODES: u64 = 4 << 40;
+
 impl Files {
     /// The status of a description. For a regular file, it is the status at the time of `open`,
     /// except for the length.
@@ -24,8 +33,8 @@ impl Files {
             Object::Node(node) => node.status,
             Object::Device(device) => of_device(user, *device),
             Object::Pipe(inode) => of_own(user, *inode, S_IFIFO | 0o600),
-            Object::Socket => of_own(user, 2 << 40 | id as u64, S_IFSOCK | 0o777),
-            _ => of_own(user, 2 << 40 | id as u64, 0o600),
+            Object::Socket => of_own(user, ANONYMOUS_INODES | id as u64, S_IFSOCK | 0o777),
+            _ => of_own(user, ANONYMOUS_INODES | id as u64, 0o600),
         }
     }
 
@@ -49,14 +58,13 @@ impl Files {
     }
 }
 
-/// The status of a file that exists only in the guest. The bits of `inode` from 40 on keep the
-/// kinds apart: 1 for `Files::new_number`, 2 for sockets and anonymous inodes, 3 for devices, and 4
-/// for the other paths in `/dev` and `/proc`.
+/// The status of a file that exists only in the guest.
 pub fn of_own(user: u32, inode: u64, mode: u64) -> Status {
     Status { inode, mode, links: 1, owner: user, group: user, ..Status::default() }
 }
 
 pub fn of_device(user: u32, device: Device) -> Status {
+    // The numbers below 4 are those of the output streams.
     let (number, kind) = match device {
         Device::Output(stream) => (stream.into(), S_IFIFO),
         Device::Null => (4, S_IFCHR),
@@ -64,5 +72,5 @@ pub fn of_device(user: u32, device: Device) -> Status {
         Device::Full => (6, S_IFCHR),
         Device::Random => (7, S_IFCHR),
     };
-    of_own(user, 3 << 40 | number, kind | 0o666)
+    of_own(user, DEVICE_INODES | number, kind | 0o666)
 }

@@ -3,7 +3,7 @@
 use alloc::string::String;
 
 use super::special::Special;
-use super::{At, PathCalls, text};
+use super::{At, PathCalls, read_path};
 use crate::abi::*;
 use crate::machine::user;
 use crate::outcome::{Outcome, done, privileged, refuse};
@@ -13,7 +13,7 @@ use crate::protocol::{Change, FileOperation};
 
 impl PathCalls<'_> {
     /// The path of a directory's entry itself, even if that is a symbolic link.
-    fn entry(&mut self, at: At) -> Outcome<String> {
+    fn entry_path(&mut self, at: At) -> Outcome<String> {
         self.path(at, AT_SYMLINK_NOFOLLOW)
     }
 
@@ -29,14 +29,14 @@ impl PathCalls<'_> {
             S_IFREG | S_IFDIR | S_IFIFO | S_IFSOCK => mode,
             _ => return privileged(),
         };
-        let path = self.entry(at)?;
+        let path = self.entry_path(at)?;
         let mode = mode & 0xffff & !self.processes.current().settings.umask;
         self.apply(FileOperation::Make { path, mode, target: String::new() })
     }
 
     pub fn symlink(&mut self, target: u64, at: At) -> Outcome {
-        let path = self.entry(at)?;
-        let target = text(target)?;
+        let path = self.entry_path(at)?;
+        let target = read_path(target)?;
         if target.is_empty() {
             return Err(ENOENT.into());
         }
@@ -45,14 +45,15 @@ impl PathCalls<'_> {
 
     pub fn link(&mut self, from: At, to: At, flags: u64) -> Outcome {
         const AT_SYMLINK_FOLLOW: u64 = 0x400;
-        let from = self.entry(from)?;
-        let to = self.entry(to)?;
+        let from = self.entry_path(from)?;
+        let to = self.entry_path(to)?;
         let follows = flags & AT_SYMLINK_FOLLOW != 0;
         self.apply(FileOperation::Link { from, to, follows })
     }
 
+    /// Serves `unlink`, or `rmdir` if `is_directory`.
     pub fn remove(&mut self, at: At, is_directory: bool) -> Outcome {
-        let path = self.entry(at)?;
+        let path = self.entry_path(at)?;
         self.apply(FileOperation::Remove { path, is_directory })
     }
 
@@ -61,8 +62,8 @@ impl PathCalls<'_> {
         if flags > RENAME_NOREPLACE {
             return refuse("serve `renameat2` with RENAME_EXCHANGE or RENAME_WHITEOUT", EINVAL);
         }
-        let from = self.entry(from)?;
-        let to = self.entry(to)?;
+        let from = self.entry_path(from)?;
+        let to = self.entry_path(to)?;
         let moved = self.on_disk(|| FileOperation::Rename { from, to, replaces: flags == 0 })?;
         // Open files and working directories move along.
         let open = self.files.paths_mut().chain(self.descriptions.node_paths_mut());
@@ -105,20 +106,20 @@ impl PathCalls<'_> {
     }
 
     /// Serves `utimensat`, `utimes` and `utime`. The times of the last have only seconds, and so
-    /// no `format`.
+    /// no `format`. `address` points to the two times, and null means now.
     pub fn set_times(
         &mut self,
         at: At,
-        times: u64,
+        address: u64,
         format: Option<TimeFormat>,
         flags: u64,
     ) -> Outcome {
         const UTIME_NOW: u64 = (1 << 30) - 1;
         const UTIME_OMIT: u64 = UTIME_NOW - 1;
-        let times = match (times, format) {
+        let times = match (address, format) {
             (0, _) => [[0, UTIME_NOW]; 2],
-            (_, None) => user::read::<[u64; 2]>(times).map(|seconds| [seconds, 0]),
-            _ => user::read(times),
+            (_, None) => user::read::<[u64; 2]>(address).map(|seconds| [seconds, 0]),
+            _ => user::read(address),
         };
         // Unlike a timeout, the time of a file may be negative.
         let unit = format.unwrap_or(TimeFormat::Timespec) as u64;
@@ -138,6 +139,7 @@ impl PathCalls<'_> {
     }
 }
 
+/// The change that `chmod` asks for.
 pub fn new_mode(mode: u64) -> Change {
     Change { permissions: Some(mode & 0o7777), ..Change::default() }
 }

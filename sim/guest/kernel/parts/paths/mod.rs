@@ -44,8 +44,8 @@ impl PathCalls<'_> {
         flags: u64,
     ) -> Outcome<(Reply, String)> {
         let path = self.path(at, flags)?;
-        let name = text(name)?;
-        let name = if directory as u32 == AT_FDCWD as u32 { name } else { path.clone() };
+        let name = read_path(name)?;
+        let name = if is_cwd(directory) { name } else { path.clone() };
         let reply = self.on_disk(|| FileOperation::Execute { path, name: name.clone() })?;
         Ok((reply, name))
     }
@@ -57,7 +57,7 @@ impl PathCalls<'_> {
     /// The absolute path of a name in a directory.
     fn absolute(&self, directory: u64, name: &str) -> Outcome<String> {
         let process = self.processes.current();
-        if name.starts_with('/') || directory as u32 == AT_FDCWD as u32 {
+        if name.starts_with('/') || is_cwd(directory) {
             return Ok(process.absolute(name));
         }
         let id = process.descriptors.find(directory)?;
@@ -69,12 +69,12 @@ impl PathCalls<'_> {
     /// are AT_EMPTY_PATH and AT_SYMLINK_NOFOLLOW.
     fn locate(&mut self, (directory, name): At, flags: u64) -> Outcome<(String, Option<Special>)> {
         let name =
-            if name == 0 && flags & AT_EMPTY_PATH != 0 { String::new() } else { text(name)? };
+            if name == 0 && flags & AT_EMPTY_PATH != 0 { String::new() } else { read_path(name)? };
         // On a retry, the world may have followed symbolic links into `/dev` or `/proc`.
         let path = match self.scheduler.call().path.clone() {
             Some(path) => path,
             None if name.is_empty() && flags & AT_EMPTY_PATH == 0 => return Err(ENOENT.into()),
-            None if name.is_empty() && directory as u32 != AT_FDCWD as u32 => {
+            None if name.is_empty() && !is_cwd(directory) => {
                 let table = &self.processes.current().descriptors;
                 let id = self.descriptions.hold(self.scheduler.call(), table, directory)?;
                 return Ok((self.files.link_to(self.descriptions, id), Some(Special::Open(id))));
@@ -91,8 +91,9 @@ impl PathCalls<'_> {
 
     fn status_of_special(&self, path: &str, special: &Special) -> Status {
         let user = self.program.user;
-        // `status::of_own` explains the high bits. The low 40 are a hash of the path.
-        let inode = 4 << 40 | path.bytes().map(u64::from).fold(0, crate::random::mix) >> 24;
+        let hash = path.bytes().map(u64::from).fold(0, crate::random::mix);
+        // The shift leaves 40 bits, so that the number stays within its kind.
+        let inode = status::SPECIAL_INODES | hash >> 24;
         match special {
             Special::Open(id) => self.files.known_status(self.descriptions, *id, user),
             Special::Device(device) => status::of_device(user, *device),
@@ -110,12 +111,15 @@ impl PathCalls<'_> {
         };
         let status = self.status_of_special(&path, &special);
         let known = Found { status, path, target: String::new() };
-        // For an application, the status of an open file on the disk (an inode below 2^40) is
-        // fetched again. A server does not need that: it is alone with its files, and ignores their
-        // times.
+        // For an application, the status of an open file on the disk is fetched again. A server
+        // does not need that: it is alone with its files, and ignores their times.
         let id = match special {
             Special::Link(target) => return Ok(Found { target, ..known }),
-            Special::Open(id) if !self.program.is_minimal && status.inode < 1 << 40 => id,
+            Special::Open(id)
+                if !self.program.is_minimal && status.inode < status::GUEST_INODES =>
+            {
+                id
+            }
             _ => return Ok(known),
         };
         let operation = match self.descriptions[id].object {
@@ -147,8 +151,13 @@ impl Found {
     }
 }
 
-/// The path at an address.
-fn text(address: u64) -> Outcome<String> {
+/// Whether a descriptor stands for the working directory. Only its low 32 bits count.
+fn is_cwd(directory: u64) -> bool {
+    directory as u32 == AT_FDCWD as u32
+}
+
+/// The path at an address. It fails if the address is null, or the path too long or not UTF-8.
+fn read_path(address: u64) -> Outcome<String> {
     if address == 0 {
         return Err(EFAULT.into());
     }

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::special::Special;
-use super::{At, Found, PathCalls, text};
+use super::{At, Found, PathCalls, read_path};
 use crate::abi::*;
 use crate::machine::user;
 use crate::outcome::{DescriptionId, Outcome, done, refuse};
@@ -98,7 +98,7 @@ impl PathCalls<'_> {
     }
 
     pub fn memfd_create(&mut self, name: u64) -> Outcome<DescriptionId> {
-        let path = format!("/memfd:{}", text(name)?);
+        let path = format!("/memfd:{}", read_path(name)?);
         let status = status::of_own(self.program.user, 0, S_IFREG | 0o777);
         let id = self.descriptions.add(Object::File, O_RDWR);
         self.files.open_in_memory(id, path, status, &[]);

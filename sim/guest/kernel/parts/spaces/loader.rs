@@ -93,7 +93,7 @@ fn map_segment(
     let protection = PROT_RW | if is_code { PROT_EXEC } else { 0 };
     host::change_memory(sys::MMAP, [start, slack + size, protection, flags | MAP_ANONYMOUS])
         .ok()?;
-    memory.note(start, slack + size, protection);
+    memory.record_private(start, slack + size, protection);
     if stored > 0 {
         // Check that the last byte exists, because a truncated file would otherwise fault much
         // later.
@@ -154,11 +154,11 @@ impl Space {
         let program = load(&real_path, PROGRAM);
         let linker = program.is_dynamic.then(|| load(&linker, INTERPRETER));
         for site in executable.sites {
-            patch::instruction(site, PROT_RWX);
+            patch::intercept(site, PROT_RWX);
         }
-        write_vdso(self.patches.clock_function());
+        write_vdso(self.patches.emit_clock_function());
         for function in executable.hooks {
-            self.patches.function(function);
+            self.patches.hook_function(function);
         }
         self.is_go = executable.is_go;
         process.executable = path;

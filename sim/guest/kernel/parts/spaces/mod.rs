@@ -182,7 +182,7 @@ impl Space {
         if protection & PROT_EXEC != 0 && !is_shared {
             let sites = files.sites(*inode).iter().filter_map(|site| site.checked_sub(offset));
             for at in sites.filter(|at| at + 1 < length) {
-                patch::instruction(address + at, protection);
+                patch::intercept(address + at, protection);
             }
         }
         Ok(address)

@@ -65,7 +65,7 @@ impl Conversation {
         };
         let server = GrpcConnection::new(0, settings, Credentials::None);
         Conversation {
-            client: Codec::new((Protocol::Grpc, None), 1 << 16),
+            client: Codec::new(crate::Speech { protocol: Protocol::Grpc, dialect: None }, 1 << 16),
             server,
             listener: Listener::new(),
         }

@@ -233,6 +233,7 @@ impl Deployment {
         let mut shared = BTreeSet::new();
         for host in self.members.iter().flat_map(Member::hosts) {
             if url::is_routable(&host) {
+                // `replace` returns the host if it was seen before.
                 shared.extend(seen.replace(host));
             }
         }

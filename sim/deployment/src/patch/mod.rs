@@ -181,8 +181,8 @@ impl Deployment {
     }
 
     /// Returns the directory in which `patch -p1` must run, and the unified diff from this
-    /// deployment's files to those of `after`. Returns `None` if no file differs. A file that no longer
-    /// exists is left out. The diff has no context lines, because they might contain
+    /// deployment's files to those of `after`. Returns `None` if no file differs. A file that no
+    /// longer exists is left out. The diff has no context lines, because they might contain
     /// secrets.
     pub fn diff(&self, after: &Deployment) -> Option<(PathBuf, String)> {
         let changed = Vec::from_iter(self.texts.iter().filter_map(|(file, old)| {

@@ -2,6 +2,8 @@
 //! private keys, so a scenario issues stand-in certificates with the same properties. If a file is
 //! not found, a suitable certificate is assumed.
 
+mod problems;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -14,9 +16,7 @@ use x509_parser::x509::X509Name;
 use crate::files::{Files, KEY_BEGINS};
 use crate::formats::locate;
 use crate::stand_ins::{Certificate, Expiry, Side, Trusted};
-use crate::{
-    Deployment, Guess, Member, Place, Problem, Remedy, Topic, Unreadable, scenario_name, url,
-};
+use crate::{Deployment, Guess, Member, Topic, Unreadable, scenario_name, url};
 
 pub const DAY_S: i64 = 86_400;
 
@@ -338,90 +338,6 @@ impl Deployment {
             .flatten();
         let first = all.min_by_key(|expiry| expiry.left_s)?;
         Some((first.file.clone(), first.left_s.div_euclid(DAY_S)))
-    }
-
-    /// Finds the problems of the certificates that were read.
-    pub(crate) fn certificate_problems(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        let reissue = |file: &str| {
-            Remedy::new(format!("Issue a new certificate for {file}."), []).then(
-                "Include each name and address of the member's URLs, and the usages for a server \
-                 and a client. etcd reads a new certificate without a restart.",
-            )
-        };
-        let said = |what: &str| format!("This certificate {what}.");
-        for member in &self.members {
-            for (side, certificate) in member.in_use() {
-                let Some(Expiry { file, .. }) = &certificate.expiry else { continue };
-                let place = Place { file: file.clone(), line: 0 };
-                match certificate.flaw {
-                    Some(flaw) => problems.push(place.reject(said(flaw), reissue(file))),
-                    None => problems.extend(
-                        self.mismatches(member, side, certificate)
-                            .iter()
-                            .map(|flaw| place.warn(said(flaw), reissue(file))),
-                    ),
-                }
-            }
-        }
-        if let Some((file, ..0)) = self.first_expiry() {
-            let remedy = reissue(&file);
-            problems.push(Place { file, line: 0 }.warn(said("has expired"), remedy));
-        }
-        problems.sort();
-        problems
-    }
-
-    /// Finds where a member's server certificate does not fit the configuration. Each result is the
-    /// predicate of a sentence about the certificate.
-    fn mismatches(&self, member: &Member, side: Side, certificate: &Certificate) -> Vec<String> {
-        let (advertised, connects) = match side {
-            Side::Peer => (member.peer_urls(), self.members.len() > 1),
-            // etcd's JSON gateway connects to its own member.
-            Side::Client => {
-                (member.list("advertise-client-urls"), member.get("trusted-ca-file").is_some())
-            }
-        };
-        // Without a separate client certificate, the member presents this one when it connects.
-        let dials = connects && member.get(&side.flag("client-cert-file")).is_none();
-        let mut problems = Vec::new();
-        for url in advertised {
-            let host = url::host(&url);
-            if url.starts_with("https:") && host != "0.0.0.0" && !certificate.covers(host) {
-                problems.push(format!("has no alternative name for {url}"));
-            }
-        }
-        for usage in ["server"].into_iter().chain(dials.then_some("client")) {
-            if !certificate.usages.is_empty() && !certificate.usages.contains(&usage) {
-                problems.push(format!("lacks the extended key usage for a {usage}"));
-            }
-        }
-        let key = if certificate.has_rsa_key { "_RSA_" } else { "_ECDSA_" };
-        // Only the suites up to TLS 1.2 have `_WITH_` in their names, and depend on the key's type.
-        if let Some(suites) = member.get("cipher-suites")
-            && suites.contains("_WITH_")
-            && !suites.contains(key)
-        {
-            problems.push("has a key that fits none of the cipher-suites of TLS 1.2".to_owned());
-        }
-        if !dials {
-            return problems;
-        }
-        let allowed = member.list("peer-cert-allowed-cn");
-        if side == Side::Peer && !allowed.is_empty() && !allowed.contains(&certificate.common_name)
-        {
-            problems.push("has a common name that peer-cert-allowed-cn does not list".to_owned());
-        }
-        let distrusts = |other: &&Member| {
-            other
-                .trusted_by(side)
-                .is_some_and(|trusted| !trusted.authorities.contains(&certificate.issuer))
-        };
-        if let Some(other) = self.members.iter().find(distrusts) {
-            let flag = side.flag("trusted-ca-file");
-            problems.push(format!("is signed by no authority in the {flag} of {}", other.name()));
-        }
-        problems
     }
 }
 

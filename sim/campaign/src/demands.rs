@@ -220,7 +220,7 @@ impl Gate {
     }
 
     /// Like [`Gate::judge`], but `test` maps a scenario to its name in the file of muted failures,
-    /// as [`Choice::test`] does.
+    /// as [`Choice::test_name`] does.
     pub fn judge_tests(&self, runs: &mut [RunSummary], test: impl Fn(&str) -> String) -> Verdict {
         let reasons = self.mutes.reasons();
         let file = shown(&self.mutes.file);

@@ -21,13 +21,13 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     let available = field(&read("/proc/meminfo"), "MemAvailable:");
     let below_limit = cgroup_limit(read).map(|limit| limit.saturating_sub(used));
     let free = below_limit.into_iter().chain(available).min()?;
-    let used_mb = used >> 20;
-    let free_mb = free >> 20;
     // The checkers need up to half of the history's size in addition.
     (free < used / 2).then(|| {
         format!(
-            "detsim uses {used_mb} MB of memory, and only {free_mb} MB are left: shorten the \
-             scenario, lower its request rate, or use fewer --jobs"
+            "detsim uses {} MB of memory, and only {} MB are left: shorten the \
+             scenario, lower its request rate, or use fewer --jobs",
+            used >> 20,
+            free >> 20
         )
     })
 }
@@ -39,10 +39,9 @@ fn cgroup_limit(read: impl Fn(&str) -> String) -> Option<u64> {
         // A container sees its own group as the root, which is the first of these ancestors.
         let ancestors = path.match_indices('/').map(|(at, _)| &path[..at]);
         for cgroup in ancestors.chain([path]) {
-            let of_version_2 = read(&format!("/sys/fs/cgroup{cgroup}/memory.max"));
-            let of_version_1 =
-                read(&format!("/sys/fs/cgroup/memory{cgroup}/memory.limit_in_bytes"));
-            limits.extend([of_version_2, of_version_1]);
+            // The first file belongs to version 2 of cgroups, and the second to version 1.
+            limits.push(read(&format!("/sys/fs/cgroup{cgroup}/memory.max")));
+            limits.push(read(&format!("/sys/fs/cgroup/memory{cgroup}/memory.limit_in_bytes")));
         }
     }
     // A group without a limit has no such file, or has the word `max` in it.

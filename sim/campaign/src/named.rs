@@ -25,8 +25,8 @@ impl Named {
     ///
     /// # Errors
     ///
-    /// If there is no such script or world, the script cannot be read, an application is missing, or
-    /// a scenario must be generated and there is no seed.
+    /// If there is no such script or world, the script cannot be read, an application is missing,
+    /// or a scenario must be generated and there is no seed.
     pub fn find(named: &str, seed: Option<u64>, context: &Context) -> Result<Named, Usage> {
         if named == GENERATED {
             let given = seed.ok_or_else(|| without_seed(named))?;

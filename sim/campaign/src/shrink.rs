@@ -163,18 +163,6 @@ struct Runs<'a> {
     pool: Pool,
 }
 
-/// Subtracts the CPU time of a run from the time that is `left`.
-fn charge(left: &Mutex<Duration>, record: &RunRecord) {
-    let mut left = lock(left);
-    *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
-}
-
-/// Whether a run is as short as its attempt demands, and has the demanded signature, if any.
-fn is_within_limits(record: &RunRecord, attempt: &Attempt) -> bool {
-    record.operations <= attempt.operations_max
-        && attempt.signature.as_ref().is_none_or(|signature| *signature == record.signature)
-}
-
 impl Judge for Runs<'_> {
     fn has_time(&self) -> bool {
         !self.left.is_zero() && self.pool.has_time()
@@ -184,6 +172,7 @@ impl Judge for Runs<'_> {
         // The index of the first attempt that is known to fail.
         let first = AtomicUsize::new(usize::MAX);
         let left = Mutex::new(self.left);
+        // Runs one attempt, unless the time is spent or an earlier attempt has made it needless.
         let work = |(at, attempt): (usize, &Attempt)| {
             let cpu_time = self.cpu_time_max.min(*lock(&left));
             let is_needed = wants_all || at <= first.load(Ordering::Relaxed);
@@ -193,9 +182,13 @@ impl Judge for Runs<'_> {
             let scenario = &self.scenario.with_script(attempt.script.clone());
             let job = Job { scenario, seed: attempt.seed };
             let record = run_within(&job, self.choice, None, cpu_time);
-            charge(&left, &record);
+            let mut left = lock(&left);
+            *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
+            // The other workers need not wait while this run is judged.
+            drop(left);
             let fails = self.failure.is_repeated_by(&record)
-                && is_within_limits(&record, attempt)
+                && record.operations <= attempt.operations_max
+                && attempt.signature.as_ref().is_none_or(|wanted| *wanted == record.signature)
                 && self.cause.is_kept_by(&record);
             if fails {
                 first.fetch_min(at, Ordering::Relaxed);

@@ -17,7 +17,6 @@ mod output;
 mod overwriting;
 mod renamed;
 
-use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -181,7 +180,13 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     }
     let mut words = Vec::from_iter(std::env::args_os());
     let command_line = args::own_command(&words);
-    let error_code = usage_exit_code(&words);
+    // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit". The words
+    // are searched as text, because the code is also needed if they cannot be parsed.
+    let is_for_git = words
+        .iter()
+        .filter_map(|word| word.to_str()?.split('=').next())
+        .any(|option| ["--failure-rate", "--find-fix", "--git"].contains(&option));
+    let error_code = if is_for_git { bisect::GIT_ABORT } else { USAGE };
     let cli = help::command(Cli::command(), &words);
     let parsed = renamed::parse(&cli, &mut words, |notice| eprintln!("{notice}"));
     let matches = match parsed {
@@ -211,41 +216,31 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     }))
 }
 
-/// The exit code for a usage error. `git bisect run` would read the usual one, 2, as "bad commit".
-/// The words are searched as text, because the code is also needed if they cannot be parsed.
-fn usage_exit_code(words: &[OsString]) -> u8 {
-    let is_for_git = words
-        .iter()
-        .filter_map(|word| word.to_str()?.split('=').next())
-        .any(|option| ["--failure-rate", "--find-fix", "--git"].contains(&option));
-    if is_for_git { bisect::GIT_ABORT } else { USAGE }
-}
-
 /// Returns the command's exit code.
 fn execute(context: &Context, cli: Cli) -> Result<u8, Usage> {
-    match cli.command {
-        _ if cli.version => {
-            println!("{}", binary::version());
-            Ok(0)
-        }
-        None => run::default_command(context, &cli.run_args),
-        Some(Command::Run(command)) => run::run(context, command),
-        Some(Command::Sweep(command)) => sweep::sweep(context, command),
-        Some(Command::Merge(command)) => sweep::merge(context, command),
-        Some(Command::Nightly(command)) => sweep::nightly(context, command),
-        Some(Command::Replay(command)) => replay::replay(context, &command),
-        Some(Command::Bisect(command)) => bisect::bisect(context, command),
-        Some(Command::Serve(command)) => serve::serve(context, command),
-        Some(Command::Shrink(command)) => shrink::shrink(context, command),
-        Some(Command::Enumerate(command)) => enumerate::enumerate(context, command),
-        Some(Command::Planted(command)) => planted::planted(context, &command),
-        Some(Command::Rehearse(command)) => rehearse::rehearse(context, *command),
-        Some(Command::Check(command)) => check::check(context, command),
-        Some(Command::Bench(command)) => bench::bench(context, *command),
-        Some(Command::Show { scenario }) => list::show(context, &scenario),
-        Some(Command::List(command)) => list::list(context, &command),
-        Some(Command::Fmt(command)) => format::format(context, &command),
-        Some(Command::Completions { shell }) => {
+    if cli.version {
+        println!("{}", binary::version());
+        return Ok(0);
+    }
+    let Some(command) = cli.command else { return run::default_command(context, &cli.run_args) };
+    match command {
+        Command::Run(command) => run::run(context, command),
+        Command::Sweep(command) => sweep::sweep(context, command),
+        Command::Merge(command) => sweep::merge(context, command),
+        Command::Nightly(command) => sweep::nightly(context, command),
+        Command::Replay(command) => replay::replay(context, &command),
+        Command::Bisect(command) => bisect::bisect(context, command),
+        Command::Serve(command) => serve::serve(context, command),
+        Command::Shrink(command) => shrink::shrink(context, command),
+        Command::Enumerate(command) => enumerate::enumerate(context, command),
+        Command::Planted(command) => planted::planted(context, &command),
+        Command::Rehearse(command) => rehearse::rehearse(context, *command),
+        Command::Check(command) => check::check(context, command),
+        Command::Bench(command) => bench::bench(context, *command),
+        Command::Show { scenario } => list::show(context, &scenario),
+        Command::List(command) => list::list(context, &command),
+        Command::Fmt(command) => format::format(context, &command),
+        Command::Completions { shell } => {
             print!("{}", completions::script(Cli::command(), &context.library(), shell));
             Ok(0)
         }

@@ -71,7 +71,17 @@ pub fn parse(
     words: &mut Vec<OsString>,
     mut notify: impl FnMut(String),
 ) -> Result<ArgMatches, clap::Error> {
-    rename_command(words, &mut notify);
+    // An old command is the first argument, or follows `help`.
+    let is_help = words.get(1).is_some_and(|word| word == "help");
+    let at = if is_help { 2 } else { 1 };
+    if let Some((old, new)) =
+        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|word| word == old))
+    {
+        // `detsim help` accepts only a command's name, without its options.
+        let count = if is_help { 1 } else { usize::MAX };
+        words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
+        notify(format!("`{old}` is now written `{new}`"));
+    }
     // Each pass replaces one unknown option by known ones, so the loop ends.
     loop {
         let error = match cli.clone().try_get_matches_from(&*words) {
@@ -99,20 +109,6 @@ pub fn parse(
             words.drain(range);
             words.extend(new.into_iter().map(OsString::from));
         }
-    }
-}
-
-/// Replaces an old command, which is the first argument or follows `help`.
-fn rename_command(words: &mut Vec<OsString>, mut notify: impl FnMut(String)) {
-    let is_help = words.get(1).is_some_and(|word| word == "help");
-    let at = if is_help { 2 } else { 1 };
-    if let Some((old, new)) =
-        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|word| word == old))
-    {
-        // `detsim help` accepts only a command's name, without its options.
-        let count = if is_help { 1 } else { usize::MAX };
-        words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
-        notify(format!("`{old}` is now written `{new}`"));
     }
 }
 

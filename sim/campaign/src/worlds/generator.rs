@@ -25,8 +25,8 @@ impl Choice {
     pub fn swarm(&self) -> Result<Swarm, Usage> {
         // This world is made only to ask for its capabilities and known bugs, and never runs.
         let empty = Loaded::new("", Script::default(), Registry::BUILT_IN);
-        let world = (self.kind.make)(self, &empty, Capability::ALL, 0);
-        let world = world.map_err(|error| Usage(error.to_string()))?;
+        let world = (self.kind.make)(self, &empty, Capability::ALL, 0)
+            .map_err(|error| Usage(error.to_string()))?;
         let mut capabilities = world.capabilities().clone();
         // A seed must generate the same scenario on every machine. So backups are always generated,
         // and a scenario that needs a missing `etcdutl` is skipped later.

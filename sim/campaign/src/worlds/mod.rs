@@ -134,12 +134,18 @@ impl Choice {
             origin: None,
             path: None,
         };
-        let world = EXTERNAL.name.to_owned();
-        let servers = vec![server];
-        let environment = Some(Environment { world, servers, ..Environment::default() });
-        let external = Some(cluster.clone());
-        let criteria = context.criteria.clone().without_defects();
-        Ok(Choice { kind: &EXTERNAL, environment, external, criteria, ..Choice::default() })
+        let environment = Environment {
+            world: EXTERNAL.name.to_owned(),
+            servers: vec![server],
+            ..Environment::default()
+        };
+        Ok(Choice {
+            kind: &EXTERNAL,
+            environment: Some(environment),
+            external: Some(cluster.clone()),
+            criteria: context.criteria.clone().without_defects(),
+            ..Choice::default()
+        })
     }
 
     /// The choice for the scenario with this name.
@@ -191,7 +197,24 @@ impl Choice {
                 context.world_or(WorldKind::named(&earlier.world).about("World").about(&plan.name)?)
             }
         };
-        require_runnable(plan, &earlier, world, context).about(&plan.name)?;
+        if !earlier.servers.is_empty()
+            && WorldKind::named(&earlier.world).is_ok_and(|kind| !kind.has_servers())
+        {
+            let worlds = names(WorldKind::has_servers);
+            return Err(format!("`# Server:` needs the world {worlds}, not {}", earlier.world))
+                .about(&plan.name);
+        }
+        let is_confined =
+            WorldKind::named(world).is_ok_and(|kind| kind.has(Capability::VirtualTime));
+        if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
+            // A plan may come from a stranger, so its commands must not run outside the sandbox
+            // unasked.
+            return Err(format!(
+                "its `app` lines would run as commands on this machine; to allow that, pass \
+                 --world {world}"
+            ))
+            .about(&plan.name);
+        }
         let context = Context { world: Some(world.to_owned()), ..context.clone() };
         let mut choice = Choice::with_defaults_from(&context, &earlier)?;
         choice.replacement = choice.replacement_of(&earlier);
@@ -410,32 +433,6 @@ fn has_shared_start(scenario: &Loaded) -> bool {
         Statement::App { settings, .. } => scenario.is_profile() && settings.has("kubernetes"),
         other => *other == Statement::Reseed,
     })
-}
-
-/// Fails if a plan's header names servers for a world without any, or if its applications would run
-/// outside a sandbox in `world` although the user has not asked for that world.
-fn require_runnable(
-    plan: &Loaded,
-    earlier: &Environment,
-    world: &str,
-    context: &Context,
-) -> Result<(), String> {
-    if !earlier.servers.is_empty()
-        && WorldKind::named(&earlier.world).is_ok_and(|kind| !kind.has_servers())
-    {
-        let worlds = names(WorldKind::has_servers);
-        return Err(format!("`# Server:` needs the world {worlds}, not {}", earlier.world));
-    }
-    let is_confined = WorldKind::named(world).is_ok_and(|kind| kind.has(Capability::VirtualTime));
-    if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
-        // A plan may come from a stranger, so its commands must not run outside the sandbox
-        // unasked.
-        return Err(format!(
-            "its `app` lines would run as commands on this machine; to allow that, pass \
-             --world {world}"
-        ));
-    }
-    Ok(())
 }
 
 /// Fails if scenarios need both turmoil and madsim. Each of those worlds has its own program, and

@@ -93,8 +93,8 @@ impl EndpointArgs {
             insecure_skip_tls_verify: self.insecure_skip_tls_verify,
         };
         // As in etcdctl, a URL without a scheme uses TLS if any TLS option is given.
-        let has_tls_options = files != ClientFiles::default();
-        let uses_tls = |endpoint: &Endpoint| endpoint.has_tls.unwrap_or(has_tls_options);
+        let uses_tls =
+            |endpoint: &Endpoint| endpoint.has_tls.unwrap_or(files != ClientFiles::default());
         let Some(has_tls) = parsed.first().map(uses_tls) else { return Ok(None) };
         if parsed.iter().any(|other| uses_tls(other) != has_tls) {
             return Err(Usage(

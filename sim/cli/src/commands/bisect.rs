@@ -69,8 +69,9 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
         let case = print_build(&tested, &format);
         format.write_junit(|| junit(&[case], &[]))?;
         let Some(fails) = tested.fails else { return Ok(GIT_SKIP) };
-        // git looks for the first "bad" commit, which it knows by the exit code 1.
-        let is_bad = if command.find_fix { !fails } else { fails };
+        // git looks for the first "bad" commit, which it knows by the exit code 1. With
+        // `--find-fix`, a build that passes is the bad one.
+        let is_bad = fails != command.find_fix;
         return Ok(u8::from(is_bad));
     }
     let mut cases = Vec::new();

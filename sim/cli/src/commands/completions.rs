@@ -22,8 +22,7 @@ pub fn script(mut cli: Command, library: &Library, shell: Shell) -> String {
     let groups = library.names().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
     let names: BTreeSet<&str> = library.names().chain(groups).chain([sweep::NAME]).collect();
     // clap needs `'static` names. Leaking is harmless, since the program exits next.
-    let names = names.into_iter().map(|name| &*Box::leak(Box::<str>::from(name)));
-    let names: Vec<&'static str> = names.collect();
+    let names: Vec<&'static str> = names.into_iter().map(|name| &*name.to_owned().leak()).collect();
     for (command, argument) in SCENARIOS {
         let with_names =
             |argument: Arg| argument.value_parser(PossibleValuesParser::new(names.clone()));

@@ -49,14 +49,6 @@ pub struct When {
     pub now: Time,
 }
 
-/// Whether the application has written all of a line.
-#[derive(Clone, Copy, PartialEq)]
-enum Line {
-    Whole,
-    /// The process was killed or has failed, perhaps in the middle of the line.
-    MaybeCut,
-}
-
 /// The output of all processes of a host.
 #[derive(Debug, Default)]
 pub struct Output {
@@ -94,7 +86,8 @@ impl Output {
             let partial = &mut self.partial[stream as usize];
             partial.extend_from_slice(part);
             if part.ends_with(b"\n") || partial.len() > LINE_BYTES_MAX {
-                events.extend(self.end_line(stream, when, Line::Whole));
+                let is_whole = true;
+                events.extend(self.end_line(stream, when, is_whole));
             } else if stream != Stream::Sdk {
                 self.second_bytes += OVERHEAD_BYTES;
             }
@@ -109,13 +102,12 @@ impl Output {
         events
     }
 
-    /// Handles the end of a process, which releases all its resources. An incomplete claim
-    /// is an error only if the process `has_succeeded`.
+    /// Handles the end of a process, which releases all its resources. An incomplete claim is an
+    /// error only if the process `has_succeeded`.
     pub fn end_process(&mut self, when: When, has_succeeded: bool) -> Vec<AppEvent> {
-        let last_line = if has_succeeded { Line::Whole } else { Line::MaybeCut };
         let streams = [Stream::Out, Stream::Error, Stream::Sdk].into_iter();
         let mut events: Vec<_> =
-            streams.flat_map(|stream| self.end_line(stream, when, last_line)).collect();
+            streams.flat_map(|stream| self.end_line(stream, when, has_succeeded)).collect();
         let held = std::mem::take(&mut self.held).into_iter();
         events
             .extend(held.map(|holding| AppEvent::Claimed(when.earliest, Claim::Release(holding))));
@@ -129,8 +121,8 @@ impl Output {
         is_first.then_some(AppEvent::Misbehaved(why))
     }
 
-    /// Handles the buffered line of a stream.
-    fn end_line(&mut self, stream: Stream, when: When, extent: Line) -> Vec<AppEvent> {
+    /// Handles the buffered line of a stream. `is_whole` is false if a kill may have cut it off.
+    fn end_line(&mut self, stream: Stream, when: When, is_whole: bool) -> Vec<AppEvent> {
         let bytes = std::mem::take(&mut self.partial[stream as usize]);
         let line = String::from_utf8_lossy(&bytes);
         let When { earliest, now } = when;
@@ -154,7 +146,7 @@ impl Output {
                     events.push(AppEvent::Claimed(earliest, claim));
                 }
                 // A claim that a kill has truncated was never made.
-                Err(Flaw::CutOff) if extent == Line::MaybeCut => {}
+                Err(Flaw::CutOff) if !is_whole => {}
                 Err(flaw) => {
                     // The reason comes first, because reports shorten the message.
                     let why = format!(

@@ -197,21 +197,20 @@ fn take_call(request: &mut pb::InternalRaftRequest) -> Option<Call> {
     })
 }
 
+/// Takes the change of users, roles or authentication out of an entry, which has at most one.
 fn take_auth_change(request: &mut pb::InternalRaftRequest) -> Option<AuthRequest> {
     fn take<T>(field: &mut Option<Box<T>>, kind: fn(T) -> AuthRequest) -> Option<AuthRequest> {
         field.take().map(|request| kind(*request))
     }
     take(&mut request.auth_enable, AuthRequest::Enable)
-        .or_else(|| take(&mut request.auth_disable, AuthRequest::Disable))
-        .or_else(|| take(&mut request.auth_user_add, AuthRequest::UserAdd))
-        .or_else(|| take(&mut request.auth_user_delete, AuthRequest::UserDelete))
-        .or_else(|| take(&mut request.auth_user_change_password, AuthRequest::UserChangePassword))
-        .or_else(|| take(&mut request.auth_user_grant_role, AuthRequest::UserGrantRole))
-        .or_else(|| take(&mut request.auth_user_revoke_role, AuthRequest::UserRevokeRole))
-        .or_else(|| take(&mut request.auth_role_add, AuthRequest::RoleAdd))
-        .or_else(|| take(&mut request.auth_role_delete, AuthRequest::RoleDelete))
-        .or_else(|| take(&mut request.auth_role_grant_permission, AuthRequest::RoleGrantPermission))
-        .or_else(|| {
-            take(&mut request.auth_role_revoke_permission, AuthRequest::RoleRevokePermission)
-        })
+        .or(take(&mut request.auth_disable, AuthRequest::Disable))
+        .or(take(&mut request.auth_user_add, AuthRequest::UserAdd))
+        .or(take(&mut request.auth_user_delete, AuthRequest::UserDelete))
+        .or(take(&mut request.auth_user_change_password, AuthRequest::UserChangePassword))
+        .or(take(&mut request.auth_user_grant_role, AuthRequest::UserGrantRole))
+        .or(take(&mut request.auth_user_revoke_role, AuthRequest::UserRevokeRole))
+        .or(take(&mut request.auth_role_add, AuthRequest::RoleAdd))
+        .or(take(&mut request.auth_role_delete, AuthRequest::RoleDelete))
+        .or(take(&mut request.auth_role_grant_permission, AuthRequest::RoleGrantPermission))
+        .or(take(&mut request.auth_role_revoke_permission, AuthRequest::RoleRevokePermission))
 }

@@ -253,8 +253,7 @@ impl Habits {
             Carrier::WebSocket { input, unsent } => {
                 input.extend_from_slice(bytes);
                 if let Some(text) = unsent {
-                    let is_accepted = translated.add_upgrade(input)?;
-                    if !is_accepted {
+                    if !translated.add_upgrade(input)? {
                         return Ok(translated);
                     }
                     send_message(&mut self.dialect, text, out);

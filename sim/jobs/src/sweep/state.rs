@@ -113,7 +113,7 @@ impl Head {
         }
     }
 
-    /// The name of a scenario together with its kind of server, like `Choice::test`.
+    /// The name of a scenario together with its kind of server, like `Choice::test_name`.
     pub fn test(&self, scenario: &str) -> String {
         test_name(scenario, self.own_worlds.get(scenario).map_or(&self.world, |(label, _)| label))
     }

@@ -175,7 +175,7 @@ impl Judge for Runs<'_> {
         // Runs one attempt, unless the time is spent or an earlier attempt has made it needless.
         let work = |(at, attempt): (usize, &Attempt)| {
             let cpu_time = self.cpu_time_max.min(*lock(&left));
-            let is_needed = wants_all || at <= first.load(Ordering::Relaxed);
+            let is_needed = wanted == Wanted::All || at <= first.load(Ordering::Relaxed);
             if cpu_time.is_zero() || !is_needed {
                 return None;
             }
@@ -188,7 +188,7 @@ impl Judge for Runs<'_> {
             drop(left);
             let fails = self.failure.is_repeated_by(&record)
                 && record.operations <= attempt.operations_max
-                && attempt.signature.as_ref().is_none_or(|wanted| *wanted == record.signature)
+                && attempt.signature.as_ref().is_none_or(|required| *required == record.signature)
                 && self.cause.is_kept_by(&record);
             if fails {
                 first.fetch_min(at, Ordering::Relaxed);

@@ -77,7 +77,7 @@ pub(super) fn judge(operations: &[Operation], growths: &[Vec<Growth>], shape: Sh
 }
 
 /// Groups accesses by object, and reports internally inconsistent operations.
-fn objects<'a>(
+fn group_by_object<'a>(
     operations: &'a [Operation],
     growths: &'a [Vec<Growth>],
     shape: Shape,
@@ -134,19 +134,13 @@ fn internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> V
 fn took_effect(operations: &[Operation], objects: &BTreeMap<&str, Object<'_>>) -> Vec<bool> {
     let mut has_effect: Vec<bool> = operations.iter().map(|it| it.end == End::Done).collect();
     for object in objects.values() {
-        let is_uncertain =
-            |(_, adders): &(&&str, &Vec<usize>)| adders.iter().any(|it| !has_effect[*it]);
-        let uncertain: BTreeMap<&str, &Vec<usize>> = object
-            .added
-            .iter()
-            .filter(is_uncertain)
-            .map(|(element, adders)| (*element, adders))
-            .collect();
+        let mut uncertain = object.added.clone();
+        uncertain.retain(|_, adders| adders.iter().any(|it| !has_effect[*it]));
         if uncertain.is_empty() {
             continue;
         }
         for element in object.reads.iter().flat_map(|read| &read.found) {
-            for &adder in uncertain.get(element).into_iter().copied().flatten() {
+            for &adder in uncertain.get(element).into_iter().flatten() {
                 has_effect[adder] = true;
             }
         }

@@ -136,8 +136,7 @@ impl Order {
         if sorted < self.nodes.len() {
             return Some(self.explain(operations, &self.cycle(&unsorted_before), Closed::ByOrder));
         }
-        let path = std::iter::successors(late, |node| cause[*node]);
-        let mut path: Vec<usize> = path.collect();
+        let mut path = Vec::from_iter(std::iter::successors(late, |node| cause[*node]));
         path.reverse();
         (!path.is_empty()).then(|| self.explain(operations, &path, Closed::ByTime))
     }
@@ -221,7 +220,7 @@ impl Order {
         let steps =
             indices.windows(2).map(|pair| format!("{} before {}", name(&pair[0]), name(&pair[1])));
         let mut text = format!("the reads require {}", Vec::from_iter(steps).join(", and "));
-        let misses = kinds.iter().filter(|kind| kind.misses).sorted();
+        let misses = kinds.iter().filter(|kind| kind.misses).count();
         let finds = kinds.iter().any(|kind| kind.finds);
         let [cyclic, real_time] = match (misses, finds) {
             (0, false) => [Rule::G0, Rule::G0Realtime],

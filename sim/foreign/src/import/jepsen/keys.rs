@@ -54,7 +54,7 @@ impl Keyed<'_> {
 }
 
 /// Splits `[key value]`, or `[key old new]` of a compare-and-set.
-fn tuple<'a>(op: &Paired, value: &'a Edn) -> Option<(&'a Edn, Edn)> {
+fn split_value<'a>(op: &Paired, value: &'a Edn) -> Option<(&'a Edn, Edn)> {
     let is_swap = op.function == "cas";
     match value.list()? {
         [key, ..] if *key == Edn::Nil || key.is_collection() => None,

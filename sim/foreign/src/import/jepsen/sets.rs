@@ -28,10 +28,9 @@ pub(super) fn parts(ops: &[Paired]) -> Result<Vec<Part>, Wrong> {
             // A multiset shows an element as often as it was added, so the copies of repeated
             // elements are dropped. Other copies stay, because they are violations.
             let mut elements = elements(keyed)?;
-            if !repeated.is_empty() {
-                elements.sort_unstable();
-                elements.dedup_by(|a, b| a == b && repeated.contains_key(&(&key, a.clone())));
-            }
+            elements.sort_unstable();
+            elements.dedup_by(|a, b| a == b && repeated.contains_key(&(&key, a.clone())));
+
             (keyed.read()?, Growth::Read(key.clone(), elements))
         } else {
             let element = keyed.written()?;

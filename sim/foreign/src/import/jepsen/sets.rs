@@ -30,7 +30,6 @@ pub(super) fn parts(ops: &[Paired]) -> Result<Vec<Part>, Wrong> {
             let mut elements = elements(keyed)?;
             elements.sort_unstable();
             elements.dedup_by(|a, b| a == b && repeated.contains_key(&(&key, a.clone())));
-
             (keyed.read()?, Growth::Read(key.clone(), elements))
         } else {
             let element = keyed.written()?;

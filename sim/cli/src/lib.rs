@@ -180,8 +180,8 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     }
     let mut words = Vec::from_iter(std::env::args_os());
     let command_line = args::own_command(&words);
-    // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit". The words
-    // are searched as text, because the code is also needed if they cannot be parsed.
+    // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit". The
+    // words are searched as text, because the code is also needed if they cannot be parsed.
     let is_for_git = words
         .iter()
         .filter_map(|word| word.to_str()?.split('=').next())

@@ -51,6 +51,12 @@ impl Shard {
 
     /// Parses `3/8`, `auto/8` or `auto`. `variable` looks up the scheduler's environment variables.
     fn read(text: &str, variable: impl Fn(&str) -> Option<u64>) -> Result<Shard, String> {
+        // A Slurm array may begin at any number and have gaps, as in `--array=3-9:2`.
+        let slurm_index = || {
+            let first = variable("SLURM_ARRAY_TASK_MIN").unwrap_or(0);
+            let step = variable("SLURM_ARRAY_TASK_STEP").unwrap_or(1).max(1);
+            Some((variable("SLURM_ARRAY_TASK_ID")?.checked_sub(first)?) / step)
+        };
         let lacking = |what: &str| {
             format!("`{text}` needs {what}: give the shard and the shard count, such as `3/8`")
         };
@@ -58,12 +64,12 @@ impl Shard {
             || format!("expected a shard like `3/8`, `auto/8` or `auto`, found `{text}`");
         let positive = |number: &str| number.parse::<NonZeroU64>().map_err(|_| malformed());
         let (index, of) = match text.split_once('/') {
-            None if text == "auto" => slurm_index(&variable)
+            None if text == "auto" => slurm_index()
                 .zip(variable("SLURM_ARRAY_TASK_COUNT"))
                 .ok_or_else(|| lacking("the variables of a Slurm array"))?,
             None => return Err(malformed()),
             Some(("auto", of)) => {
-                let index = slurm_index(&variable)
+                let index = slurm_index()
                     .or_else(|| variable("JOB_COMPLETION_INDEX"))
                     .ok_or_else(|| lacking("the variables of a Slurm array or an indexed job"))?;
                 (index, positive(of)?.get())
@@ -75,14 +81,6 @@ impl Shard {
         }
         Ok(Shard { index, of })
     }
-}
-
-/// The position of this task in its Slurm array, counted from 0. An array may begin at any number
-/// and have gaps, as in `--array=3-9:2`.
-fn slurm_index(variable: impl Fn(&str) -> Option<u64>) -> Option<u64> {
-    let first = variable("SLURM_ARRAY_TASK_MIN").unwrap_or(0);
-    let step = variable("SLURM_ARRAY_TASK_STEP").unwrap_or(1).max(1);
-    Some(variable("SLURM_ARRAY_TASK_ID")?.checked_sub(first)? / step)
 }
 
 impl Default for Shard {

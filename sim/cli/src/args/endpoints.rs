@@ -93,10 +93,11 @@ impl EndpointArgs {
             insecure_skip_tls_verify: self.insecure_skip_tls_verify,
         };
         // As in etcdctl, a URL without a scheme uses TLS if any TLS option is given.
-        let uses_tls =
-            |endpoint: &Endpoint| endpoint.has_tls.unwrap_or(files != ClientFiles::default());
-        let Some(has_tls) = parsed.first().map(uses_tls) else { return Ok(None) };
-        if parsed.iter().any(|other| uses_tls(other) != has_tls) {
+        let mut tls_by_endpoint = parsed
+            .iter()
+            .map(|endpoint| endpoint.has_tls.unwrap_or(files != ClientFiles::default()));
+        let Some(has_tls) = tls_by_endpoint.next() else { return Ok(None) };
+        if tls_by_endpoint.any(|other| other != has_tls) {
             return Err(Usage(
                 "--endpoints: some URLs use TLS and others do not; write all with `https://`, \
                  or all with `http://`"

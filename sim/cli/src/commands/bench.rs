@@ -335,9 +335,14 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let Bench { scenarios, seeds, outages, comparison, .. } = command;
     let LoadArgs { mut load, time } = command.load;
     // The jobs have fields for these two settings, so they are taken out of the load's list.
-    let warm_up =
-        take_setting(&mut load, "warm-up=").map(|text| time_or_zero(&text)).transpose()?;
-    let client_zone = take_setting(&mut load, "zone=");
+    // If one is repeated, the last value counts.
+    let mut remove_setting = |name: &str| {
+        load.extract_if(.., |word| word.starts_with(name))
+            .last()
+            .map(|word| word[name.len()..].to_owned())
+    };
+    let warm_up = remove_setting("warm-up=").map(|text| time_or_zero(&text)).transpose()?;
+    let client_zone = remove_setting("zone=");
     if client_zone.is_some() && command.cluster.rtt.is_empty() {
         return Err(Usage(
             "--load: `zone=` needs --rtt, to give the round-trip times from the clients' zone \
@@ -378,12 +383,6 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         is_kept: format.json,
     };
     Ok(print(bench::bench(context, &options)?, format, csv))
-}
-
-/// Removes all settings that begin with `prefix`, and returns the value of the last one.
-fn take_setting(settings: &mut Vec<String>, prefix: &str) -> Option<String> {
-    let last = settings.extract_if(.., |setting| setting.starts_with(prefix)).last()?;
-    Some(last[prefix.len()..].to_owned())
 }
 
 /// Prints and writes the figures, and returns the exit code.

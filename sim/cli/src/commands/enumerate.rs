@@ -119,8 +119,8 @@ fn print(done: &Enumerated) {
         println!("{} of the crash points had no effect: {why}", done.healed);
     }
     // The command to replay is that of the shortest run with the worst verdict.
-    let worst = failed().min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations));
-    if let Some(worst) = worst {
+    if let Some(worst) = failed().min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations))
+    {
         println!("{}\n{}", shown(&done.conclusion.directory), worst.command);
     }
 }

@@ -144,7 +144,8 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     // A value of `--to` is a release only if no file has that name.
     let is_server =
         |name: &String| !Path::new(name).exists() && (name.contains('=') || is_release(name));
-    let (releases, to): (Vec<String>, Vec<String>) = command.to.into_iter().partition(is_server);
+    let (mut releases, to): (Vec<String>, Vec<String>) =
+        command.to.into_iter().partition(is_server);
     if releases.len() > 1 {
         return Err(Usage(format!(
             "--to accepts only one release, but got {}",
@@ -156,7 +157,7 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
         to: to.into_iter().map(PathBuf::from).collect(),
         members,
         root,
-        upgrade_to: releases.into_iter().next(),
+        upgrade_to: releases.pop(),
         backup,
         runbook: Runbook { restore_script, backup_script, backup_dir, backup_name, answer },
         no_patch,

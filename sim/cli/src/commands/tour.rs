@@ -31,7 +31,7 @@ const ACCIDENTS: [(&str, &str); 4] = [
 
 /// The names of the scenarios.
 pub fn scenarios() -> Vec<String> {
-    ACCIDENTS.iter().map(|(name, _)| (*name).to_owned()).collect()
+    ACCIDENTS.map(|(name, _)| name.to_owned()).into()
 }
 
 /// Renders the introduction for these runs. Returns `None` unless every run passed without remarks,

@@ -29,21 +29,19 @@ fn of_go<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
         all.iter().any(|other| other.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')))
     };
     let names = Vec::from_iter(all.iter().copied().filter(|name| !is_parent(name)));
-    let message = go_message(lines, names.first()?);
-    Some(Failed { names, message })
-}
-
-/// The panic of a Go test, or else the last entry of its log. Errors look like any other entry, but
-/// usually come last.
-fn go_message(lines: &[&str], test: &str) -> Option<String> {
-    // A test's log follows its result line or, with `-test.v`, a line that names the test.
+    let first = *names.first()?;
+    // A test's log follows its result line or, with `-test.v`, a line that names the test. Errors
+    // look like any other log entry but usually come last, so the last entry is used.
     let mut is_own = false;
     let mut message = None::<String>;
     for line in lines {
         let words = Vec::from_iter(line.split_whitespace());
         match words[..] {
-            ["---" | "===", _, name, ..] => is_own = name == test,
-            ["panic:", ..] if is_own => return Some(words.join(" ")),
+            ["---" | "===", _, name, ..] => is_own = name == first,
+            ["panic:", ..] if is_own => {
+                message = Some(words.join(" "));
+                break;
+            }
             _ if !is_own || !line.starts_with("    ") => {}
             [place, ..] if place.contains(".go:") && place.ends_with(':') => {
                 message = Some(words.join(" "))
@@ -56,7 +54,7 @@ fn go_message(lines: &[&str], test: &str) -> Option<String> {
             }
         }
     }
-    message
+    Some(Failed { names, message })
 }
 
 fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {

@@ -315,12 +315,16 @@ impl Clients {
             _ => (op, Awaited::Reply),
         };
         let connection = self.open_call(sockets, call, route).connection;
-        let is_read = request.is_read();
-        let credentials = self.own_credentials.take().unwrap_or_else(|| self.credentials.clone());
-        let is_relayed = matches!(request, Call::Concurrency(_));
-        let unsent = Some(shape);
         let deadline = sockets.now().after(timeout);
-        let pending = Pending { call, is_read, is_relayed, unsent, awaited, deadline, credentials };
+        let pending = Pending {
+            call,
+            is_read: request.is_read(),
+            is_relayed: matches!(request, Call::Concurrency(_)),
+            unsent: Some(shape),
+            awaited,
+            deadline,
+            credentials: self.own_credentials.take().unwrap_or_else(|| self.credentials.clone()),
+        };
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
         self.timers.push(Reverse((deadline, op, Timer::Timeout)));
         if self.pool.is_ready(connection) {

@@ -238,7 +238,7 @@ impl Choice {
     /// Returns a remark if this is not the world or the release that a file names.
     fn replacement_of(&self, named: &Environment) -> Option<String> {
         let meant: Vec<String> = named.servers.iter().map(ServerBinary::release).collect();
-        let used: Vec<String> = self.servers.iter().map(|server| server.version.clone()).collect();
+        let used = Vec::from_iter(self.servers.iter().map(|server| server.version.clone()));
         // `etcd 3.6` stands for any of its patches.
         let is_met = meant.iter().enumerate().all(|(index, meant)| {
             used.get(index).is_some_and(|used| format!("{used}.").starts_with(&format!("{meant}.")))

@@ -3,7 +3,7 @@
 //! its view of the Raft configuration.
 
 use detsim_language::ast::{AlarmOf, Answer, Operation, Request, Target};
-use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome, Reply};
+use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome, Reply, Rule};
 
 use super::answers::{detail, member_id, require};
 use super::calls::{LookupResult, call_with_lookup, lookup};
@@ -90,7 +90,7 @@ pub fn missed(runner: &mut Runner<'_>, operation: &Operation) -> bool {
     let expects = operation.expect.iter().any(|answer| *answer != Answer::Any);
     if expects {
         let why = "its member was down, or the request could have cost the cluster its quorum";
-        runner.unmet("answer", format!("`{operation}` was not sent: {why}"));
+        runner.unmet(Rule::ExpectAnswer, format!("`{operation}` was not sent: {why}"));
     }
     expects
 }

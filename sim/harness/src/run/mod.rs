@@ -32,7 +32,7 @@ use detsim_language::ast::{Action, Statement};
 use detsim_language::fault::{EffectCounts, FaultEffect, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
-use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, RunRecord, Time};
+use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, Rule, RunRecord, Time};
 use detsim_world::World;
 
 use self::plan::Scheduled;
@@ -169,7 +169,7 @@ fn execute(
                 return (Some(Stop::Failed), executed);
             }
             Stop::Harness(what) => Stop::Harness(locate(what)),
-            Stop::Impossible(what) => runner.unmet("possible", locate(what)),
+            Stop::Impossible(what) => runner.unmet(Rule::ExpectPossible, locate(what)),
             Stop::Failed if !runner.execution.deviations.is_empty() => {
                 let deviation = runner.execution.deviations.last_mut().expect("there is one");
                 deviation.statement = label(&steps[..executed], step);

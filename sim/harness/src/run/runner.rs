@@ -507,10 +507,10 @@ impl<'w> Runner<'w> {
         }
     }
 
-    /// Records a failed expectation. `kind` is the name of its rule.
-    pub fn unmet(&mut self, kind: &str, what: String) -> Stop {
-        assert!(Rule::named("expect", kind).is_some(), "no rule is named `{kind}`");
-        self.observe(Observed::Unmet(kind.to_owned()), what)
+    /// Records a failed expectation. `rule` must be a rule of the checker `expect`.
+    pub fn unmet(&mut self, rule: Rule, what: String) -> Stop {
+        assert!(rule.entry().checkers.contains(&"expect"), "{rule:?} is not about an expectation");
+        self.observe(Observed::Unmet(rule.name().to_owned()), what)
     }
 
     /// Records that something did not happen as a statement required.

@@ -14,7 +14,7 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::statements::members_of;
 use detsim_language::value::{Settings, Value};
-use detsim_record::{MemberIndex, Time};
+use detsim_record::{MemberIndex, Rule, Time};
 
 use super::actions::act;
 use super::detached::{is_changing, missed};
@@ -223,7 +223,7 @@ pub fn do_asked(runner: &mut Runner<'_>, action: &Action) -> Result<(), Stop> {
         true => "but that fault had no eligible target",
         false => "but faults are possible only during a `run` statement",
     };
-    Err(runner.unmet("possible", format!("the application asked for `{asked}`, {why}")))
+    Err(runner.unmet(Rule::ExpectPossible, format!("the application asked for `{asked}`, {why}")))
 }
 
 /// Performs an action that `given` has scheduled. Returns whether it had any effect.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use detsim_kernel::seed::Draw;
 use detsim_language::ast::{Sides, Target};
 use detsim_language::fault::End;
-use detsim_record::MemberIndex;
+use detsim_record::{MemberIndex, Rule};
 
 use super::runner::Runner;
 use crate::cluster::Source;
@@ -118,7 +118,10 @@ impl Runner<'_> {
             leader.is_some()
         })?;
         leader.ok_or_else(|| {
-            self.unmet("leader", format!("the cluster has had no leader for {}s", within.as_secs()))
+            self.unmet(
+                Rule::ExpectLeader,
+                format!("the cluster has had no leader for {}s", within.as_secs()),
+            )
         })
     }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use detsim_language::ast::{Expect, Target};
 use detsim_language::value::show_duration;
-use detsim_record::{Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply};
+use detsim_record::{
+    Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply, Rule,
+};
 
 use super::performance::expect_performance;
 use super::resumption::expect_resumption;
@@ -50,8 +52,14 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::Running { targets, lasts } => {
             let members = name_targets(runner, targets)?;
             let holds = |runner: &mut Runner<'_>, host: MemberIndex| runner.cluster[host].is_up();
-            require_for(runner, lasts.unwrap_or(LASTS), "running", &what, for_all(&members, holds))
-                .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
+            require_for(
+                runner,
+                lasts.unwrap_or(LASTS),
+                Rule::ExpectRunning,
+                &what,
+                for_all(&members, holds),
+            )
+            .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::Resumes { targets, activity, prefix, except } => {
             let hosts = name_targets(runner, targets)?;
@@ -60,7 +68,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::Objects(objects) => super::objects::expect_objects(runner, objects)?,
         Expect::Ready { targets, within } => {
             let members = name_targets(runner, targets)?;
-            await_condition(runner, *within, "ready", &what, |runner| {
+            await_condition(runner, *within, Rule::ExpectReady, &what, |runner| {
                 members.iter().all(|member| runner.world.status(*member).ready)
             })?;
         }
@@ -68,25 +76,31 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
             let members = name_targets(runner, targets)?;
             let text = runner.expand(text);
             let holds = |runner: &mut Runner<'_>, host| runner.world.log_contains(host, &text);
-            await_condition(runner, *within, "log", &what, for_all(&members, holds))
+            await_condition(runner, *within, Rule::ExpectLog, &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::NoLog { targets, text, lasts } => {
             let members = name_targets(runner, targets)?;
             let text = runner.expand(text);
             let holds = |runner: &mut Runner<'_>, host| !runner.world.log_contains(host, &text);
-            require_for(runner, lasts.unwrap_or(LASTS), "no-log", &what, for_all(&members, holds))
-                .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
+            require_for(
+                runner,
+                lasts.unwrap_or(LASTS),
+                Rule::ExpectNoLog,
+                &what,
+                for_all(&members, holds),
+            )
+            .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::Leader { among, within } => {
             let members = name_targets(runner, among)?;
-            await_condition(runner, *within, "leader", &what, |runner| {
+            await_condition(runner, *within, Rule::ExpectLeader, &what, |runner| {
                 runner.control().agreed_leader(&members).is_some()
             })?;
         }
         Expect::NoLeader { among, within } => {
             let members = name_targets(runner, among)?;
-            await_condition(runner, *within, "no-leader", &what, |runner| {
+            await_condition(runner, *within, Rule::ExpectNoLeader, &what, |runner| {
                 members.iter().all(|member| runner.world.status(*member).leader.is_none())
             })?;
         }
@@ -114,7 +128,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::TermBelow(term) => expect_term_below(runner, *term)?,
         Expect::ReadsSucceed => {
             if let Some(what) = unexplained_failure(&runner.history) {
-                return Err(runner.unmet("reads", what));
+                return Err(runner.unmet(Rule::ExpectReads, what));
             }
         }
         Expect::Performance(expectation) => expect_performance(runner, expectation)?,
@@ -202,7 +216,7 @@ fn note_apps(
 fn await_condition(
     runner: &mut Runner<'_>,
     within: Option<Duration>,
-    kind: &str,
+    rule: Rule,
     what: &str,
     mut holds: impl FnMut(&mut Runner<'_>) -> bool,
 ) -> Result<(), Stop> {
@@ -214,14 +228,14 @@ fn await_condition(
     let within = show_duration(within);
     let what =
         format!("`expect {what}` does not hold within {within}: {}", runner.control().state());
-    Err(runner.unmet(kind, what))
+    Err(runner.unmet(rule, what))
 }
 
 /// Checks that the condition keeps holding for `time`.
 fn require_for(
     runner: &mut Runner<'_>,
     time: Duration,
-    kind: &str,
+    rule: Rule,
     what: &str,
     mut holds: impl FnMut(&mut Runner<'_>) -> bool,
 ) -> Result<(), Stop> {
@@ -230,7 +244,7 @@ fn require_for(
         return Ok(());
     }
     let what = format!("`expect {what}` does not hold any more: {}", runner.control().state());
-    Err(runner.unmet(kind, what))
+    Err(runner.unmet(rule, what))
 }
 
 fn expect_exit(
@@ -253,7 +267,7 @@ fn expect_exit(
     let Some(index) = runner.cluster[member].exit() else {
         let within = show_duration(within);
         let what = format!("{name} does not exit within {within}: {}", runner.control().state());
-        return Err(runner.unmet("exits", what));
+        return Err(runner.unmet(Rule::ExpectExits, what));
     };
     let exit = runner.history.exits[index].clone();
     if let Some(expected) = code
@@ -263,7 +277,7 @@ fn expect_exit(
             "{name} exits with code {} instead of {expected}: \"{}\"",
             exit.code, exit.reason
         );
-        return Err(runner.unmet("exit-code", what));
+        return Err(runner.unmet(Rule::ExpectExitCode, what));
     }
     if let Some(text) = log {
         let text = runner.expand(text);
@@ -273,7 +287,7 @@ fn expect_exit(
                      exit is \"{}\"",
                 exit.reason
             );
-            return Err(runner.unmet("exit-log", what));
+            return Err(runner.unmet(Rule::ExpectExitLog, what));
         }
     }
     runner.history.exits[index].expected = true;
@@ -313,7 +327,7 @@ fn expect_same_data(
         }
         if runner.world.now() >= until {
             let what = format!("`expect {what}`: {}", show_data(runner, members, &all));
-            return Err(runner.unmet("same-data", what));
+            return Err(runner.unmet(Rule::ExpectSameData, what));
         }
         runner.pass(RETRY)?;
     }
@@ -330,7 +344,7 @@ fn expect_different_data(
         return Ok(());
     }
     let what = format!("`expect {what}`: {}", show_data(runner, members, &all));
-    Err(runner.unmet("different-data", what))
+    Err(runner.unmet(Rule::ExpectDifferentData, what))
 }
 
 fn show_data(runner: &Runner<'_>, members: &[MemberIndex], all: &[Option<Contents>]) -> String {
@@ -376,7 +390,7 @@ fn expect_clusters(
             });
             let shown: Vec<String> = shown.collect();
             let what = format!("`expect {what}`: {}", shown.join(", "));
-            return Err(runner.unmet("cluster-id", what));
+            return Err(runner.unmet(Rule::ExpectClusterId, what));
         }
         runner.pass(RETRY)?;
     }
@@ -410,7 +424,7 @@ fn expect_members(
                 found.iter().map(|entry| format!("{}={}", entry.name, entry.peer_urls.join("+")));
             let shown: Vec<String> = shown.collect();
             let what = format!("`expect {what}`: the member list is {}", shown.join(","));
-            return Err(runner.unmet("members", what));
+            return Err(runner.unmet(Rule::ExpectMembers, what));
         }
         runner.pass(RETRY)?;
     }
@@ -422,7 +436,7 @@ fn expect_term_below(runner: &mut Runner<'_>, term: u64) -> Result<(), Stop> {
         if status.term >= term {
             let name = &runner.cluster[member].name;
             let what = format!("{name} is in term {}, expected below {term}", status.term);
-            return Err(runner.unmet("term", what));
+            return Err(runner.unmet(Rule::ExpectTerm, what));
         }
     }
     Ok(())

@@ -6,7 +6,7 @@
 
 use detsim_language::ast::{Answer, Origin, Restore, Statement, Target, Targets};
 use detsim_language::value::{Settings, Value};
-use detsim_record::{Body, Call, Imported, MemberIndex, Outcome};
+use detsim_record::{Body, Call, Imported, MemberIndex, Outcome, Rule};
 use detsim_world::{Exit, IMPORTED_INDEX};
 
 use super::restores::{OPERATOR_DELAY, restore};
@@ -50,7 +50,7 @@ pub fn defragment_offline(
         if let Some((answer, found)) = unmet(expect, &result) {
             let name = &runner.cluster[member].name;
             let what = format!("`{given}` on {name}: expected {answer}, found {found}");
-            return Err(runner.unmet("defragment", what));
+            return Err(runner.unmet(Rule::ExpectDefragment, what));
         }
     }
     Ok(named)
@@ -125,7 +125,7 @@ pub fn inspect(runner: &mut Runner<'_>, backup: &str, expect: &[Answer]) -> Resu
         };
         if !holds {
             let what = format!("`{given}`: expected {answer}, found {actual}");
-            return Err(runner.unmet("backup", what));
+            return Err(runner.unmet(Rule::ExpectBackup, what));
         }
     }
     Ok(())

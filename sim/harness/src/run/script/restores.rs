@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use detsim_language::ast::{self, CopySource, Targets};
 use detsim_language::value::Value;
-use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId};
+use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId, Rule};
 use detsim_world::{Exit, Restore};
 
 use super::offline::{idle_hosts, unmet};
@@ -55,7 +55,7 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
         if let Some((answer, found)) = unmet(&restore.expect, &result) {
             let name = &runner.cluster[member].name;
             let what = format!("`{concrete}` on {name}: expected {answer}, found {found}");
-            return Err(runner.unmet("restore", what));
+            return Err(runner.unmet(Rule::ExpectRestore, what));
         }
         if result.is_ok() {
             runner.control().enter_restored(member, saved, &arguments);

@@ -112,6 +112,6 @@ pub fn have_failed(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
     runner.supervisors.service(member).probes = probes;
     let Some(why) = failure else { return false };
     let what = format!("the kubelet restarts {}, because {why}", runner.cluster[member].name);
-    runner.unmet(Rule::ExpectProbe.name(), what);
+    runner.unmet(Rule::ExpectProbe, what);
     true
 }

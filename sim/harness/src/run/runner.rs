@@ -440,29 +440,23 @@ impl<'w> Runner<'w> {
 
     /// Sends a call once the member is ready, and waits for its result.
     pub fn ask(&mut self, via: MemberIndex, call: Call, timeout: Duration) -> Result<Ended, Stop> {
-        match self.send(via, call, timeout)? {
-            Ok(op) => self.await_end(op, timeout),
-            Err(ended) => Ok(ended),
+        if let Some(unsent) = self.dial(via, timeout)? {
+            return Ok(unsent);
         }
+        let op = self.send(via, call, timeout);
+        self.await_end(op, timeout)
     }
 
-    /// Sends a call once the member is ready. The inner error means that it was never sent.
-    pub fn send(
-        &mut self,
-        via: MemberIndex,
-        call: Call,
-        timeout: Duration,
-    ) -> Result<Result<OpId, Ended>, Stop> {
-        if let Some(unsent) = self.dial(via, timeout)? {
-            return Ok(Err(unsent));
-        }
+    /// Sends a call from the scenario's client at once. [`Self::dial`] waits for the member first.
+    pub fn send(&mut self, via: MemberIndex, call: Call, timeout: Duration) -> OpId {
         self.traffic.enter(self.cluster[via].membership.generation);
         let (traffic, mut context) = self.traffic();
-        Ok(Ok(traffic.invoke(via, call, Some(timeout), &mut context)))
+        traffic.invoke(via, call, Some(timeout), &mut context)
     }
 
-    /// Waits until a member is ready. Returns `None` then. If the member is down or does not become
-    /// ready in time, returns the failure that a call to it would have.
+    /// Waits until a member accepts connections, which it does if it is ready or paused. Returns
+    /// `None` then. If the member is down or does not become ready in time, returns the failure
+    /// that a call to it would have.
     pub fn dial(&mut self, via: MemberIndex, timeout: Duration) -> Result<Option<Ended>, Stop> {
         let until = self.world.now().after(timeout);
         let serves = self.pass_until(until, &mut |runner| {
@@ -490,7 +484,7 @@ impl<'w> Runner<'w> {
         match &self.history.operation(op).outcome {
             Some(outcome) => Ok(Ended { op: Some(op), outcome: outcome.clone() }),
             None => Err(Stop::Harness(format!(
-                "operation {} was still open a minute after its timeout",
+                "operation {} was still open long after its timeout",
                 op.0
             ))),
         }

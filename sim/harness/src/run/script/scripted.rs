@@ -140,10 +140,10 @@ fn ask_capable(
 ) -> Result<Ended, Stop> {
     let until = runner.world.now().after(timeout);
     loop {
-        let op = match runner.send(via, call.clone(), timeout)? {
-            Ok(op) => op,
-            Err(unsent) => return Ok(unsent),
-        };
+        if let Some(unsent) = runner.dial(via, timeout)? {
+            return Ok(unsent);
+        }
+        let op = runner.send(via, call.clone(), timeout);
         runner.keep_response(op, detail);
         let ended = runner.await_end(op, timeout)?;
         let is_early = matches!(&ended.outcome, Outcome::Fail(text) if text == NOT_CAPABLE);
@@ -163,16 +163,16 @@ fn watch(
     detail: Detail,
     timeout: Duration,
 ) -> Result<Ended, Stop> {
-    let sent = match end {
-        WatchEnd::After(lasts) => runner.send(via, call, *lasts + timeout)?,
-        WatchEnd::Named(_) => match runner.dial(via, timeout)? {
-            Some(unsent) => Err(unsent),
-            None => Ok(watches::open(runner, via, call, end, Some(timeout))),
-        },
+    let limit = match end {
+        WatchEnd::After(lasts) => *lasts + timeout,
+        WatchEnd::Named(_) => timeout,
     };
-    let op = match sent {
-        Ok(op) => op,
-        Err(unsent) => return Ok(unsent),
+    if let Some(unsent) = runner.dial(via, limit)? {
+        return Ok(unsent);
+    }
+    let op = match end {
+        WatchEnd::After(_) => runner.send(via, call, limit),
+        WatchEnd::Named(_) => watches::open(runner, via, call, end, Some(limit)),
     };
     runner.keep_response(op, detail);
     if let WatchEnd::After(lasts) = end {

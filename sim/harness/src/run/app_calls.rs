@@ -174,12 +174,12 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
         }
         AppEvent::Completed(name, outcome) if to_apps.contains_key(&name) => {
             let op = to_apps.remove(&name).expect("the call is open");
-            runner.kept.answered(&outcome);
+            runner.memory.count_response(&outcome);
             between_apps.get_or_insert_default().complete(op, outcome, now);
         }
         AppEvent::Watched(name, message) if to_apps.contains_key(&name) => {
             let op = to_apps[&name];
-            runner.kept.watched(&message);
+            runner.memory.count_watch_message(&message);
             between_apps.get_or_insert_default().watched.push(Watched { op, at: now, message });
         }
         AppEvent::Invoked(name, member, call) => {
@@ -196,11 +196,11 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
             if !matches!(outcome, Outcome::Unknown(_)) {
                 idle.insert(history.operation(op).client);
             }
-            runner.kept.answered(&outcome);
+            runner.memory.count_response(&outcome);
             history.complete(op, outcome, now);
         }
         AppEvent::Watched(name, message) => {
-            runner.kept.watched(&message);
+            runner.memory.count_watch_message(&message);
             history.watched.push(Watched { op: open[&name], at: now, message });
         }
         AppEvent::Unread(why) => note_unread(app, why, now),

@@ -70,7 +70,7 @@ pub fn poll(runner: &mut Runner<'_>) {
     while let Some(&(at, index)) = runner.audits.as_ref().and_then(|audits| audits.due.first())
         && at <= now
     {
-        state(runner).due.pop_first();
+        audits_of(runner).due.pop_first();
         let member = runner.history.processes[index].member;
         let is_replaced =
             runner.history.processes[index + 1..].iter().any(|later| later.member == member);
@@ -80,7 +80,7 @@ pub fn poll(runner: &mut Runner<'_>) {
         if runner.world.status(member).ready {
             begin(runner, member);
         } else {
-            state(runner).due.insert((now.after(POLL), index));
+            audits_of(runner).due.insert((now.after(POLL), index));
         }
     }
 }
@@ -196,10 +196,10 @@ fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call, patience: Durat
     } else {
         runner.invoke_detached(member, call, timeout)
     };
-    state(runner).pending.insert(op);
+    audits_of(runner).pending.insert(op);
 }
 
-fn state<'a>(runner: &'a mut Runner<'_>) -> &'a mut Audits {
+fn audits_of<'a>(runner: &'a mut Runner<'_>) -> &'a mut Audits {
     runner.audits.as_mut().expect("the run has `option audit`")
 }
 

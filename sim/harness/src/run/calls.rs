@@ -49,7 +49,9 @@ pub fn lookup(request: &Request) -> Option<Call> {
     }
 }
 
-/// Builds a request's call from the result of its lookup.
+/// Builds a request's call from the result of its lookup. The target of a `move-leader` must be
+/// resolved to a name already. Fails if the request names an unknown member, reuses the name of an
+/// open watch, or needs an election that was not won.
 pub fn call_with_lookup(
     runner: &mut Runner<'_>,
     request: &Request,
@@ -58,7 +60,7 @@ pub fn call_with_lookup(
     Ok(match request {
         Request::Compact { revision, physical } => {
             let revision =
-                revision.as_ref().map_or(known.revision, |given| number_of(runner, given));
+                revision.as_ref().map_or(known.revision, |given| resolve_revision(runner, given));
             Call::Compact { revision, physical: *physical }
         }
         Request::MemberAdd { member, learner, urls } => {
@@ -70,18 +72,18 @@ pub fn call_with_lookup(
             Call::MemberAdd { peer_urls, is_learner: *learner }
         }
         Request::MemberRemove { member } => {
-            Call::MemberRemove { id: identity(runner, member, known)? }
+            Call::MemberRemove { id: resolve_id(runner, member, known)? }
         }
         Request::MemberPromote { member } => {
-            Call::MemberPromote { id: identity(runner, member, known)? }
+            Call::MemberPromote { id: resolve_id(runner, member, known)? }
         }
         Request::MemberUpdate { member, urls } => {
             let peer_urls =
                 runner.cluster.urls(runner.world, runner.cluster.index_of(member)?, Some(urls));
-            Call::MemberUpdate { id: identity(runner, member, known)?, peer_urls }
+            Call::MemberUpdate { id: resolve_id(runner, member, known)?, peer_urls }
         }
         Request::MoveLeader { to: Target::Name(name) } => {
-            Call::MoveLeader { target: identity(runner, name, known)? }
+            Call::MoveLeader { target: resolve_id(runner, name, known)? }
         }
         Request::AlarmRaise(raised) => Call::AlarmRaise(alarm_entry(runner, raised, known)?),
         Request::AlarmDisarm(Some(disarmed)) => {
@@ -106,7 +108,9 @@ pub fn call_with_lookup(
             Call::Watch(Watch {
                 key: Blob::text(key),
                 range_end: range_end(key, extent),
-                start_revision: revision.as_ref().map_or(0, |start| number_of(runner, start)),
+                start_revision: revision
+                    .as_ref()
+                    .map_or(0, |start| resolve_revision(runner, start)),
                 prev_kv: *prev_kv,
                 request_progress_ms: progress.map_or(0, |interval| interval.as_millis() as u64),
                 stream: stream.as_ref().map_or(0, |name| runner.watches.stream(name)),
@@ -119,7 +123,7 @@ pub fn call_with_lookup(
 
 /// Resolves a revision of the scenario, which may be relative to a named request. If that request
 /// has no response, the newest revision in any response is used instead.
-fn number_of(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 {
+fn resolve_revision(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 {
     let Some(name) = after else { return *offset };
     let named = runner.named.get(name).and_then(|op| runner.history.operation(*op).reply());
     let replies = runner.history.operations.iter().filter_map(|operation| operation.reply());
@@ -141,21 +145,21 @@ fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, St
     won.ok_or_else(|| Stop::Impossible(format!("lease {lease} has not won this election")))
 }
 
-/// Resolves an alarm's member to its id.
+/// Resolves an alarm's member to its ID. An alarm that names no member gets the ID 0.
 fn alarm_entry(
     runner: &mut Runner<'_>,
     of: &ast::AlarmOf,
     known: &LookupResult,
 ) -> Result<AlarmEntry, Stop> {
     let member = match &of.member {
-        Some(name) => identity(runner, name, known)?,
+        Some(name) => resolve_id(runner, name, known)?,
         None => 0,
     };
     Ok(AlarmEntry { member, alarm: of.alarm })
 }
 
 /// Resolves a member's name to its ID. The ID is cached, because the member's URLs may change.
-fn identity(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result<u64, Stop> {
+fn resolve_id(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result<u64, Stop> {
     let member = runner.cluster.index_of(name)?;
     if let Some(entry) =
         known.members.iter().find(|entry| runner.cluster.is_entry_of(runner.world, entry, member))
@@ -185,7 +189,7 @@ fn plain_call(runner: &Runner<'_>, request: &Request) -> Call {
         Request::LeaseList => Call::LeaseLeases,
         Request::MemberList { serializable } => Call::MemberList { linearizable: !serializable },
         Request::HashDatabase => Call::Hash,
-        Request::Hash { revision } => Call::HashKv { revision: number_of(runner, revision) },
+        Request::Hash { revision } => Call::HashKv { revision: resolve_revision(runner, revision) },
         Request::Status => Call::Status,
         Request::Http { path } => Call::Http { path: path.clone() },
         // Disarming all alarms starts by listing them.
@@ -203,6 +207,7 @@ fn plain_call(runner: &Runner<'_>, request: &Request) -> Call {
     }
 }
 
+/// Converts a put, a get, a delete or a transaction. Panics on any other request.
 fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
     match request {
         Request::Put { key, value, size, lease, prev_kv } => TxnOp::Put(Put {
@@ -215,7 +220,7 @@ fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
         Request::Get { key, extent, revision, how } => TxnOp::Range(Range {
             key: Blob::text(key),
             range_end: range_end(key, extent),
-            revision: number_of(runner, revision),
+            revision: resolve_revision(runner, revision),
             ..range(how)
         }),
         Request::Txn { compare, success, failure } => {
@@ -262,7 +267,7 @@ fn range(how: &Settings) -> Range {
     }
 }
 
-/// A value repeated up to a size.
+/// A value repeated or cut to `size` bytes. A size of 0 leaves it as it is.
 fn sized(value: &str, size: u64) -> Blob {
     match size {
         0 => Blob::text(value),

@@ -51,24 +51,24 @@ pub fn request_detached(
         Some(lookup) => lookup,
         None => call_with_lookup(runner, &operation.request, &LookupResult::default())?,
     };
-    let requested = PendingRequest { operation: operation.clone(), via, is_lookup };
-    send(runner, requested, call);
+    let pending = PendingRequest { operation: operation.clone(), via, is_lookup };
+    send(runner, pending, call);
     Ok(Some(via))
 }
 
-fn send(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
-    let via = requested.via;
-    let timeout = requested.operation.timeout;
-    let op = if let Request::Watch { end, .. } = &requested.operation.request {
+fn send(runner: &mut Runner<'_>, pending: PendingRequest, call: Call) {
+    let via = pending.via;
+    let timeout = pending.operation.timeout;
+    let op = if let Request::Watch { end, .. } = &pending.operation.request {
         watches::open(runner, via, call, end, timeout)
     } else {
         runner.invoke_detached(via, call, timeout)
     };
-    runner.keep_response(op, detail(&requested.operation));
-    if let Some(name) = &requested.operation.name {
+    runner.keep_response(op, detail(&pending.operation));
+    if let Some(name) = &pending.operation.name {
         runner.named.insert(name.clone(), op);
     }
-    runner.requested.insert(op, requested);
+    runner.detached.insert(op, pending);
 }
 
 /// Records the first expectation of an operation that the response does not meet. The run is not
@@ -108,13 +108,13 @@ fn alarm_entry(runner: &mut Runner<'_>, of: &AlarmOf) -> Option<AlarmEntry> {
 /// member that this run does not have.
 pub fn answered(
     runner: &mut Runner<'_>,
-    requested: PendingRequest,
+    pending: PendingRequest,
     op: OpId,
     outcome: Outcome,
 ) -> Result<(), Stop> {
-    let PendingRequest { operation, via, is_lookup } = &requested;
+    let PendingRequest { operation, via, is_lookup } = &pending;
     let ended = Ended { op: Some(op), outcome };
-    let follow_up = || PendingRequest { is_lookup: false, ..requested.clone() };
+    let follow_up = || PendingRequest { is_lookup: false, ..pending.clone() };
     match &ended.outcome {
         _ if matches!(operation.request, Request::Watch { .. }) => {
             check(runner, operation, &watches::result(&runner.history, op));
@@ -122,7 +122,7 @@ pub fn answered(
         outcome if !is_lookup => {
             check(runner, operation, &ended);
             runner.cluster.note_configuration(*via, &operation.request, outcome);
-            note_added(runner, *via, &operation.request, outcome);
+            note_membership(runner, *via, &operation.request, outcome);
             let what = match outcome {
                 Outcome::Ok(_) => format!("{operation} succeeds"),
                 Outcome::Fail(text) => format!("{operation} fails: {text}"),
@@ -150,7 +150,12 @@ pub fn answered(
 
 /// Updates the members after a successful addition or member list. An added member is marked so
 /// that `heal` starts it, unless something else does so first.
-fn note_added(runner: &mut Runner<'_>, via: MemberIndex, request: &Request, outcome: &Outcome) {
+fn note_membership(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    request: &Request,
+    outcome: &Outcome,
+) {
     match (request, outcome) {
         (Request::MemberAdd { member, .. }, Outcome::Ok(_)) => {
             let index = runner.cluster.index_of(member).expect("the request had its URLs");
@@ -192,5 +197,5 @@ fn resolve_now(runner: &mut Runner<'_>, target: &Target) -> Result<Option<Member
 
 /// Whether a detached membership change is in flight.
 pub fn is_changing(runner: &Runner<'_>) -> bool {
-    runner.requested.values().any(|requested| requested.operation.request.reconfigures().is_some())
+    runner.detached.values().any(|pending| pending.operation.request.reconfigures().is_some())
 }

@@ -32,7 +32,7 @@ impl MemoryUsage {
     }
 
     /// Counts the operations invoked since the last call.
-    pub fn requested(&mut self, operations: &[Operation]) {
+    pub fn count_requests(&mut self, operations: &[Operation]) {
         let new = &operations[self.operations..];
         self.bytes +=
             new.iter().map(|operation| OPERATION + COPIES * written(&operation.call)).sum::<u64>();
@@ -40,12 +40,13 @@ impl MemoryUsage {
     }
 
     /// Counts a response. Its values were already counted when they were written.
-    pub fn answered(&mut self, outcome: &Outcome) {
+    pub fn count_response(&mut self, outcome: &Outcome) {
         let Outcome::Ok(reply) = outcome else { return };
+        // Lease IDs and metrics are converted to pairs of about the same total size.
         let pairs = match &reply.body {
             Body::Range(reply) => reply.kvs.len(),
             Body::DeleteRange { prev_kvs, .. } => prev_kvs.len(),
-            Body::Txn(reply) => pairs(reply),
+            Body::Txn(reply) => pairs_in(reply),
             Body::LeaseLeases { ids } => size_of_val(&ids[..]) / size_of::<KeyValue>(),
             Body::Metrics(page) => page.counters.len() + page.gauges.len() + page.buckets.len(),
             _ => 0,
@@ -54,7 +55,7 @@ impl MemoryUsage {
     }
 
     /// Counts a watch message, whose events may include previous key-value pairs.
-    pub fn watched(&mut self, message: &WatchMessage) {
+    pub fn count_watch_message(&mut self, message: &WatchMessage) {
         let events = message.events.len() * 2 * size_of::<KeyValue>();
         self.bytes += (size_of::<WatchMessage>() + events) as u64;
     }
@@ -78,11 +79,12 @@ fn written_by_txn(txn: &Txn) -> u64 {
     u64::max(txn.success.iter().map(bytes).sum(), txn.failure.iter().map(bytes).sum())
 }
 
-fn pairs(reply: &TxnReply) -> usize {
+/// How many key-value pairs the response of a transaction holds at most.
+fn pairs_in(reply: &TxnReply) -> usize {
     let of = |reply: &TxnOpReply| match reply {
         TxnOpReply::Range { reply, .. } => reply.kvs.len(),
         TxnOpReply::DeleteRange { prev_kvs, .. } => prev_kvs.len(),
-        TxnOpReply::Txn(reply) => pairs(reply),
+        TxnOpReply::Txn(reply) => pairs_in(reply),
         TxnOpReply::Put { .. } => 1,
     };
     reply.responses.iter().map(of).sum()
@@ -90,9 +92,7 @@ fn pairs(reply: &TxnReply) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{Blob, Txn};
-
-    use detsim_record::Put;
+    use detsim_record::{Blob, Put};
 
     use super::*;
 
@@ -108,9 +108,9 @@ mod tests {
 
     #[test]
     fn watch_messages_count_towards_the_limit() {
-        let mut kept = MemoryUsage { bytes: KEPT_MAX_GB << 30, operations: 0 };
-        assert!(!kept.exceeds(KEPT_MAX_GB));
-        kept.watched(&WatchMessage::default());
-        assert!(kept.exceeds(KEPT_MAX_GB));
+        let mut memory = MemoryUsage { bytes: KEPT_MAX_GB << 30, operations: 0 };
+        assert!(!memory.exceeds(KEPT_MAX_GB));
+        memory.count_watch_message(&WatchMessage::default());
+        assert!(memory.exceeds(KEPT_MAX_GB));
     }
 }

@@ -112,12 +112,12 @@ pub fn record(
     let Interpreter { scheduled, workloads, mut plan, .. } = interpreter;
     plan.push_scheduled(scheduled.into_iter().map(Scheduled::unchanged));
     if matches!(stop, Some(Stop::Failed)) {
-        plan.stop();
+        plan.mark_stop();
     }
     let rest = &setup.script.steps()[executed..];
     let plan = plan.finish(setup, &options, rest);
     let policy = policy::of(setup.script, executed, &options);
-    let stop = stop.map(|stop| match (stop, dropped(setup.script, rest)) {
+    let stop = stop.map(|stop| match (stop, first_skipped(setup.script, rest)) {
         (Stop::Ended, Some(skipped)) => {
             Stop::CutShort(format!("the run was ended before `{skipped}` was done"))
         }
@@ -126,7 +126,7 @@ pub fn record(
     let ending = shut_down(&mut runner, stop, rest, &policy);
     let internals = end_history(&mut runner);
     let avoided = workloads.workarounds(&mut runner);
-    let execution = execution(&mut runner, ending);
+    let execution = finish_execution(&mut runner, ending);
     if runner.cluster.store().is_some() {
         runner.history.set_all_apart();
     }
@@ -188,7 +188,7 @@ fn execute(
                 let may_go_on = is_allowed || unmet < UNMET_MAX && !runner.options.fails_fast();
                 if is_expectation && may_go_on {
                     if unmet == 0 && !is_allowed {
-                        interpreter.plan.fail();
+                        interpreter.plan.mark_first_failure();
                     }
                     unmet += usize::from(!is_allowed);
                     interpreter.plan.push(step.statement.clone());
@@ -217,7 +217,7 @@ fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
 
 /// The first statement, other than a wait, that a run skips by ending early. A branch (`from`)
 /// skips none, because it only explores a few seconds of a run that was already executed in full.
-fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
+fn first_skipped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
     let is_branch =
         script.statements().any(|(_, statement)| matches!(statement, Statement::From(_)));
     if is_branch {
@@ -300,7 +300,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
 
 /// Completes the account of the scenario with the statements that had no effect, and with what the
 /// run cannot show.
-fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
+fn finish_execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     note_idle_apps(runner);
     note_shortfalls(runner);
     let mut omissions = std::mem::take(&mut runner.omissions);

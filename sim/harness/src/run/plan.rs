@@ -34,6 +34,7 @@ fn comment(text: String) -> Line {
     Line { comment: Some(text), ..Line::default() }
 }
 
+/// A line with a statement. A pinned line gets the comment that protects it from shrinking.
 fn line(statement: Statement, is_pinned: bool) -> Line {
     Line {
         statement: Some(statement),
@@ -42,6 +43,7 @@ fn line(statement: Statement, is_pinned: bool) -> Line {
     }
 }
 
+/// The index of the first statement after this comment.
 fn marked(plan: &Script, comment: &str) -> Option<usize> {
     let mark = plan.lines.iter().position(|line| line.comment.as_deref() == Some(comment))?;
     Some(plan.lines[..mark].iter().filter(|line| line.statement.is_some()).count())
@@ -96,16 +98,16 @@ impl Plan {
     }
 
     /// Notes that the next statement is the first expectation that failed.
-    pub fn fail(&mut self) {
+    pub fn mark_first_failure(&mut self) {
         self.lines.push(comment(UNMET.to_owned()));
     }
 
     /// Notes that a finding has stopped the run.
-    pub fn stop(&mut self) {
+    pub fn mark_stop(&mut self) {
         self.lines.push(comment(STOPPED.to_owned()));
     }
 
-    /// The plan as a script: a header with the story, seed, world and options, then the executed
+    /// The plan as a script: a header with the story, seed and options, then the executed
     /// statements, then the unexecuted ones.
     pub fn finish(self, setup: &Setup<'_>, options: &Options, rest: &[Step<'_>]) -> Script {
         let Setup { scenario, script, seed } = *setup;
@@ -118,13 +120,11 @@ impl Plan {
         }
         let pins_options =
             |step: &Step<'_>| step.is_pinned && matches!(step.statement, Statement::Option(_));
+        let are_options_pinned = script.steps().iter().any(pins_options);
         lines.extend([
             Line::default(),
-            line(Statement::Seed(seed), false),
-            line(
-                Statement::Option(options.settings.clone()),
-                script.steps().iter().any(pins_options),
-            ),
+            Line { statement: Some(Statement::Seed(seed)), ..Line::default() },
+            line(Statement::Option(options.settings.clone()), are_options_pinned),
         ]);
         lines.extend(self.lines);
         let is_at_head =

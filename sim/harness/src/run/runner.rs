@@ -92,7 +92,7 @@ pub struct Runner<'w> {
     pub app_calls: AppCalls,
     pub supervisors: Supervisors,
     /// The requests of `at` lines and nemeses that are in flight.
-    pub requested: BTreeMap<OpId, PendingRequest>,
+    pub detached: BTreeMap<OpId, PendingRequest>,
     pub watches: Watches,
     /// The requests that `as=` has named.
     pub named: BTreeMap<String, OpId>,
@@ -107,7 +107,7 @@ pub struct Runner<'w> {
     /// The results of the scenario's statements and expectations so far.
     pub execution: Execution,
     /// How much the run keeps in memory.
-    pub kept: MemoryUsage,
+    pub memory: MemoryUsage,
 }
 
 impl<'w> Runner<'w> {
@@ -152,7 +152,7 @@ impl<'w> Runner<'w> {
             traffic: Traffic::new(&options),
             app_calls: AppCalls::default(),
             supervisors: Supervisors::default(),
-            requested: BTreeMap::new(),
+            detached: BTreeMap::new(),
             watches: Watches::default(),
             named: BTreeMap::new(),
             audits: options.audits().then(Audits::default),
@@ -161,7 +161,7 @@ impl<'w> Runner<'w> {
             history,
             omissions: Omissions::default(),
             execution: Execution::default(),
-            kept: MemoryUsage::default(),
+            memory: MemoryUsage::default(),
             options,
         }
     }
@@ -308,8 +308,8 @@ impl<'w> Runner<'w> {
         let restarts = self.cluster.returning.iter().map(|(at, _)| *at);
         let event = self.advance(restarts.chain(timers).fold(until, Time::min));
         self.handle(event)?;
-        self.kept.requested(&self.history.operations);
-        if self.kept.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
+        self.memory.count_requests(&self.history.operations);
+        if self.memory.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
             self.limit_memory()?;
         }
         if expiry <= self.world.now() {
@@ -331,18 +331,17 @@ impl<'w> Runner<'w> {
     fn handle(&mut self, event: WorldEvent) -> Result<(), Stop> {
         match event {
             WorldEvent::Completed { op, outcome } => {
-                self.kept.answered(&outcome);
-                let requested =
-                    self.requested.remove(&op).map(|requested| (requested, outcome.clone()));
+                self.memory.count_response(&outcome);
+                let pending = self.detached.remove(&op).map(|pending| (pending, outcome.clone()));
                 let (traffic, mut context) = self.traffic();
                 traffic.completed(op, outcome, &mut context);
-                if let Some((requested, outcome)) = requested {
-                    answered(self, requested, op, outcome)?;
+                if let Some((pending, outcome)) = pending {
+                    answered(self, pending, op, outcome)?;
                 }
                 audit::answered(self, op);
             }
             WorldEvent::Watched { op, message } => {
-                self.kept.watched(&message);
+                self.memory.count_watch_message(&message);
                 let (traffic, mut context) = self.traffic();
                 traffic.watched(op, message, &mut context);
             }
@@ -374,7 +373,7 @@ impl<'w> Runner<'w> {
     /// higher limit.
     fn limit_memory(&mut self) -> Result<(), Stop> {
         let limit = if self.history.load.is_paced { MEASURED_MAX_GB } else { KEPT_MAX_GB };
-        if !self.kept.exceeds(limit) {
+        if !self.memory.exceeds(limit) {
             return Ok(());
         }
         self.begin_settling();

@@ -75,7 +75,7 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     await_stopped(runner, &runner.cluster.servers())?;
     let within = within.unwrap_or(runner.options.recovery()) + runner.cluster.recovery_delay;
     let deadline = runner.deadline(within);
-    runner.pass_until(deadline, &mut |runner| runner.requested.is_empty())?;
+    runner.pass_until(deadline, &mut |runner| runner.detached.is_empty())?;
     // A slow request, such as a physical compaction, must leave the probes time to succeed.
     let until = deadline.max(runner.deadline(PROBE_GRACE));
 

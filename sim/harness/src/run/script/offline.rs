@@ -19,8 +19,9 @@ use crate::stop::Stop;
 /// The name of the snapshot that `preload` imports.
 const PRELOADED: &str = "preloaded";
 
-/// The first expectation that a tool's result does not meet, and the actual result.
-pub fn unmet(expected: &[Answer], result: &Result<(), Exit>) -> Option<(Answer, String)> {
+/// The first expectation that a tool's result does not meet, and the actual result. Without
+/// any expectation, the tool must succeed.
+pub fn first_mismatch(expected: &[Answer], result: &Result<(), Exit>) -> Option<(Answer, String)> {
     let expected = if expected.is_empty() { &[Answer::Ok] } else { expected };
     let outcome = result.as_ref().err().map(|exit| Outcome::Fail(exit.reason.clone()));
     let fits = |answer: &Answer| match (&outcome, answer) {
@@ -47,7 +48,7 @@ pub fn defragment_offline(
     runner.control().nemesis_event(members.clone(), given.to_string());
     for member in members {
         let result = defragment_host(runner, member)?;
-        if let Some((answer, found)) = unmet(expect, &result) {
+        if let Some((answer, found)) = first_mismatch(expect, &result) {
             let name = &runner.cluster[member].name;
             let what = format!("`{given}` on {name}: expected {answer}, found {found}");
             return Err(runner.unmet(Rule::ExpectDefragment, what));
@@ -131,7 +132,8 @@ pub fn inspect(runner: &mut Runner<'_>, backup: &str, expect: &[Answer]) -> Resu
     Ok(())
 }
 
-/// Resolves a tool's target hosts, whose members must be down.
+/// Resolves a tool's target hosts, and waits for members that are stopping there. Fails if a member
+/// still runs.
 pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<MemberIndex>, Stop> {
     let members = runner.indices_of(targets)?;
     await_stopped(runner, &members)?;
@@ -150,7 +152,7 @@ pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<Mem
 fn defragment_host(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Result<(), Exit>, Stop> {
     let launch = runner.default_launch(member);
     let dir = launch.flag("data-dir").expect("every member has a data directory");
-    for _ in 0..2 {
+    for _attempt in 0..2 {
         runner.backups()?.defragment_offline(member, dir)?;
         match runner.await_tool(member)? {
             ToolExit::Done(result) => return Ok(result),

@@ -11,7 +11,7 @@ use detsim_language::value::Value;
 use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId, Rule};
 use detsim_world::{Exit, Restore};
 
-use super::offline::{idle_hosts, unmet};
+use super::offline::{first_mismatch, idle_hosts};
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::generations::Snapshot;
 use crate::cluster::launch::{listed, set_flag};
@@ -52,7 +52,7 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
         done.push((member, arguments, result));
     }
     for (member, arguments, result) in done {
-        if let Some((answer, found)) = unmet(&restore.expect, &result) {
+        if let Some((answer, found)) = first_mismatch(&restore.expect, &result) {
             let name = &runner.cluster[member].name;
             let what = format!("`{concrete}` on {name}: expected {answer}, found {found}");
             return Err(runner.unmet(Rule::ExpectRestore, what));

@@ -85,8 +85,9 @@ fn while_down(fault: DiskFault, strike: &Strike<'_>) -> Parts {
     ]
 }
 
-/// Damages a member's files, and returns whether it did. A scheduled fault does so only once for
-/// each member, and only while the member is down.
+/// Damages a member's files, or takes the checkpoint for a later rollback. Returns whether it did.
+/// Scheduled damage is skipped if the member runs or has failed permanently, and scheduled damage
+/// inside the WAL also if the disk is not intact.
 pub fn damage_files(
     control: &mut Control<'_>,
     index: MemberIndex,
@@ -149,20 +150,22 @@ pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> 
         control.world.inject(Fault::CopyDisk(from, to))?;
         control.cluster.faults.record(FaultEvent::Copied { from, to });
         let moved = &mut control.cluster[to];
-        (moved.disk.data, moved.disk.is_initialized) = (was.disk.data, was.disk.is_initialized);
+        moved.disk.data = was.disk.data;
+        moved.disk.is_initialized = was.disk.is_initialized;
         moved.membership = Membership { identity, ..was.membership };
         let left = &mut control.cluster[from];
-        (left.membership.role, left.restart) = (Role::Outside, Restart::ByScript);
+        left.membership.role = Role::Outside;
+        left.restart = Restart::ByScript;
         left.disk.lose_data();
         Ok(())
     };
     Injection { names, ..Injection::new(Scope::Cluster(vec![copy, of], Box::new(inject))) }
 }
 
-/// Whether a member serves from a log whose damage it should have detected. A member that serves
-/// after damage to other files counts as intact from now on, and is checked as such.
-pub fn serves_damaged_log(mut control: Control<'_>, index: MemberIndex) -> bool {
-    let Data::Damaged(damage, at) = control.cluster[index].disk.data else { return false };
+/// Checks whether a member has restarted and serves despite damage, and returns that damage. After
+/// `Damage::Files`, the member counts as intact from now on, and is checked as such.
+pub fn note_tolerated_damage(mut control: Control<'_>, index: MemberIndex) -> Option<Damage> {
+    let Data::Damaged(damage, at) = control.cluster[index].disk.data else { return None };
     let has_restarted = control.cluster.is_awake(index) && control.cluster[index].started > at;
     let serves = has_restarted && control.world.status(index).ready;
     if serves && damage == Damage::Files {
@@ -171,5 +174,5 @@ pub fn serves_damaged_log(mut control: Control<'_>, index: MemberIndex) -> bool 
         let what = format!("{} serves after damage to its files", control.cluster[index].name);
         control.nemesis_event(vec![index], what);
     }
-    serves && damage == Damage::Log
+    serves.then_some(damage)
 }

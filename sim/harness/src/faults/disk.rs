@@ -233,7 +233,8 @@ fn ends_with_recovery(fault: ActiveFault) -> bool {
 
 fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
     let disk = &mut control.cluster[member].disk;
-    (disk.has_checkpoint, disk.is_healed) = (false, !disk.errors.is_empty());
+    disk.has_checkpoint = false;
+    disk.is_healed = !disk.errors.is_empty();
     if control.cluster.faults.has_any(member, ends_with_recovery) {
         recover(control, member)?;
     }

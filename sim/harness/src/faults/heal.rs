@@ -33,6 +33,7 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
             control.cluster.faults.has_any(member, |fault| fault.impairs != Impairs::Nothing);
         assert!(!is_left, "each kind of fault that delays recovery must define `heal`");
     }
+    control.note_joined();
     control.cluster.recovery_delay = delay_of_joining(control) + delay_of_transfers(control);
     let within = control.cluster.recovery + control.cluster.recovery_delay;
     let now = control.world.now();
@@ -45,8 +46,7 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
 /// The extra recovery time for joining members, each of which times out on every dead voter in
 /// turn. A real etcd does not answer its peers meanwhile, so members that join together also wait
 /// for each other.
-fn delay_of_joining(control: &mut Control<'_>) -> Duration {
-    control.note_joined();
+fn delay_of_joining(control: &Control<'_>) -> Duration {
     let joining = control.cluster.select(|member| member.is_up() && member.is_joining()).len();
     let gone = control.cluster.select(|member| member.is_voter() && !member.is_up()).len();
     let silent = match joining {

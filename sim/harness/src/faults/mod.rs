@@ -30,6 +30,7 @@ use detsim_world::WorldError;
 
 use self::injection::Injection;
 use self::nemesis::Nemesis;
+pub use self::request::MEMBERSHIP;
 use crate::cluster::Control;
 
 /// All kinds, in the order in which `heal` ends them. A process is restarted after the other faults

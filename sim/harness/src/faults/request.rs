@@ -7,27 +7,30 @@ use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::ast::{Action, Flag, Operation, Request, StartAction, Target};
-use detsim_language::value::{Parameter, Settings, ValueType};
+use detsim_language::value::{Parameter, Settings};
 use detsim_record::{DowngradeAction, MemberIndex};
 
 use super::Kind;
 use super::injection::{Injection, Scope};
 use super::nemesis::view::View;
-use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, TARGETS, parameter};
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, TARGETS, choice};
 use crate::cluster::Control;
 use crate::cluster::active_faults::ActiveFault;
 
 /// The target version of a downgrade. It is only ever validated, so a member may also refuse it.
 const DOWNGRADE: &str = "3.6";
 
-/// The membership nemesis never deliberately shrinks the cluster below this many voters.
+/// The name of the nemesis that changes the membership.
+pub const MEMBERSHIP: &str = "membership";
+
+/// `change=shrink` leaves at least this many voters. A replacement may go below it for a while.
 const VOTERS_MIN: usize = 3;
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
 
-const CHANGES: ValueType = ValueType::Words(&["replace", "grow", "shrink", "learner"]);
+const CHANGES: &[&str] = &["replace", "grow", "shrink", "learner"];
 
-const CALLS: ValueType = ValueType::Words(&[
+const CALLS: &[&str] = &[
     "compact",
     "hash",
     "member-list",
@@ -39,13 +42,13 @@ const CALLS: ValueType = ValueType::Words(&[
     "lease-list",
     "downgrade",
     "save",
-]);
+];
 
 const CHANGE: Parameter =
-    parameter("change", CHANGES, "replace,grow,shrink,learner", "the kind of membership change");
+    choice("change", CHANGES, "replace,grow,shrink,learner", "the kind of membership change");
 
 const NEMESES: &[Nemesis] = &[
-    Nemesis::new("membership", "members are replaced, added and removed, failed members first")
+    Nemesis::new(MEMBERSHIP, "members are replaced, added and removed, failed members first")
         .takes(&[CHANGE, TARGETS, EVERY, FOR])
         .draws(Aim::Own, |strike| {
             membership(strike.settings, strike.view, strike.stream, strike.lasts)
@@ -64,7 +67,7 @@ const NEMESES: &[Nemesis] = &[
             followers.map(|to| (NOW, sent(Request::MoveLeader { to }))).collect()
         }),
     Nemesis::new("calls", "a member is asked for a compaction or other maintenance")
-        .takes(&[parameter("what", CALLS, "compact,hash,member-list", "the request"), EVERY])
+        .takes(&[choice("what", CALLS, "compact,hash,member-list", "the request"), EVERY])
         .draws(Aim::Own, |strike| call(strike.settings, strike.view, strike.stream)),
 ];
 
@@ -88,7 +91,8 @@ pub fn ask(operation: &mut Operation) -> Injection<'_> {
     Injection { finish, ..Injection::new(Scope::Request(operation)).called(noun) }
 }
 
-/// Draws a membership change.
+/// Draws a membership change. While the configuration is uncertain, it asks for the member list
+/// instead.
 fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Duration) -> Parts {
     if view.is_config_uncertain {
         return vec![(NOW, sent(Request::MemberList { serializable: false }))];

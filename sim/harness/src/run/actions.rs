@@ -86,13 +86,17 @@ fn inject(
                     inject(&mut control, (other, one))?;
                 }
             }
-            let mut name = |end: End| {
-                let End::Member(member) = end else { return Target::Clients };
-                members.push(member);
-                runner.cluster.name_of(member)
+            for end in from.iter().chain(&to) {
+                if let End::Member(member) = end {
+                    members.push(*member);
+                }
+            }
+            let name = |end| match end {
+                End::Member(member) => runner.cluster.name_of(member),
+                End::Clients => Target::Clients,
             };
-            [sides.from, sides.to] =
-                [from, to].map(|side| side.into_iter().map(&mut name).collect());
+            sides.from = from.into_iter().map(name).collect();
+            sides.to = to.into_iter().map(name).collect();
             !links.is_empty()
         }
         Scope::Cluster(targets, inject) => {

@@ -84,15 +84,10 @@ fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
     }
 }
 
-/// Records a failed expectation for a request that could not be sent. Returns false, and records
-/// nothing, if the request expects nothing of its response.
-pub fn missed(runner: &mut Runner<'_>, operation: &Operation) -> bool {
-    let expects = operation.expect.iter().any(|answer| *answer != Answer::Any);
-    if expects {
-        let why = "its member was down, or the request could have cost the cluster its quorum";
-        runner.unmet(Rule::ExpectAnswer, format!("`{operation}` was not sent: {why}"));
-    }
-    expects
+/// Records a failed expectation for a request that could not be sent.
+pub fn note_unsent(runner: &mut Runner<'_>, operation: &Operation) {
+    let why = "its member was down, or the request could have cost the cluster its quorum";
+    runner.unmet(Rule::ExpectAnswer, format!("`{operation}` was not sent: {why}"));
 }
 
 /// An alarm with its member's ID, as far as that is known without a request.

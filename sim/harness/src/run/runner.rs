@@ -24,10 +24,10 @@ use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::supervisor::{self, Supervisors};
 use super::traffic::{ClientContext, Traffic};
 use super::watches::{Watches, close_due};
-use crate::cluster::member::Member;
+use crate::cluster::member::{Damage, Member};
 use crate::cluster::{Cluster, Control, Source, launch};
 use crate::faults::crash_point::{crashed, tool_crashed};
-use crate::faults::damage::serves_damaged_log;
+use crate::faults::damage::note_tolerated_damage;
 use crate::omissions::Omissions;
 use crate::stop::Stop;
 
@@ -489,10 +489,12 @@ impl<'w> Runner<'w> {
         }
     }
 
-    /// Records the members that serve from a log whose damage they should have detected.
+    /// Records the members that serve from a log whose damage they should have detected. Members
+    /// that have recovered from damage to other files count as intact again.
     pub fn find_accepted_damage(&mut self) {
         for member in self.cluster.members.indices() {
-            if serves_damaged_log(self.control(), member) {
+            let tolerated = note_tolerated_damage(self.control(), member);
+            if tolerated == Some(Damage::Log) {
                 let name = &self.cluster[member].name;
                 let what = format!("{name} serves requests although its WAL was damaged");
                 self.observe(Observed::ServedFromDamagedLog(member), what);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::apps::hosts_of;
-use detsim_language::ast::{Action, Named, Statement};
+use detsim_language::ast::{Action, Answer, Named, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::statements::members_of;
@@ -17,16 +17,16 @@ use detsim_language::value::{Settings, Value};
 use detsim_record::{MemberIndex, Rule, Time};
 
 use super::actions::act;
-use super::detached::{is_changing, missed};
+use super::detached::{is_changing, note_unsent};
 use super::plan::{Plan, Scheduled};
 use super::registry::Registry;
 use super::runner::Runner;
 use crate::cluster::Source;
 use crate::cluster::member::{Join, Member};
 use crate::faults::application::{Caller, awaited};
-use crate::faults::injection_of;
 use crate::faults::nemesis::view::View;
 use crate::faults::nemesis::{DrawFault, draw_fault};
+use crate::faults::{MEMBERSHIP, injection_of};
 use crate::stop::Stop;
 
 /// The retry interval of a nemesis that has not found a target yet. Other faults may leave only
@@ -85,18 +85,18 @@ impl Schedule {
     /// Notes that an application has made a call, which may trigger a waiting nemesis. `kind` is
     /// the call's kind, as `on=` names it.
     pub fn called(&mut self, host: MemberIndex, kind: &str, now: Time) {
-        // A third of the calls are let through. Otherwise the second call of a sequence would never
-        // be hit.
-        let woken = self.nemeses.iter_mut().position(|nemesis| {
-            nemesis.is_waiting
-                && awaited(&nemesis.settings).iter().any(|awaited| awaited == kind)
-                && nemesis.stream.below(3) > 0
-        });
-        if let Some(index) = woken {
-            self.nemeses[index].is_waiting = false;
-            // The fault comes a nanosecond later, because a replay might execute an `at` line for
-            // this very instant before the call.
-            self.push(now.after(Duration::from_nanos(1)), Pending::Called(index, host));
+        for (index, nemesis) in self.nemeses.iter_mut().enumerate() {
+            let is_awaited =
+                nemesis.is_waiting && awaited(&nemesis.settings).iter().any(|it| it == kind);
+            // A nemesis ignores a third of the calls at random. Otherwise the second call of a
+            // sequence would never be hit.
+            if is_awaited && nemesis.stream.below(3) > 0 {
+                nemesis.is_waiting = false;
+                // The fault comes a nanosecond later, because a replay might execute an `at` line
+                // for this very instant before the call.
+                self.push(now.after(Duration::from_nanos(1)), Pending::Called(index, host));
+                return;
+            }
         }
     }
 
@@ -109,6 +109,7 @@ impl Schedule {
         }
     }
 
+    /// Schedules the next fault of the nemesis `index`, a random delay after the time `after`.
     fn push_begin(&mut self, index: usize, after: Time) {
         let nemesis = &mut self.nemeses[index];
         let (low, high) =
@@ -186,8 +187,10 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
                     let why = injection_of(&mut action).why_missed;
                     runner.omissions.leave_out(&given, &format!("did nothing: {why}"));
                     if let Action::Ask(operation) = &action
-                        && missed(runner, operation)
+                        && operation.expect.iter().any(|answer| *answer != Answer::Any)
                     {
+                        note_unsent(runner, operation);
+                        // The plan keeps the line, so that a replay fails in the same way.
                         runner.schedule.done.push(Scheduled::unchanged(given));
                     }
                 }
@@ -218,10 +221,14 @@ pub fn do_asked(runner: &mut Runner<'_>, action: &Action) -> Result<(), Stop> {
     let asked = Statement::Do(action.clone());
     let given = Statement::At(now.since(runner.schedule.began), action.clone());
     let is_repair = matches!(action, Action::Heal(_) | Action::Start(_) | Action::Resume(_));
-    let why = match now < runner.schedule.ends {
-        true if do_fault(runner, now, action, given)? || is_repair => return Ok(()),
-        true => "but that fault had no eligible target",
-        false => "but faults are possible only during a `run` statement",
+    let why = if now < runner.schedule.ends {
+        let is_done = do_fault(runner, now, action, given)?;
+        if is_done || is_repair {
+            return Ok(());
+        }
+        "but that fault had no eligible target"
+    } else {
+        "but faults are possible only during a `run` statement"
     };
     Err(runner.unmet(Rule::ExpectPossible, format!("the application asked for `{asked}`, {why}")))
 }
@@ -251,7 +258,8 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<M
     let nemesis = &mut runner.schedule.nemeses[index];
     // A membership change is not shortened to fit the `run`. Its steps need their time, and leave
     // no fault that must be ended.
-    let must_end = !runner.schedule.is_heal_next && nemesis.name != "membership";
+    let must_end = !runner.schedule.is_heal_next && nemesis.name != MEMBERSHIP;
+    // `Schedule::push` drops what is due at the very end of the `run`, so a fault ends just before.
     let left = runner.schedule.ends.before(Duration::from_nanos(1)).since(at);
     let longest = if must_end { left } else { Duration::MAX };
     let settings = lasting_at_most(&nemesis.settings, longest);
@@ -278,8 +286,8 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<M
     runner.schedule.push_begin(index, last);
 }
 
-/// The cluster state visible to a nemesis. A nemesis that was triggered by a call sees only the
-/// application `caller`.
+/// The cluster state visible to a nemesis. A nemesis that was triggered by a call has only the
+/// application `caller` in `View::callers`.
 fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     let leader = runner.control().leader();
     runner.control().note_joined();

@@ -1,8 +1,9 @@
 //! Defines nemeses. A nemesis generates one random fault at a time, as a list of actions with time
 //! offsets.
 //!
-//! Faults are bounded so that etcd's guarantees still apply. They hit only healthy members. They
-//! destroy synced data on at most a minority of members, which then count as failed.
+//! Faults are bounded so that etcd's guarantees still apply. `targets=` selects only healthy members
+//! or applications, and synced data is destroyed on at most a minority of members, which then count
+//! as failed.
 
 pub mod feasibility;
 pub mod view;
@@ -80,7 +81,8 @@ const fn nth(mut index: usize) -> Option<Entry> {
         if index < kind.nemeses.len() {
             return Some(kind.nemeses[index].entry);
         }
-        (index, kinds) = (index - kind.nemeses.len(), rest);
+        index -= kind.nemeses.len();
+        kinds = rest;
     }
     None
 }
@@ -130,7 +132,8 @@ impl Nemesis {
     }
 }
 
-/// The inputs from which a nemesis generates one fault.
+/// The inputs from which a nemesis generates one fault. A method that reads a parameter panics
+/// unless the nemesis declares that parameter with a default.
 pub struct Strike<'a> {
     pub settings: &'a Settings,
     pub view: &'a View,

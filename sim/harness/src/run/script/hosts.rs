@@ -28,7 +28,8 @@ pub fn configure(
         Configuration::File(_, content) | Configuration::DiskFile(_, content) => inline(content)?,
         _ => {}
     }
-    let has_clients = targets.extract_if(.., |target| *target == Target::Clients).count() > 0;
+    let has_clients = targets.contains(&Target::Clients);
+    targets.retain(|target| *target != Target::Clients);
     let members = if targets.is_empty() { Vec::new() } else { runner.indices_of(targets)? };
     *targets = runner.cluster.named(&members);
     targets.extend(has_clients.then_some(Target::Clients));
@@ -112,6 +113,7 @@ fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<
             Vec::new()
         }
         (Configuration::NoFlags, End::Member(member)) => {
+            // The choice of the server is kept, because it is not a flag of etcd.
             runner.cluster[member].flags.retain(|(name, _)| name == SERVER);
             Vec::new()
         }
@@ -129,7 +131,8 @@ fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<
     })
 }
 
-/// Implements the statement `host`.
+/// Implements the statement `host`. The first of several addresses becomes the host's own. Fails if
+/// the member is running.
 fn host(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -152,7 +155,8 @@ fn host(
     Ok(addresses.map(Installed::Addresses).into_iter().chain(name).collect())
 }
 
-/// Implements the statement `authority NAME [expires=TIME]`.
+/// Implements the statement `authority NAME [expires=TIME]`. An authority lasts ten years by
+/// default.
 pub fn declare_authority(runner: &mut Runner<'_>, name: &str, expires: Option<Duration>) {
     let authority = Certificate {
         common_name: name.to_owned(),

@@ -68,8 +68,9 @@ impl Interpreter {
         }
     }
 
-    /// Executes a statement, and adds it to the plan. A statement that fails is not added here; the
-    /// caller adds it with the rest of the script.
+    /// Executes a statement, and adds it to the plan. The plan does not get an action that hit
+    /// nothing, and gets `at` lines and nemeses only with their `run`. A statement that fails is
+    /// left for the caller to add.
     #[allow(clippy::too_many_lines, reason = "one arm for each kind of statement")]
     pub fn execute(&mut self, runner: &mut Runner<'_>, step: &Step<'_>) -> Result<(), Stop> {
         self.plan.reach(step);
@@ -99,7 +100,10 @@ impl Interpreter {
             Statement::Reseed => runner.reseed(runner.seed, &RandomSource::ALL.map(|it| it.1)),
             Statement::Cluster { members, sizes, flags } => {
                 if !sizes.is_empty() {
-                    members.truncate(*runner.streams.stream("size").pick(&std::mem::take(sizes)));
+                    // The plan gets the members that remain, and no choice of sizes.
+                    let size = *runner.streams.stream("size").pick(sizes);
+                    members.truncate(size);
+                    sizes.clear();
                 }
                 self.create_cluster(runner, members, flags)?;
                 if !runner.options.has_all_endpoints() {
@@ -156,7 +160,8 @@ impl Interpreter {
         Ok(())
     }
 
-    /// Keeps an `at` line or a nemesis for the next `run`.
+    /// Keeps an `at` line or a nemesis for the next `run`. The `at` lines come first, and both
+    /// kinds keep their order.
     fn schedule(&mut self, statement: Statement) {
         self.scheduled.push(statement);
         self.scheduled.sort_by_key(|statement| matches!(statement, Statement::Nemesis(_)));

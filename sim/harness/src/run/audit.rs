@@ -101,6 +101,7 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     let member = operation.member;
     let patience = operation.completed.since(operation.invoked) * PATIENCE_FACTOR;
     let Some(reply) = operation.reply() else {
+        // A failure ends the audit, except that the first read is retried once for each process.
         let process =
             runner.history.processes.iter().rposition(|process| {
                 process.member == member && process.started <= operation.invoked
@@ -115,19 +116,22 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
         return;
     };
     for call in follow_ups(&operation.call, reply, &runner.history) {
-        // A hash proves nothing until it is compared with another member's, so a peer is asked too.
-        let is_hash = matches!(call, Call::HashKv { .. });
-        let generation = runner.cluster[member].membership.generation;
-        let peers = runner
-            .cluster
-            .select(|host| host.is_voter() && host.membership.generation == generation);
-        let peer =
-            peers.into_iter().find(|peer| *peer != member && runner.cluster.is_healthy(*peer));
         ask(runner, member, call.clone(), patience);
-        if is_hash && let Some(peer) = peer {
+        // A hash proves nothing until it is compared with another member's, so a peer is asked too.
+        if let Call::HashKv { .. } = call
+            && let Some(peer) = healthy_peer(runner, member)
+        {
             ask(runner, peer, call, patience);
         }
     }
+}
+
+/// Another healthy voter of a member's cluster.
+fn healthy_peer(runner: &Runner<'_>, member: MemberIndex) -> Option<MemberIndex> {
+    let cluster = &runner.cluster;
+    let generation = cluster[member].membership.generation;
+    let peers = cluster.select(|host| host.is_voter() && host.membership.generation == generation);
+    peers.into_iter().find(|peer| *peer != member && cluster.is_healthy(*peer))
 }
 
 /// The calls that an audit sends after a response.
@@ -172,6 +176,7 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
 /// watches from the compaction revision, if that is recent.
 fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
     let mut revisions = BTreeSet::from([compacted - 1, compacted, compacted.midpoint(newest + 1)]);
+    // Revision 1 is the empty store.
     revisions.retain(|revision| (2..=newest).contains(revision));
     let watch = Watch {
         key: Blob::UNBOUNDED,
@@ -183,6 +188,8 @@ fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
     revisions.into_iter().map(all_keys).chain(is_near.then_some(Call::Watch(watch))).collect()
 }
 
+/// Sends a call of an audit, with a timeout of at least `patience`. Sends nothing unless the member
+/// is a running voter with an intact disk.
 fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call, patience: Duration) {
     let host = &runner.cluster[member];
     // A scenario that damages a disk decides for itself whether a client reads from that member.

@@ -56,6 +56,7 @@ pub fn period(history: &History, now: Time) -> Range<Time> {
         .filter(|request| RequestClass::All.contains(&request.call))
         .map(|request| request.completed)
         .min();
+    // The first response counts only if more than one request was sent before it.
     let is_awaited =
         |first: &Time| history.operations.get(1).is_some_and(|second| second.invoked < *first);
     let start = first.filter(is_awaited).max(history.load.begins).unwrap_or(Time::ZERO);
@@ -88,20 +89,18 @@ pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> 
         }
         None => now.since(due).as_nanos() as u64,
     };
-    let sent = history.operations.iter().filter(|request| !load.retried.contains(&request.id));
-    let sent = sent.map(|request| (request, load.due(request), request.outcome.as_ref()));
-    let unsent =
-        load.unsent.iter().chain(unsent).map(|(due, like)| (history.operation(*like), *due, None));
-    let all = sent
-        .chain(unsent)
-        .filter(|(request, ..)| RequestClass::All.contains(&request.call) && request.call != probe);
-    all.map(|(operation, due, outcome)| Sample {
+    let sample = |operation: &'a Operation, due, outcome: Option<&'a Outcome>| Sample {
         operation,
         due,
         latency: latency(operation, due, outcome),
         outcome,
-    })
-    .collect()
+    };
+    let sent = history.operations.iter().filter(|request| !load.retried.contains(&request.id));
+    let sent = sent.map(|request| sample(request, load.due(request), request.outcome.as_ref()));
+    let unsent = load.unsent.iter().chain(unsent);
+    let unsent = unsent.map(|(due, previous)| sample(history.operation(*previous), *due, None));
+    let is_measured = |call: &Call| RequestClass::All.contains(call) && *call != probe;
+    sent.chain(unsent).filter(|sample| is_measured(&sample.operation.call)).collect()
 }
 
 impl Sample<'_> {
@@ -111,7 +110,7 @@ impl Sample<'_> {
     }
 }
 
-/// Measures a class of requests in a period.
+/// Measures a class of requests in a period. For watches, it measures the delivery of events.
 pub fn requests(
     history: &History,
     samples: &[Sample<'_>],
@@ -122,7 +121,8 @@ pub fn requests(
     let mut requests = Requests { lasts, ..Requests::default() };
     if class == RequestClass::Watch {
         requests.latencies = event_latencies(history, period.clone()).into_iter().collect();
-        (requests.ended, requests.served) = (requests.count(), requests.count());
+        requests.ended = requests.count();
+        requests.served = requests.ended;
     }
     for sample in samples.iter().filter(|sample| class.contains(&sample.operation.call)) {
         let is_served = sample.outcome.is_some() && sample.latency != NEVER;

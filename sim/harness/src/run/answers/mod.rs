@@ -35,45 +35,21 @@ pub fn require(
     operation: &Operation,
     answer: &Answer,
     alarm: Option<AlarmEntry>,
-    Ended { op, outcome }: &Ended,
+    ended: &Ended,
 ) -> Result<(), Stop> {
-    let member_id = match answer {
-        Answer::Field(comparison) => member_id(runner, &comparison.operand),
-        _ => None,
-    };
-    // A request that was never sent has no response, and so an empty one.
-    let raw = || op.map(|op| runner.world.response(op)).unwrap_or_default();
-    let is_watch = |op: &OpId| matches!(runner.history.operation(*op).call, Call::Watch(_));
-    // A watch that has failed has fields too. They are compared only if the scenario allows the
-    // failure, or a broken watch would pass as an idle one.
-    let may_fail = operation.expect.iter().any(|answer| {
-        matches!(answer, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Any)
-    });
-    let compared = match (answer, outcome, op.filter(is_watch)) {
-        (Answer::Code(code), ..) if raw().code == Some(code) => Ok(()),
-        (Answer::Field(comparison), _, watch) if outcome.is_ok() || watch.is_some() && may_fail => {
-            fields::compare(comparison, member_id, &raw().fields)
-        }
-        (Answer::Metric(comparison), Outcome::Ok(_), _) => {
-            metrics::compare(comparison, &raw().page)
-        }
-        (Answer::NoMetric(selector), Outcome::Ok(_), _) => metrics::absent(selector, &raw().page),
-        (.., Some(watch)) => compare_events(answer, &events_of(&runner.history, watch), outcome),
-        _ => compare(answer, alarm, outcome),
-    };
-    let Err(found) = compared else {
-        if !outcome.is_ok() {
+    let Err(found) = evaluate(runner, operation, answer, alarm, ended) else {
+        if !ended.outcome.is_ok() {
             runner.traffic.last_expected_error = runner.world.now();
         }
         return Ok(());
     };
-    let code = match (raw(), answer) {
-        (RawResponse { code: None, .. }, Answer::Code(_)) => " without a gRPC status".to_owned(),
-        (RawResponse { code: None | Some("OK"), .. }, _) => String::new(),
-        (RawResponse { code: Some(code), .. }, _) => format!(" code={code}"),
+    let code = match (raw_response(runner, ended).code, answer) {
+        (None, Answer::Code(_)) => " without a gRPC status".to_owned(),
+        (None | Some("OK"), _) => String::new(),
+        (Some(code), _) => format!(" code={code}"),
     };
     let what = format!("`{operation}`: expected {answer}, found {found}{code}{}", hint(&found));
-    let shown = op.map(|op| (op, runner.world.now()));
+    let shown = ended.op.map(|op| (op, runner.world.now()));
     let stop =
         runner.observe_in(Observed::Unmet(Rule::ExpectAnswer.name().to_owned()), what, shown);
     // Shrinking requires the response to stay the same. The revision is left out of that
@@ -85,6 +61,47 @@ pub fn require(
         runner.execution.deviations.last_mut().expect("`observe_in` has just recorded a deviation");
     deviation.response = Some(conditions.join(" ") + &code);
     Err(stop)
+}
+
+/// Like [`compare`], but also handles the expectations that need the raw response or the events of
+/// a watch.
+fn evaluate(
+    runner: &mut Runner<'_>,
+    operation: &Operation,
+    answer: &Answer,
+    alarm: Option<AlarmEntry>,
+    ended: &Ended,
+) -> Result<(), String> {
+    let outcome = &ended.outcome;
+    let watch = ended.op.filter(|op| matches!(runner.history.operation(*op).call, Call::Watch(_)));
+    // A watch that has failed has fields too. They are compared only if the scenario allows the
+    // failure, or a broken watch would pass as an idle one.
+    let may_fail = operation.expect.iter().any(|answer| {
+        matches!(answer, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Any)
+    });
+    let has_fields = outcome.is_ok() || watch.is_some() && may_fail;
+    match answer {
+        Answer::Code(code) if raw_response(runner, ended).code == Some(code) => Ok(()),
+        Answer::Field(comparison) if has_fields => {
+            let member_id = member_id(runner, &comparison.operand);
+            fields::compare(comparison, member_id, &raw_response(runner, ended).fields)
+        }
+        Answer::Metric(comparison) if outcome.is_ok() => {
+            metrics::compare(comparison, &raw_response(runner, ended).page)
+        }
+        Answer::NoMetric(selector) if outcome.is_ok() => {
+            metrics::absent(selector, &raw_response(runner, ended).page)
+        }
+        _ => match watch {
+            Some(watch) => compare_events(answer, &events_of(&runner.history, watch), outcome),
+            None => compare(answer, alarm, outcome),
+        },
+    }
+}
+
+/// The response as the client has kept it. It is empty for a request that was never sent.
+fn raw_response(runner: &Runner<'_>, ended: &Ended) -> RawResponse {
+    ended.op.map(|op| runner.world.response(op)).unwrap_or_default()
 }
 
 /// The ID of the member with this name, as far as it is known without a request.

@@ -39,8 +39,8 @@ const JOIN_RETRY: Duration = Duration::from_secs(1);
 const PROBE: &str = "detsim-probe";
 /// The pause before a failed probe is sent again.
 const RETRY: Duration = Duration::from_millis(50);
-/// After this many denied probes in a row, the client is assumed to lack permission. They take a
-/// second, which is longer than any login or change of permissions.
+/// After this many denied probes in a row, the client is assumed to lack permission. With `RETRY`,
+/// they take at least about a second, which leaves time for a login or a change of permissions.
 const DENIALS_MAX: u32 = 20;
 /// How many leases an audit revokes.
 const REVOKED_MAX: usize = 4;
@@ -373,6 +373,18 @@ fn probe(
     cluster: &[MemberIndex],
     until: Time,
 ) -> Result<Option<String>, Stop> {
+    if let Some(failure) = probe_write(runner, cluster, until)? {
+        return Ok(Some(failure));
+    }
+    probe_reads(runner, cluster, until)
+}
+
+/// The write of a [`probe`]. It cuts the run short if the client lacks the permission to write.
+fn probe_write(
+    runner: &mut Runner<'_>,
+    cluster: &[MemberIndex],
+    until: Time,
+) -> Result<Option<String>, Stop> {
     let mut denials = 0;
     loop {
         let Some(leader) = runner.control().leader_among(cluster) else {
@@ -395,16 +407,23 @@ fn probe(
         }
         // `NOSPACE` counts as recovered. The checkers decide whether the alarm is justified.
         if ended.outcome.is_ok() || is_no_space_error(&ended.outcome) {
-            break;
+            return Ok(None);
         }
         if runner.world.now() >= until {
             return Ok(Some("no write succeeds".to_owned()));
         }
         runner.pass(RETRY)?;
     }
+}
+
+/// The reads of a [`probe`]. A member that is not a voter, or ceases to be one, is skipped.
+fn probe_reads(
+    runner: &mut Runner<'_>,
+    cluster: &[MemberIndex],
+    until: Time,
+) -> Result<Option<String>, Stop> {
     for &index in cluster {
-        let member = &runner.cluster[index];
-        if !member.is_voter() || !runner.cluster.is_healthy(index) {
+        if !runner.cluster.is_healthy(index) {
             continue;
         }
         while runner.cluster[index].is_voter() {
@@ -427,8 +446,8 @@ fn probe(
     Ok(None)
 }
 
-/// Asks every running member of a cluster for the hash of its keys at the revision that all
-/// have reached, for the checkers to compare.
+/// Asks every healthy member of a cluster for the hash of its keys, for the checkers to compare.
+/// The members must have caught up, because the revision is that of the first.
 fn request_hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<(), Stop> {
     let mut running = running_members(runner, cluster);
     running.retain(|member| runner.cluster.is_healthy(*member));

@@ -35,19 +35,10 @@ pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: T
 /// Whether an open watch on one of the `survivors` lacks an acknowledged change, or has got no
 /// response to its progress requests since `since`.
 pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
-    // The revision of the last acknowledged put and of the last deletion of each key.
-    let mut newest: BTreeMap<Change<'_>, i64> = BTreeMap::new();
-    let mut acknowledged = 1;
-    for operation in &history.operations {
-        let Some(reply) = operation.reply() else { continue };
-        if operation.completed <= since {
-            acknowledged = reply.header.revision.max(acknowledged);
-        }
-        for change in changes(operation, reply) {
-            let last = newest.entry(change).or_default();
-            *last = reply.header.revision.max(*last);
-        }
-    }
+    let newest = newest_changes(history);
+    let earlier = history.operations.iter().filter(|operation| operation.completed <= since);
+    // An empty store is at revision 1.
+    let acknowledged = earlier.filter_map(|it| Some(it.reply()?.header.revision)).fold(1, i64::max);
     let received = responses(history);
     let mut open = history
         .own_operations()
@@ -66,7 +57,8 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
                     Change::Delete(key) => !watch.no_delete && span.holds(key),
                 }
         });
-        // A watch that asks only rarely may not even ask before the deadline.
+        // A watch that asks only rarely may not even ask before the deadline. etcd sends no
+        // progress on a stream that has a watch on a future revision.
         let awaits_progress = (1..=history.settings.recovery_within_ms / 2)
             .contains(&watch.request_progress_ms)
             && received.iter().all(|watched| watched.at < since)
@@ -75,6 +67,19 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
             && stream_of(history, operation).all(|shared| shared.drain_bytes_per_s == 0)
             && !may_be_disconnected(history, operation)
     })
+}
+
+/// The revision of the last acknowledged put and of the last deletion of each key.
+fn newest_changes(history: &History) -> BTreeMap<Change<'_>, i64> {
+    let mut newest = BTreeMap::new();
+    for operation in &history.operations {
+        let Some(reply) = operation.reply() else { continue };
+        for change in changes(operation, reply) {
+            let last = newest.entry(change).or_default();
+            *last = reply.header.revision.max(*last);
+        }
+    }
+    newest
 }
 
 /// Whether a watch's connection may be gone without its client's knowledge.
@@ -111,16 +116,20 @@ fn changes<'a>(operation: &'a Operation, reply: &'a Reply) -> Vec<Change<'a>> {
 
 /// The IDs of the leases that are about to expire, and the time by which all of them must be gone.
 pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
+    // The time and the TTL of the last renewal of each lease that may still exist.
     let mut renewed = BTreeMap::new();
     for operation in &history.operations {
         let is_gone = completion(operation) == Completion::Refused(Refusal::LeaseNotFound);
         match (&operation.call, operation.renewal()) {
-            (_, Some((id, ttl))) => drop(renewed.insert(id, (operation.completed, ttl))),
+            (_, Some((id, ttl))) => {
+                renewed.insert(id, (operation.completed, ttl));
+            }
             (Call::LeaseRevoke { id } | Call::LeaseKeepAlive { id }, _)
                 if is_gone || operation.reply().is_some() =>
             {
                 renewed.remove(id);
             }
+            // The error identifies the lease only if the call names just one.
             (call, _) if is_gone => renewed.retain(|id, _| leases_of(call) != [*id].into()),
             _ => {}
         }

@@ -33,6 +33,7 @@ struct Measured {
 }
 
 impl Measured {
+    /// A value that violates `rule` unless it is within its limit.
     fn new(rule: Rule, is_within: bool, badness: impl TryInto<i64>, text: String) -> Measured {
         let badness = badness.try_into().unwrap_or(i64::MAX);
         Measured {
@@ -42,6 +43,12 @@ impl Measured {
             evidence: None,
             is_open: false,
         }
+    }
+
+    /// A violation of `rule` without a measured value, which ranks as the worst possible.
+    fn without_value(rule: Rule, text: String) -> Measured {
+        let is_within = false;
+        Measured::new(rule, is_within, NEVER, text)
     }
 
     /// Adds the offered and the served rate to the text. If the cluster did not keep up with the
@@ -91,6 +98,23 @@ fn latency(
     })
 }
 
+/// Measures the longest outage that reaches into a period.
+fn outage(history: &History, period: &Range<Time>, below: Duration) -> Option<Measured> {
+    let all = cluster_outages(history, period);
+    let is_open = all.iter().any(|(outage, _)| outage.is_open());
+    let (outage, what) = all.into_iter().max()?;
+    let Outage { lasts, from, first, .. } = outage;
+    let long = show(lasts.as_nanos() as u64);
+    let open = if outage.is_open() { ", and none has since" } else { "" };
+    let text = format!("no {what} succeeded for {long}, from {} on{open}", show(from.0));
+    let evidence = Some((first, from.after(below)));
+    Some(Measured {
+        evidence,
+        is_open,
+        ..Measured::new(Rule::ExpectOutage, lasts < below, lasts.as_nanos(), text)
+    })
+}
+
 /// Measures the quantity that a limit applies to. Returns `None` if no such request has ended.
 /// `unsent` lists the overdue requests that clients have not sent yet.
 fn measure(
@@ -121,29 +145,11 @@ fn measure(
                 NEVER => "a request got no answer".to_owned(),
                 _ => format!("the standard deviation was {}", show(deviation)),
             };
-            Measured::new(
-                Rule::ExpectLatency,
-                u128::from(deviation) < below.as_nanos(),
-                deviation,
-                text,
-            )
-            .under_load(&load(of, measured)?)
+            let is_within = u128::from(deviation) < below.as_nanos();
+            Measured::new(Rule::ExpectLatency, is_within, deviation, text)
+                .under_load(&load(of, measured)?)
         }
-        Limit::Outage { below } => {
-            let all = cluster_outages(history, &(period.start..now));
-            let is_open = all.iter().any(|(outage, _)| outage.is_open());
-            let (outage, what) = all.into_iter().max()?;
-            let Outage { lasts, from, first, .. } = outage;
-            let long = show(lasts.as_nanos() as u64);
-            let open = if outage.is_open() { ", and none has since" } else { "" };
-            let text = format!("no {what} succeeded for {long}, from {} on{open}", show(from.0));
-            let evidence = Some((first, from.after(below)));
-            Measured {
-                evidence,
-                is_open,
-                ..Measured::new(Rule::ExpectOutage, lasts < below, lasts.as_nanos(), text)
-            }
-        }
+        Limit::Outage { below } => outage(history, &(period.start..now), below)?,
         Limit::Errors { of, below } => {
             let requests = of_class(of)?;
             let share = requests.errors()?;
@@ -155,7 +161,7 @@ fn measure(
             let answered = Requests { served: ended, ..requests.clone() };
             if answered.falls_short() {
                 let text = format!("{text}; {} more had no answer yet", requests.count() - ended);
-                Measured::new(Rule::ExpectShortfall, false, NEVER, text)
+                Measured::without_value(Rule::ExpectShortfall, text)
             } else {
                 Measured::new(Rule::ExpectErrors, share < below || failed == 0, share, text)
             }
@@ -166,6 +172,7 @@ fn measure(
             let offered = requests.offered()?;
             let text =
                 format!("{:.0}/s of the offered {offered:.0}/s were served", achieved.min(offered));
+            // A lower throughput is worse, so its badness is negated.
             Measured::new(Rule::ExpectThroughput, achieved > above as f64, -achieved as i64, text)
         }
     })
@@ -197,7 +204,7 @@ pub fn expect_performance(
     let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
         let why = "no request of this kind was answered in the measured period. A measurement \
              needs a `workload`, a `run`, and a cluster that serves requests";
-        Measured::new(Rule::ExpectUnmeasured, false, NEVER, why.to_owned())
+        Measured::without_value(Rule::ExpectUnmeasured, why.to_owned())
     });
     if matches!(
         expectation.limit,

@@ -2,7 +2,8 @@
 //! the watches have caught up, and abandoned leases have expired. Each wait ends at the latest when
 //! the deadline of its rule has passed, so the record of a stuck run shows the violation.
 //!
-//! Only simulated worlds wait like this, since it costs them no real time.
+//! Only simulated worlds wait like this, since it costs them no real time. [`settle`] and
+//! [`await_starts`], which let operations and starts in flight complete, apply to every world.
 
 use std::time::Duration;
 
@@ -35,6 +36,15 @@ const POLL: Duration = Duration::from_millis(500);
 /// The shortest period of steady service. With `option linger=0s`, time must still pass between
 /// two probes.
 const STRETCH_MIN: Duration = Duration::from_millis(50);
+
+/// How a wait for steady service has ended.
+#[derive(PartialEq)]
+pub enum Probing {
+    /// The history shows whether the cluster has recovered.
+    Conclusive,
+    /// The cluster refuses the runner's client, so the probes prove nothing.
+    Refused,
+}
 
 /// Stops the workloads and the applications, and waits for their operations. Watches get time
 /// to deliver first.
@@ -81,6 +91,7 @@ pub fn await_starts(runner: &mut Runner<'_>) -> Result<(), Stop> {
 /// Finishes a run whose statements have all been executed. It waits for recovery and for lease
 /// expiry, as far as the run's checkers need that.
 pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
+    // If a `converge` has followed the last fault, recovery is already checked.
     let is_last = |period: &QuietPeriod| Some(period.healed) == runner.history.healed;
     if runner.history.quiet_periods.last().is_some_and(is_last) {
         read_after_loss(runner, policy)?;
@@ -99,14 +110,15 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     let due = runner.world.now().after(recovery_bound(runner));
     if policy.checks(Checker::Recovery.name()) {
         for quorum in &quorums {
-            if !await_service(runner, quorum, runner.election() * 2, due)? {
+            let probing = await_service(runner, quorum, runner.election() * 2, due)?;
+            if probing == Probing::Refused {
                 return Ok(());
             }
             runner.pass_until(due, &mut |runner| is_caught_up(runner, quorum))?;
         }
     }
     read_after_loss(runner, policy)?;
-    if required_quorums(runner).is_ok_and(|now| now == quorums) {
+    if required_quorums(runner).is_ok_and(|current| current == quorums) {
         await_expiries(runner, policy)?;
         let until = runner.world.now();
         let survivors = quorums.concat();
@@ -137,6 +149,7 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
         }
     };
     let mut quorums: Vec<_> = runner.cluster.clusters().iter().map(quorum).collect();
+    // The reasons matter only if no cluster is left.
     if quorums.iter().any(Result::is_ok) {
         quorums.retain(Result::is_ok);
     }
@@ -228,15 +241,13 @@ fn note_wait(runner: &mut Runner<'_>, what: Awaited, members: Vec<MemberIndex>, 
 
 /// Waits for a period of length `stretch` in which the cluster serves steadily. Each survivor must
 /// serve a read, fail no request, and keep its term and leader. The last period that is tried
-/// begins after `due`.
-///
-/// Returns false if the cluster refuses the runner's client, so that the probes prove nothing.
+/// begins at `due` or later. A survivor that serves no read even then is recorded as a deviation.
 pub fn await_service(
     runner: &mut Runner<'_>,
     survivors: &[MemberIndex],
     stretch: Duration,
     due: Time,
-) -> Result<bool, Stop> {
+) -> Result<Probing, Stop> {
     loop {
         let mut survivors = survivors.to_vec();
         survivors.retain(|member| {
@@ -254,7 +265,7 @@ pub fn await_service(
                     runner.execution.limits.push(format!(
                         "recovery: the cluster refused detsim's probe request with {text:?}"
                     ));
-                    return Ok(false);
+                    return Ok(Probing::Refused);
                 }
                 Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
             }
@@ -265,7 +276,7 @@ pub fn await_service(
             && !pending::has_failed_request(&runner.history, &survivors, from)
         {
             note_wait(runner, Awaited::Service, survivors, from);
-            return Ok(true);
+            return Ok(Probing::Conclusive);
         }
         if from >= due {
             if let Some(member) = unanswered {
@@ -278,7 +289,7 @@ pub fn await_service(
                 );
                 runner.observe(Observed::NoRecovery(survivors), what);
             }
-            return Ok(true);
+            return Ok(Probing::Conclusive);
         }
     }
 }
@@ -291,7 +302,7 @@ fn leadership(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Vec<(u64, Opt
 
 /// Waits until the watches on the survivors have received every acknowledged change. No other
 /// request may be in flight.
-pub fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
+fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
     let from = runner.world.now();
     runner.pass(DELIVERY)?;
     let Ok(survivors) = required_quorums(runner).map(|quorums| quorums.concat()) else {

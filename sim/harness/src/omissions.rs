@@ -20,7 +20,8 @@ pub struct Omissions {
 }
 
 impl Omissions {
-    /// Records that a statement was not carried out.
+    /// Adds a remark that `given`, usually a statement, did less than intended. A repeated remark
+    /// is kept once.
     pub fn leave_out(&mut self, given: &dyn Display, why: &str) {
         let remark = format!("`{given}` {why}");
         if !self.left_out.contains(&remark) {

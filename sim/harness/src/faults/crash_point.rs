@@ -143,6 +143,7 @@ fn arm(
 pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     control.source = Source::Schedule;
     let has_lost_power = control.cluster[process].crash_point.is_some_and(|point| point.power);
+    // A power loss hits the whole host, also if the crash point was that of a sidecar on it.
     let member = if has_lost_power { control.cluster.host_of(process) } else { process };
     let is_sidecar = control.cluster[member].on.is_some();
     if is_sidecar {
@@ -163,7 +164,8 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     }
 }
 
-/// Handles a crash point that has hit an offline tool. Returns the delay before the retry.
+/// Handles a crash point that has hit an offline tool. Returns the delay before the retry, if the
+/// crash point has one.
 pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Duration> {
     let (point, what) = fired(&mut control, member);
     if point.is_some_and(|point| point.power) {

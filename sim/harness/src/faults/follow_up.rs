@@ -48,7 +48,7 @@ const NEMESES: &[Nemesis] = &[
 
 /// Chooses one member as the target. Returns two disjoint groups of the other members, each as
 /// large as a minority can be. Returns `None` if the cluster is too small.
-fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
+fn choose_target_and_minorities(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
     strike.members = strike.view.targets(strike.settings, strike.stream);
     let mut others = strike.view.others(&strike.members);
     strike.stream.shuffle(&mut others);
@@ -59,8 +59,9 @@ fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
     Some([others[..size].to_vec(), others[size..2 * size].to_vec()])
 }
 
-/// Partitions members from the others for the fault's duration. The final reset discards the
-/// messages that TCP has buffered for them, which would let them catch up without a snapshot.
+/// Partitions members from the others for the fault's duration, from the offset `from` on. The
+/// final reset discards the messages that TCP has buffered for them, which would let them catch up
+/// without a snapshot.
 fn isolate(strike: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
     let sides = strike.view.links_of(members);
     vec![
@@ -76,13 +77,14 @@ fn crash(strike: &mut Strike<'_>, at: Duration) -> Parts {
 }
 
 fn catch_up(strike: &mut Strike<'_>) -> Parts {
-    let Some([minority, _]) = choose(strike) else { return Vec::new() };
+    let Some([minority, _]) = choose_target_and_minorities(strike) else { return Vec::new() };
     let at = strike.lasts + strike.stream.duration(CATCH_UP_MIN, CATCH_UP_MAX);
     let then = match strike.word("then") {
         "lead" => vec![(at, sent(Request::MoveLeader { to: strike.targets().remove(0) }))],
         "crash" => crash(strike, at),
         "quorum" => [crash(strike, at), isolate(strike, &minority, at)].concat(),
-        _ => Vec::new(),
+        "nothing" => Vec::new(),
+        other => unreachable!("`{other}` is not in `THEN`"),
     };
     [isolate(strike, &strike.members, NOW), then].concat()
 }
@@ -90,7 +92,7 @@ fn catch_up(strike: &mut Strike<'_>) -> Parts {
 /// Isolates one minority and then another. Entries that the first quorum has committed reach the
 /// second quorum only through the disk of the member that crashes in between.
 fn quorum_shift(strike: &mut Strike<'_>) -> Parts {
-    let Some([first, second]) = choose(strike) else { return Vec::new() };
+    let Some([first, second]) = choose_target_and_minorities(strike) else { return Vec::new() };
     [
         isolate(strike, &first, NOW),
         crash(strike, strike.lasts),

@@ -91,11 +91,12 @@ impl<'a> Injection<'a> {
     }
 }
 
-/// Names a fault by its statement: `disk n1 hang` is a "disk `hang` fault".
-pub fn noun_of(action: &Action, targets: usize) -> String {
+/// Names a fault by its statement: `disk n1 hang` is a "disk `hang` fault". The statement must
+/// consist of a keyword, `target_count` targets, and at least one more word.
+pub fn noun_of(action: &Action, target_count: usize) -> String {
     let text = action.to_string();
     let words: Vec<&str> = text.split([' ', '=']).collect();
-    format!("{} `{}` fault", words[0], words[1 + targets])
+    format!("{} `{}` fault", words[0], words[1 + target_count])
 }
 
 /// Whether a member is named explicitly, in which case the action must be possible.

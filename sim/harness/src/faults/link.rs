@@ -62,7 +62,8 @@ const NEMESES: &[Nemesis] = &[
         .draws(Aim::Own, draw),
 ];
 
-/// Degrades some links according to those of the link parameters that the nemesis has.
+/// Degrades some links. All nemeses of this file share the function, and differ only in the
+/// parameters that they declare.
 fn draw(strike: &mut Strike<'_>) -> Parts {
     let sides = match strike.chance("clients") {
         true if !strike.view.has_client_link_faults => strike.client_links(),

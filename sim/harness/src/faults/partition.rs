@@ -129,7 +129,8 @@ fn partition_for(
     begin.chain(links.iter().map(|sides| (lasts, Action::Heal(Some(sides.clone()))))).collect()
 }
 
-/// The links that a partition of this shape blocks.
+/// The links that a partition of this shape blocks. A shape without an arm of its own is a role of
+/// [`View::role`], whose members are isolated.
 fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     let apart = |side: &[MemberIndex]| vec![view.links_of(side)];
     let mut order = view.configured.clone();
@@ -170,6 +171,7 @@ fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
 /// The pairs of positions in a ring that must not reach each other, if each member is to reach just
 /// a majority.
 fn distant_pairs(members: usize) -> impl Iterator<Item = (usize, usize)> {
+    // A member needs `members / 2` others for a majority, and has half of them on each side.
     let reach = (members / 2).div_ceil(2);
     let pairs = (0..members).flat_map(move |i| (i + 1..members).map(move |j| (i, j)));
     pairs.filter(move |(i, j)| (j - i).min(members - (j - i)) > reach)

@@ -23,11 +23,12 @@ const BUSY: Duration = Duration::from_millis(150);
 
 pub const KIND: Kind = Kind { nemeses: &[POWER_LOSS], ..Kind::DEFAULT };
 
-const SHARE: Parameter = parameter("busy", Percent, "0%", "share of faults preceded by slow syncs");
+const BUSY_SHARE: Parameter =
+    parameter("busy", Percent, "0%", "share of faults preceded by slow syncs");
 
 const POWER_LOSS: Nemesis =
     Nemesis::new("power-loss", "hosts lose power together, and start again")
-        .takes(&[TARGETS, SHARE, EVERY, FOR])
+        .takes(&[TARGETS, BUSY_SHARE, EVERY, FOR])
         .needs(&[Capability::PowerLoss])
         .draws(Aim::Members, |strike| {
             if !strike.chance("busy") {
@@ -42,8 +43,8 @@ const POWER_LOSS: Nemesis =
             ]
         });
 
-/// Implements the statement `power-loss TARGETS`. On a host without a process or sidecars, it only
-/// ends a read-only mount.
+/// Implements the statement `power-loss TARGETS`. It skips a host without a process or sidecars,
+/// unless that host has a read-only mount for the reboot to end.
 pub fn power_loss(targets: &mut Targets) -> Injection<'_> {
     let injection = Injection::on_members(targets, |control, member| {
         let has_sidecars = !control.cluster.sidecars_of(member).is_empty();

@@ -14,7 +14,8 @@ use crate::cluster::Control;
 
 pub const KIND: Kind = Kind { heal_network, ..Kind::DEFAULT };
 
-/// Implements the statement `resolve NAME ADDRESS`.
+/// Implements the statement `resolve NAME ADDRESS`. The statement is not a fault in itself, because
+/// it may also set up or repair a name. `Control::note_names` records any links that it breaks.
 pub fn resolve<'a>(name: &'a str, address: &'a mut Address) -> Injection<'a> {
     let (targets, ip) = match address {
         Address::Of(target) => (vec![target], None),

@@ -48,7 +48,7 @@ const FLAG_WORDS: [&str; 8] = {
     let mut words = ["timing"; 8];
     let mut at = 1;
     while at < words.len() {
-        (words[at], ..) = OTHER_FLAGS[at - 1];
+        words[at] = OTHER_FLAGS[at - 1].0;
         at += 1;
     }
     words
@@ -114,6 +114,7 @@ fn draw_change(
     current: &[(String, String)],
     stream: &mut Stream,
 ) -> Option<[Vec<Flag>; 2]> {
+    // The only word that is not in `OTHER_FLAGS` is `timing`.
     let Some((name, default, values)) = OTHER_FLAGS.iter().find(|(name, ..)| *name == what) else {
         return other_timing(Timing::of(current), stream);
     };
@@ -175,7 +176,7 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
     Injection { is_fault: false, awaits_exits: true, may_miss: true, why_missed, ..injection }
 }
 
-/// Implements the statement `restart TARGETS ...`.
+/// Implements the statement `restart TARGETS ...`. A member that is down is just started.
 pub fn restart(action: &mut StartAction) -> Injection<'_> {
     let flags = &action.flags;
     let wipe = action.wipe;
@@ -220,6 +221,7 @@ fn terminate(control: &mut Control<'_>, index: MemberIndex) -> Result<bool, Worl
     control.world.inject(Fault::Stop(index)).map(|()| true)
 }
 
+/// Records the graceful stops of a `stop` or a `restart`.
 fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), WorldError> {
     for &member in members {
         control.begin_member_fault(ActiveFault::instant(FaultKind::Stop, &[]), member);

@@ -99,11 +99,13 @@ fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
     let sample = given("sample");
     let salt = stream.below(SALTS);
+    // The salt is random, so it also serves to pick the row.
     let (line_stall_ms, line_sample) = AT_LINES[salt as usize % AT_LINES.len()];
     let within = settings.text("within").unwrap_or_default();
     // The numbers are the defaults that the parameters' descriptions list. Each arm gives the
     // sites, the default of `one-in=`, and the default of `longest=` in milliseconds.
     let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
+        // `within=` overrides the word that was drawn.
         _ if !within.is_empty() => (StallSites::Within(within.to_owned()), 4, line_stall_ms),
         "lines" => {
             (StallSites::Lines { one_in: sample.unwrap_or(line_sample), salt }, 1, line_stall_ms)

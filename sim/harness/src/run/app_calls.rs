@@ -16,16 +16,17 @@ use super::script::apps::declaration;
 use super::supervisor::systemctl;
 use crate::stop::Stop;
 
-/// An application that repeats a failing call so often within `STORM_WITHIN` never pauses. A client
-/// that sleeps even 10 ms between its attempts stays below that.
+/// A call that fails this often within `STORM_WITHIN` is a retry storm. That takes an attempt about
+/// every 10 ms, so a client with a longer backoff never causes one.
 const STORM_CALLS: u32 = 200;
 const STORM_WITHIN: Duration = Duration::from_secs(2);
 
 /// The calls of applications that are under way.
 #[derive(Debug, Default)]
 pub struct AppCalls {
+    /// The open calls to members.
     open: BTreeMap<CallId, OpId>,
-    /// Those to other applications, which are in `History::between_apps`.
+    /// The open calls to other applications, which are in `History::between_apps`.
     to_apps: BTreeMap<CallId, OpId>,
     /// The clients that have no operation, by their host and the number of its process. A client is
     /// sequential, and is retired after an unknown outcome.
@@ -46,7 +47,7 @@ struct Failures {
 }
 
 /// Counts a failed call, and ends the run if it is part of a retry storm. Simulating a storm to its
-/// end would take most of a sweep's time.
+/// end would take most of a sweep's time. The calls of a Kubernetes API server are not counted.
 fn note_failure(runner: &mut Runner<'_>, index: usize, op: OpId) -> Result<(), Stop> {
     if runner.history.apps[index].host.is_some_and(|host| runner.cluster[host].is_api_server()) {
         return Ok(());
@@ -80,7 +81,7 @@ fn note_failure(runner: &mut Runner<'_>, index: usize, op: OpId) -> Result<(), S
     Err(Stop::Failed)
 }
 
-/// The index in `History::apps` of the application on a host.
+/// The index in `History::apps` of the application on a host. Adds an entry if there is none yet.
 pub fn app_index(runner: &mut Runner<'_>, host: Option<MemberIndex>) -> usize {
     let apps = &mut runner.history.apps;
     apps.iter().position(|app| app.host == host).unwrap_or_else(|| {
@@ -104,9 +105,11 @@ fn note_reconfiguring(runner: &mut Runner<'_>, call: &Call) {
     );
 }
 
+/// Keeps the first reason why an application's calls could not be read.
 fn note_unread(app: &mut App, why: String, now: Time) {
     if app.unread.is_none() {
-        (app.unread, app.unread_since) = (Some(why), now);
+        app.unread = Some(why);
+        app.unread_since = now;
     }
 }
 
@@ -117,7 +120,8 @@ fn note_last_words(app: &mut App, words: &str) {
     }
 }
 
-/// Tells those who wait for an application's calls to the cluster.
+/// If an event is a call to a member or to the API server, tells the nemeses that wait for such a
+/// call, and notes any change of membership that it asks for.
 fn note_call(runner: &mut Runner<'_>, host: Option<MemberIndex>, event: &AppEvent) {
     if let AppEvent::Invoked(_, member, call) = event
         && !runner.cluster[*member].is_app()
@@ -143,18 +147,21 @@ pub fn app_event(
 ) -> Result<(), Stop> {
     note_call(runner, host, &event);
     let failed = match &event {
-        AppEvent::Completed(name, Outcome::Fail(_) | Outcome::Unknown(_)) => Some(name),
-        AppEvent::Watched(name, message)
+        AppEvent::Completed(call_id, Outcome::Fail(_) | Outcome::Unknown(_)) => Some(call_id),
+        AppEvent::Watched(call_id, message)
             if message.compact_revision > 0 || !message.cancel_reason.is_empty() =>
         {
-            Some(name)
+            Some(call_id)
         }
         _ => None,
     };
-    let failed = failed.and_then(|name| runner.app_calls.open.get(name).copied());
+    let failed = failed.and_then(|call_id| runner.app_calls.open.get(call_id).copied());
     let index = app_index(runner, host);
     record(runner, index, event)?;
-    failed.map_or(Ok(()), |op| note_failure(runner, index, op))
+    if let Some(op) = failed {
+        note_failure(runner, index, op)?;
+    }
+    Ok(())
 }
 
 /// Adds an event to the history. `index` is that of its application.
@@ -168,40 +175,40 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
     let idle = idle.entry(process).or_default();
     let between_apps = &mut history.between_apps;
     match event {
-        AppEvent::Invoked(name, callee, call) if runner.cluster[callee].is_app() => {
+        AppEvent::Invoked(call_id, callee, call) if runner.cluster[callee].is_app() => {
             let calls = between_apps.get_or_insert_default();
-            to_apps.insert(name, calls.invoke(ClientId(index as u32), callee, call, now));
+            to_apps.insert(call_id, calls.invoke(ClientId(index as u32), callee, call, now));
         }
-        AppEvent::Completed(name, outcome) if to_apps.contains_key(&name) => {
-            let op = to_apps.remove(&name).expect("the call is open");
+        AppEvent::Completed(call_id, outcome) if to_apps.contains_key(&call_id) => {
+            let op = to_apps.remove(&call_id).expect("the call is open");
             runner.memory.count_response(&outcome);
             between_apps.get_or_insert_default().complete(op, outcome, now);
         }
-        AppEvent::Watched(name, message) if to_apps.contains_key(&name) => {
-            let op = to_apps[&name];
+        AppEvent::Watched(call_id, message) if to_apps.contains_key(&call_id) => {
+            let op = to_apps[&call_id];
             runner.memory.count_watch_message(&message);
             between_apps.get_or_insert_default().watched.push(Watched { op, at: now, message });
         }
-        AppEvent::Invoked(name, member, call) => {
+        AppEvent::Invoked(call_id, member, call) => {
             let client = idle.pop_first().unwrap_or_else(|| runner.traffic.new_client());
             app.clients.insert(client);
             let is_login = matches!(call, Call::Authenticate { .. });
             let op = history.invoke(client, member, call, now);
             // The scenario's clients do not get its token.
             history.operations[op.0 as usize].login = is_login.then_some(op);
-            open.insert(name, op);
+            open.insert(call_id, op);
         }
-        AppEvent::Completed(name, outcome) => {
-            let op = open.remove(&name).expect("a call completes once");
+        AppEvent::Completed(call_id, outcome) => {
+            let op = open.remove(&call_id).expect("a call completes once");
             if !matches!(outcome, Outcome::Unknown(_)) {
                 idle.insert(history.operation(op).client);
             }
             runner.memory.count_response(&outcome);
             history.complete(op, outcome, now);
         }
-        AppEvent::Watched(name, message) => {
+        AppEvent::Watched(call_id, message) => {
             runner.memory.count_watch_message(&message);
-            history.watched.push(Watched { op: open[&name], at: now, message });
+            history.watched.push(Watched { op: open[&call_id], at: now, message });
         }
         AppEvent::Unread(why) => note_unread(app, why, now),
         AppEvent::Executed(commands) => app.commands.extend(commands),

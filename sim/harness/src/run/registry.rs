@@ -115,7 +115,7 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// If a checker with that name exists.
+    /// If a checker with that name exists, or if the name is `all`.
     pub fn with_checker(
         mut self,
         name: &'static str,

@@ -14,7 +14,7 @@ const TRIALS: usize = 12;
 
 /// Removes from a built-in nemesis the choices that would find no target. The cluster is assumed to
 /// be healthy, with `members` members that have these flags, and `spares` empty hosts. Returns
-/// `None` if the nemesis could never inject a fault.
+/// `None` if no trial finds a target, or if the nemesis is not built in.
 pub fn feasible(
     mut nemesis: Named,
     members: usize,

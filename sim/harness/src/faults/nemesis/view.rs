@@ -48,7 +48,7 @@ pub struct View {
 }
 
 impl View {
-    /// Targets that name these members.
+    /// Targets that name these members. Panics if an index is not in `names`.
     pub fn named(&self, members: &[MemberIndex]) -> Targets {
         members.iter().map(|member| Target::Name(self.names[*member].clone())).collect()
     }
@@ -76,7 +76,8 @@ impl View {
     }
 
     /// Selects healthy members for a value of `targets=`, such as `leader` or `minority`. The value
-    /// `app` selects one application. If several qualify, the choice is random.
+    /// `app` selects one application. If several qualify, the choice is random. If too few
+    /// qualify, the result is shorter than the role asks for. Any other word counts as `one`.
     pub fn role(&self, role: &str, stream: &mut Stream) -> Vec<MemberIndex> {
         let mut hosts = if role == "app" { &self.apps } else { &self.healthy }.clone();
         stream.shuffle(&mut hosts);

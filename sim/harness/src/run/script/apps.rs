@@ -71,6 +71,8 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
             runner.omissions.leave_out(&app.name, &why);
         }
         app.restart = Restart::ByScript;
+        // A paused application cannot react to SIGTERM, and is only killed below. Either assignment
+        // drops a restart that was waiting for the exit.
         if app.is_up() {
             app.process = if is_awake { Process::Stopping(None) } else { Process::Running };
         }
@@ -90,6 +92,7 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
             // Let the world report the end of the application's calls and held resources.
             runner.pass(Duration::from_millis(1))?;
         }
+        // This tells an application that the runner has ended from one that a fault took down.
         if runner.cluster[host].process == Process::Down {
             runner.cluster[host].process = Process::Settled;
         }

@@ -35,10 +35,9 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::Outcome;
     use detsim_record::{
-        Body, Call, ClientId, FaultEvent, Header, MemberIndex, NemesisEvent, Range, RangeReply,
-        Reply, Time,
+        Body, Call, ClientId, FaultEvent, Header, MemberIndex, NemesisEvent, Outcome, Range,
+        RangeReply, Reply, Time,
     };
     use detsim_spec::outcomes::TIMED_OUT;
 

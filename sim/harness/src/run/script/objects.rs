@@ -61,7 +61,8 @@ pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
     Ok(Object::all(&keys))
 }
 
-/// Fails unless the stored objects become the expected ones in time, and stay so.
+/// Fails unless the stored objects become the expected ones in time, and are still so at the next
+/// read. The statement is impossible while a fault is active or a controller is down.
 pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<(), Stop> {
     let is_stopped = |host: &Member| {
         host.restart_delay().is_some() && !host.is_up() && host.restart != Restart::ByHeal
@@ -124,6 +125,10 @@ fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviatio
     }
 }
 
+/// Compares the stored objects with the entries of `expect objects`, and sorts the differences by
+/// their flaws. An entry such as `Pod web` stands for exactly that object, `Pod web-*` for one
+/// object with that prefix, and `Pod web-**` for any number of them. A suffix ` #DIGEST` also fixes
+/// the content of a single object.
 fn differences(stored: &[Object], expected: &[String]) -> Vec<Difference> {
     let mut found = Vec::new();
     let mut add = |flaw, object: &str, what: String| {
